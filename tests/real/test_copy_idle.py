@@ -1,14 +1,18 @@
 """What `quoit copy --until-idle` takes for a change of its source."""
 
 import time
+from contextlib import closing
 from types import SimpleNamespace
 
 import pytest
+import redis
 
 from quoit.cli.copy import _Operator
 from quoit.copying.changes import Listener
-from tests.real.nodes import until
-from tests.real.test_copy import SETTING, copy, new, old, servers, state  # noqa: F401  (fixtures)
+from quoit.copying.replication import Replication
+from quoit.copying.store import Store
+from tests.real.nodes import sure, until
+from tests.real.test_copy import SETTING, copy, new, old, servers, state, unusual  # noqa: F401  (fixtures)
 
 # ruff: noqa: F811  (Tests name the fixtures that are imported.)
 
@@ -74,3 +78,47 @@ def test_a_source_whose_keys_only_expire_is_idle(sides, seconds_followed):
             side.play(f"GET session | HGET cart a | DEL {second}")
 
     assert seconds_followed(expire) == 3
+
+
+def writes_seen(source, wants, step):
+    with (
+        closing(Store(source.url, "source")) as store,
+        closing(Replication(store, wants)) as stream,
+    ):
+        stream.open()
+        step()
+        stream.catch_up()
+        assert stream.backlog()
+        return stream.writes()
+
+
+@pytest.mark.parametrize(
+    ("command", "counts"),
+    [
+        ("SUNIONSTORE report user:1", False),
+        ("COPY user:1 report", False),
+        ("COPY user:1 user:1 DB 2", False),
+        ("SUNIONSTORE user:2 user:1", True),
+    ],
+)
+def test_a_command_that_only_reads_the_copied_keys_is_no_write(old, command, counts):
+    def wants(db, key):
+        return db == 0 and key.startswith(b"user:")
+
+    old.play("SADD user:1 a")
+    assert bool(writes_seen(old, wants, lambda: old.play(command))) == counts
+
+
+@pytest.mark.parametrize(("copied", "counts"), [([0], False), (range(16), True)])
+def test_a_write_to_another_database_of_a_replica_does_not_count(old, unusual, copied, counts):
+    port = old.url.rpartition(":")[2]
+    unusual.play(f"CONFIG SET repl-diskless-sync-delay 0 | REPLICAOF 127.0.0.1 {port}")
+
+    def write():
+        value = b"%d" % old.client(3).incr("a")
+        until(lambda: sure(lambda: unusual.client(3).get("a"), (redis.RedisError,)) == value)
+
+    # After the second write, the master has no reason to send SELECT again.
+    write()
+    write()
+    assert bool(writes_seen(unusual, lambda db, key: db in copied, write)) == counts

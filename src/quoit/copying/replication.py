@@ -5,7 +5,8 @@ the commands that follow. Scripts, transactions and expiry appear there as their
 acknowledges offset 0, so that WAIT never counts it as a replica that has a write.
 """
 
-from itertools import pairwise
+from collections.abc import Iterable
+from itertools import pairwise, product
 
 import quoit.data.commands  # noqa: F401  (fills the table)
 from quoit.copying.changes import Line, Listener, Wants
@@ -59,8 +60,7 @@ class Replication(Listener):
                 # One answer does for all commands that had arrived before the question.
                 if db is None and asked_at < line.received:
                     databases, asked_at = self._source.sizes().keys() | databases, line.received
-                for one in databases if db is None else (db,):
-                    self._note(one, name, args)
+                self._note(databases if db is None else (db,), name, args)
             self._offset += len(b"*%d\r\n" % len(args)) + sum(
                 len(b"$%d\r\n\r\n" % len(arg)) + len(arg) for arg in args
             )
@@ -86,7 +86,8 @@ class Replication(Listener):
             raise Refused(self._source.says(head.decode(errors="replace")))
         return int(answer.split()[2])
 
-    def _note(self, db: int, name: bytes, args: list[bytes]) -> None:
+    def _note(self, databases: Iterable[int], name: bytes, args: list[bytes]) -> None:
+        """Add the keys of a command that has run in one of these databases."""
         if name in COMMANDS:
             keys = keys_of(COMMANDS[name], args)
         else:
@@ -94,11 +95,14 @@ class Replication(Listener):
         if not isinstance(keys, list):
             self._lose()
             return
-        for key in keys:
-            self._add(db, key, is_write=name not in _LIKE_EXPIRY)
+        named = list(product(databases, keys))
         if name == b"MOVE":
-            self._add(int(args[2]), args[1])
+            named.append((int(args[2]), args[1]))
         elif name == b"COPY":
             for option, number in pairwise(args[3:]):
                 if option.upper() == b"DB":
-                    self._add(int(number), args[2])
+                    named.append((int(number), args[2]))
+        # The command may have written only one of them, and that one need not belong to the copy.
+        is_write = name not in _LIKE_EXPIRY and all(self._wants(*one) for one in named)
+        for db, key in named:
+            self._add(db, key, is_write=is_write)
