@@ -46,6 +46,7 @@ class _Operator:
     is_asked        whether the signal to cut over has come
     is_interrupted  whether a finalizer has swallowed a KeyboardInterrupt. The next step raises it again
     _written        keys written since the last line
+    _was_in_use     whether clients have written to the source since the last line
     _change_s       when a round last wrote something or found the source in use; None before the first round
     """
 
@@ -53,6 +54,7 @@ class _Operator:
         self._idle_s, self._as_json = idle_s, as_json
         self.is_asked = self.is_interrupted = False
         self._written = 0
+        self._was_in_use = False
         self._line_s = 0.0
         self._change_s: float | None = None
 
@@ -84,10 +86,13 @@ class _Operator:
         if self._change_s is None or written or is_in_use:
             self._change_s = now_s
         self._written += written
+        self._was_in_use |= is_in_use
         if now_s >= self._line_s:
             self.say(
                 f"following: {self._written:,} written since the last line, {backlog:,} waiting"
+                + ("; clients still write to the source" if self._was_in_use else "")
             )
+            self._was_in_use = False
             self._written, self._line_s = 0, now_s + _LINE_S
         is_idle = self._idle_s is not None and now_s - self._change_s >= self._idle_s
         return is_idle or self.is_asked or _has_pressed_enter()
