@@ -63,16 +63,17 @@ def test_celery_works_with_the_recipe_for_tls_and_shows_no_password(tmp_path: Pa
         run_at(url, "celery_jobs", STORE_PASSWORD=password, STORE_CA=str(node.data / "ca.pem"))
 
 
-def run(cluster: LocalCluster, name: str, url: str, **environment: str) -> None:
-    """Run the program on the empty cluster."""
+def run(cluster: LocalCluster, name: str, url: str, **environment: str) -> str:
+    """Run the program on the empty cluster, and return its output."""
     with redis.Redis.from_url(f"redis://{cluster.nodes[0]['resp']}") as client:
         client.flushall()
-    run_at(url, name, ADMIN=cluster.nodes[0]["admin"], **environment)
+    return run_at(url, name, ADMIN=cluster.nodes[0]["admin"], **environment)
 
 
-def run_at(url: str, name: str, **environment: str) -> None:
-    if importlib.util.find_spec(PROGRAMS[name]) is None:
-        pytest.skip(f"{PROGRAMS[name]} is not installed; `make compat` installs it")
+def run_at(url: str, name: str, **environment: str) -> str:
+    library = PROGRAMS[name.replace("_backlog", "_jobs")]
+    if importlib.util.find_spec(library) is None:
+        pytest.skip(f"{library} is not installed; `make compat` installs it")
     done = subprocess.run(
         [sys.executable, "-m", "tests.compat.programs", name, url],
         cwd=ROOT,
@@ -82,3 +83,4 @@ def run_at(url: str, name: str, **environment: str) -> None:
         timeout=600,
     )
     assert done.returncode == 0, done.stdout + done.stderr
+    return done.stdout + done.stderr

@@ -1,8 +1,6 @@
 """Each library for Node.js does its work on a cluster of three nodes, and goes on when its node is killed.
 docs/reference/compatibility.md has the results."""
 
-import os
-import shutil
 import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -15,21 +13,7 @@ from redis.sentinel import Sentinel
 from quoit.cli.cluster import LocalCluster
 
 pytestmark = [pytest.mark.long, pytest.mark.real]
-PROGRAMS = Path(__file__).parent / "programs"
 NAMES = ("bullmq_jobs", "express_sessions", "ioredis_commands", "socketio_messages")
-
-
-@pytest.fixture(scope="module")
-def programs(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """A directory with the programs and the libraries. Node.js looks for libraries beside the program."""
-    libraries = os.environ.get("NODE_MODULES", "")
-    if not Path(libraries, "ioredis").exists():
-        pytest.skip("there are no libraries for Node.js; `make compat` installs them")
-    place = tmp_path_factory.mktemp("programs")
-    for program in PROGRAMS.glob("*.mjs"):
-        shutil.copy(program, place)
-    (place / "node_modules").symlink_to(libraries)
-    return place
 
 
 @contextmanager

@@ -36,6 +36,10 @@ def locked() -> bool:
 
 def main() -> None:
     huey.flush()
+    work()
+
+
+def work() -> None:
     with worker("huey.bin.huey_consumer", f"{__name__}.huey", "-w", "2"):
         results = [add(n, n) for n in range(10)]
         again, late = third_time(), add.schedule((3, 4), delay=2)
