@@ -27,6 +27,7 @@ def shards() -> int:
         ("docket", 1),
         ("dramatiq", 1),
         ("rq", 1),
+        ("taskiq", 0),
         ("taskiq", 1),
     ],
 )

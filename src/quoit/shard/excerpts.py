@@ -38,9 +38,11 @@ _NEED_FEW_PAGES = frozenset((
     "BZMPOP", "BZPOPMAX", "BZPOPMIN", "ZADD", "ZCOUNT", "ZINCRBY", "ZMPOP", "ZMSCORE", "ZPOPMAX", "ZPOPMIN",
     "ZRANGE", "ZRANGEBYSCORE", "ZRANK", "ZREM", "ZREMRANGEBYRANK", "ZREMRANGEBYSCORE", "ZREVRANGE",
     "ZREVRANGEBYSCORE", "ZREVRANK", "ZSCORE",
-    "XACK", "XADD", "XDEL", "XRANGE", "XREAD", "XREADGROUP", "XREVRANGE", "XTRIM",
+    "XACK", "XADD", "XAUTOCLAIM", "XDEL", "XRANGE", "XREAD", "XREADGROUP", "XREVRANGE", "XTRIM",
 ))  # fmt: skip
 """These usually need a few pages for each argument. None of them draws a member at random."""
+_RUN_SCRIPTS = frozenset(("EVAL", "EVAL_RO", "EVALSHA", "EVALSHA_RO", "FCALL", "FCALL_RO"))
+"""The keys that these name are lent whole. They seldom use the other keys of their transaction."""
 _WORDS_MAX = 32
 """A key is lent whole if such commands have more words for it, because each could take a round trip."""
 _LIST_PART = 16
@@ -51,14 +53,14 @@ _decode_pages = msgspec.msgpack.Decoder(list[bytes | None] | None).decode
 
 
 def keys_for_excerpts(transaction: Transaction) -> set[tuple[int, bytes]]:
-    """(database, key) of the keys of which the commands probably need few pages. There are none if they may
-    use keys that they do not name, because the search for those (node/search.py) needs whole values."""
+    """(database, key) of the keys of which the commands probably need few pages. There are none if they have
+    used keys that they do not name, because the search for those (node/search.py) needs whole values."""
     if transaction.needs_whole or transaction.more or transaction.patterns:
         return set()
     words: dict[tuple[int, bytes], int] = dict.fromkeys(transaction.watched, 0)
     others = []
     for db, spec, args in transaction.commands:
-        if spec.group == "scripting" or not spec.first_key:
+        if not spec.first_key and spec.name not in _RUN_SCRIPTS:
             return set()
         if spec.name in _NEED_NO_PAGES or spec.name in _NEED_FEW_PAGES:
             keys = keys_of(spec, args)

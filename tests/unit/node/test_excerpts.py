@@ -118,6 +118,34 @@ def test_other_commands_scripts_and_contracts_need_whole_values(cluster, keys):
     assert client.ask("BLPOP", *keys, "0").startswith(TOO_MUCH)
 
 
+@pytest.mark.usefixtures("little_room")
+def test_taskiq_claims_jobs_of_a_long_stream_beside_a_script(cluster, keys):
+    client, (stream, lock) = Client(cluster, 1), keys
+    for job in JOBS:
+        client.ask("XADD", stream, "*", "data", job)
+    client.ask("XGROUP", "CREATE", stream, "g", "0")
+    client.ask("XREADGROUP", "GROUP", "g", "dead", "COUNT", "1", "STREAMS", stream, ">")
+    assert JOBS[0] in client.transact(
+        f"SET {lock} 1 NX",
+        f"XAUTOCLAIM {stream} g c 0 0-0 COUNT 100",
+        f"EVAL return(redis.call('DEL',KEYS[1])) 1 {lock}",
+    )
+
+
+@pytest.mark.parametrize("first", ["LLEN", "INCR"])
+@pytest.mark.parametrize("call", ["redis.call(", "redis.pcall(", "pcall(redis.call,"])
+@pytest.mark.parametrize("further", ["", "redis.call('GET','unnamed');"])
+def test_a_script_can_use_the_excerpt_of_another_command(cluster, keys, first, call, further):
+    client = Client(cluster, 1)
+    client.ask("RPUSH", keys[0], *JOBS)
+    script = f"{further}return{{{call}'LINDEX',ARGV[1],15)}}"
+    reply = client.transact(
+        f"{first} {keys[1]}", f"LLEN {keys[0]}", f"EVAL_RO {script} 0 {keys[0]}"
+    )
+    assert reply.startswith(b"*3\r\n:%d\r\n" % (first == "INCR")) and JOBS[15] in reply
+    assert settled(cluster)
+
+
 def _waiting_for_pages(cluster, keys, first):
     """A client whose transaction reads the middle of a list in another node's shard, and what holds it up."""
     client = Client(cluster, cluster.leader())
@@ -197,3 +225,27 @@ def test_random_transactions_answer_as_in_one_shard(cluster, monkeypatch, rounds
             for form in rng.choices(_FORMS, k=rng.randint(2, 5))
         ])  # fmt: skip
     compare(*[f"DUMP {kind}{k}" for kind in "lhsz" for k in (0, 1)], "XREAD STREAMS x0 x1 0 0")
+
+
+def test_a_read_begins_again_if_its_list_has_become_a_string(cluster, keys):
+    client = Client(cluster, cluster.leader())
+    client.ask("RPUSH", keys[1], *JOBS)
+    reads = HeldReads(cluster, b"ABOUT_BYTES")
+    assert (
+        client.transact(f"LLEN {keys[0]}", f"LINDEX {keys[1]} 10", f"LINDEX {keys[1]} 20") is None
+    )
+    Client(cluster, 1).ask("SET", keys[1], "text")
+    reads.release()
+    assert client.replies[client.ticket].startswith(b"*3\r\n:0\r\n-WRONGTYPE")
+
+
+def test_a_script_renames_all_pages_of_an_excerpt_that_was_completed(cluster, keys, monkeypatch):
+    monkeypatch.setattr("quoit.node.fetching.Fetching.should_copy", lambda *_: True)
+    client = Client(cluster, cluster.leader())
+    for key in keys:
+        client.ask("RPUSH", key, *JOBS)
+    rename = f"EVAL return(redis.call('RENAME',ARGV[1],KEYS[1])) 1 second {keys[1]}"
+    assert client.transact(f"RENAME {keys[0]} first", f"LLEN {keys[1]}", rename).endswith(
+        b"+OK\r\n"
+    )
+    assert client.ask("LRANGE", "second", "0", "-1") == client.ask("LRANGE", "first", "0", "-1")

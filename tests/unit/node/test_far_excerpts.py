@@ -137,11 +137,11 @@ def test_the_leader_may_stop_between_two_round_trips(first, after_ms):
 
 @pytest.mark.parametrize("block", [[], ["BLOCK", "0"]])
 def test_streams_that_cannot_be_copied_are_read_in_small_steps(monkeypatch, block):
-    monkeypatch.setattr(limits, "LENT_BYTES_MAX", 100_000)
+    monkeypatch.setattr(limits, "LENT_BYTES_MAX", 400_000)
     cluster, keys = far_cluster(2)
     client = Client(cluster, 1)
     for key in keys:
-        client.transact(*[f"XADD {key} 1-* a {'x' * 1000}"] * 300)
+        client.transact(*[f"XADD {key} 1-* a {'x' * 1000}"] * 600)
     streams = [*block, "STREAMS", *keys, "1-100", "1-100"]
-    assert client.ask("XREAD", "COUNT", "10", *streams).count(b"x" * 1000) == 20
-    assert client.ask("XREAD", "COUNT", "20", *streams).startswith(b"-ERR too much is needed")
+    assert client.ask("XREAD", "COUNT", "100", *streams).count(b"x" * 1000) == 200
+    assert client.ask("XREAD", "COUNT", "400", *streams).startswith(b"-ERR too much is needed")

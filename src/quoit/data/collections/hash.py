@@ -74,7 +74,7 @@ class Hash(Map):
         if not view.is_batch:
             return
         are_many = self._due > _REMOVED_FROM_EXCERPT_MAX
-        if are_many and len(self) and view.is_excerpt(self.pages.address(_ORDER, 0)):
+        if are_many and len(self) and self.pages.is_excerpt():
             return
         self._added = 0
         if self._large is not None and len(self) and view.has_written(self.db, self.key):

@@ -61,6 +61,10 @@ class Pages:
         """The engine key of a page."""
         return self._prefix + (part << 32 | number).to_bytes(5, "big")
 
+    def is_excerpt(self) -> bool:
+        """See Layers.is_excerpt."""
+        return self.view.is_excerpt(self._prefix)
+
     def load(self, part: int, number: int) -> bytes | None:
         """A page, or None if it does not exist."""
         if not self.generation:
@@ -75,7 +79,7 @@ class Pages:
         left = iter(numbers)
         together = max(limits.PAGES_AHEAD_BYTES_MAX // page_bytes, 1)
         while some := list(islice(left, together)):
-            if len(some) < TOGETHER_MIN:
+            if len(some) < TOGETHER_MIN and not self.is_excerpt():
                 for number in some:
                     yield self.load(part, number)
             else:

@@ -26,6 +26,8 @@ from quoit.data.errors import CommandError
 __all__ = ["Inner", "Leaf", "Tree"]
 
 _SAMPLES = 32
+_EXCERPT_PAGES_AHEAD = 32
+"""A walk that goes on in an excerpt asks for so many pages at once, because it takes a round trip."""
 _INCOMPLETE = (
     "LOST a part of this value was in a damaged part of a disk; delete the key to use it again"
 )
@@ -94,7 +96,7 @@ class Tree:
         return _decode(raw) if raw is not None else Leaf([])
 
     def _load_each(self, numbers: list[int]) -> Iterator[Leaf | Inner]:
-        if self.changed or len(numbers) < TOGETHER_MIN:
+        if self.changed or (len(numbers) < TOGETHER_MIN and not self.pages.is_excerpt()):
             yield from map(self._load, numbers)
             return
         for raw in self.pages.load_each(self.part, numbers):
@@ -191,12 +193,15 @@ class Tree:
         step = -1 if backwards else 1
         numbers, counts = page.numbers[::step], page.counts[::step]
         at, skip = _place(counts, skip)
+        first = at
         while at < len(counts):
             end = at + 1
             ahead = counts[at] - skip
             while end < len(counts) and ahead < sure:
                 ahead += counts[end]
                 end += 1
+            if at > first and self.pages.is_excerpt():
+                end = max(end, at + _EXCERPT_PAGES_AHEAD)
             for child in self._load_each(numbers[at:end]):
                 yield from self._leaves(child, skip, sure, backwards=backwards)
                 sure -= counts[at] - skip
