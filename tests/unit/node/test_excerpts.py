@@ -249,3 +249,11 @@ def test_a_script_renames_all_pages_of_an_excerpt_that_was_completed(cluster, ke
         b"+OK\r\n"
     )
     assert client.ask("LRANGE", "second", "0", "-1") == client.ask("LRANGE", "first", "0", "-1")
+
+
+def test_a_read_of_two_large_entries_does_not_fetch_their_neighbours(cluster, keys, monkeypatch):
+    monkeypatch.setattr(limits, "LENT_BYTES_MAX", 2_000_000)
+    client, value = Client(cluster, 1), b"x" * 600_000
+    for _ in range(10):
+        client.ask("XADD", keys[0], "1-*", "a", value)
+    assert client.ask("XREAD", "COUNT", "2", "STREAMS", *keys, "0", "0").count(value) == 2

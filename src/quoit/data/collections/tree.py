@@ -27,7 +27,9 @@ __all__ = ["Inner", "Leaf", "Tree"]
 
 _SAMPLES = 32
 _EXCERPT_PAGES_AHEAD = 32
-"""A walk that goes on in an excerpt asks for so many pages at once, because it takes a round trip."""
+_EXCERPT_BYTES_AHEAD = 1024 * 1024
+"""A walk that goes on in an excerpt asks for so many pages at once, because it takes a round trip. It asks
+for fewer if they would have more bytes, judging by the previous page."""
 _INCOMPLETE = (
     "LOST a part of this value was in a damaged part of a disk; delete the key to use it again"
 )
@@ -193,15 +195,16 @@ class Tree:
         step = -1 if backwards else 1
         numbers, counts = page.numbers[::step], page.counts[::step]
         at, skip = _place(counts, skip)
-        first = at
+        child: Leaf | Inner | None = None
         while at < len(counts):
             end = at + 1
             ahead = counts[at] - skip
             while end < len(counts) and ahead < sure:
                 ahead += counts[end]
                 end += 1
-            if at > first and self.pages.is_excerpt():
-                end = max(end, at + _EXCERPT_PAGES_AHEAD)
+            if child is not None and self.pages.is_excerpt():
+                fitting = _EXCERPT_BYTES_AHEAD // (_bytes(child) + PAGE_HEAD_BYTES)
+                end = max(end, at + min(fitting, _EXCERPT_PAGES_AHEAD))
             for child in self._load_each(numbers[at:end]):
                 yield from self._leaves(child, skip, sure, backwards=backwards)
                 sure -= counts[at] - skip
