@@ -19,6 +19,8 @@ _Requests = list[tuple[int, int, list[bytes]]]
 
 _SIZES_MAX = 256
 """A transaction with more excerpts does not ask for their sizes."""
+_COPIES_FOR_SEARCH_MAX = 4
+"""More collections of unknown size are not copied together, because each may have LENT_BYTES_MAX."""
 _PATIENCE = 3
 """Pages get this many times as long if their collection seems too large for a copy."""
 
@@ -58,8 +60,16 @@ class Fetching:
     @property
     def until_us(self) -> int:
         """When the transaction stops waiting for pages, and begins again with whole values."""
-        is_huge = max(self._sizes, default=0) > limits.LENT_BYTES_MAX
-        return self._since_us + limits.FETCH_US_MAX * (_PATIENCE if is_huge else 1)
+        return self._since_us + limits.FETCH_US_MAX * (_PATIENCE if self._is_huge() else 1)
+
+    def _is_huge(self) -> bool:
+        return max(self._sizes, default=0) > limits.LENT_BYTES_MAX
+
+    def should_copy_for_search(self, excerpts: Excerpts) -> bool:
+        """Whether the last run has lacked a key, and the node can copy the whole values that the search for
+        such keys needs (node/search.py). That is faster than to lock all shards again."""
+        are_few = len(excerpts.lent) <= _COPIES_FOR_SEARCH_MAX
+        return excerpts.missing is None and are_few and not self._is_huge()
 
     def should_copy(self, now_us: int) -> bool:
         """Whether a copy would probably take less time than the pages have taken so far."""

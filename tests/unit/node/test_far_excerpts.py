@@ -6,10 +6,12 @@ from quoit.base import limits
 from quoit.data.collections.list import List
 from tests.unit.node.harness import Client
 from tests.unit.node.held_letters import HeldReads, another_leaders_shard
+from tests.unit.node.test_receipts import count
 from tests.unit.node.test_spanning import settled
 from tests.unit.node.test_spanning_far import commits, far_cluster, forwarding_client, pass_slowly
 
 JOBS = [b"job%03d" % number + b"x" * 400 for number in range(100)]
+UNNAMED = "EVAL return(redis.call('INCR','u')) 0"
 
 
 def far_list():
@@ -145,3 +147,21 @@ def test_streams_that_cannot_be_copied_are_read_in_small_steps(monkeypatch, bloc
     streams = [*block, "STREAMS", *keys, "1-100", "1-100"]
     assert client.ask("XREAD", "COUNT", "100", *streams).count(b"x" * 1000) == 200
     assert client.ask("XREAD", "COUNT", "400", *streams).startswith(b"-ERR too much is needed")
+
+
+def test_a_repeated_script_with_an_unnamed_key_is_committed_beside_an_excerpt():
+    cluster, keys = far_cluster(6)
+    client = Client(cluster, cluster.follower())
+    Client(cluster, 1).ask("RPUSH", keys[1], *JOBS)
+    count(client, 1, again=1)
+    lines = f"EXISTS {' '.join(keys)}", f"RPUSH {keys[1]} job", UNNAMED
+    reply, _ = transact_slowly(cluster, client, 70, *lines)
+    assert reply == b"*3\r\n:1\r\n:101\r\n:1\r\n"
+    assert settled(cluster)
+
+
+def test_an_unnamed_key_fails_at_once_beside_a_collection_that_cannot_be_copied(monkeypatch):
+    monkeypatch.setattr(limits, "LENT_BYTES_MAX", 20_000)
+    cluster, client, near, far = far_list()
+    assert client.transact(f"INCR {near}", f"LLEN {far}", UNNAMED).startswith(b"-ERR too much")
+    assert settled(cluster)
