@@ -257,3 +257,12 @@ def test_a_read_of_two_large_entries_does_not_fetch_their_neighbours(cluster, ke
     for _ in range(10):
         client.ask("XADD", keys[0], "1-*", "a", value)
     assert client.ask("XREAD", "COUNT", "2", "STREAMS", *keys, "0", "0").count(value) == 2
+
+
+def test_slow_commands_do_not_run_again_for_each_page(cluster, keys, monkeypatch):
+    client = Client(cluster, cluster.leader())
+    client.ask("RPUSH", keys[1], *JOBS)
+    monkeypatch.setattr(limits, "FETCH_US_MAX", 0)  # The first run takes all the time.
+    reads = HeldReads(cluster, b"PAGES")
+    reply = client.transact(f"INCR {keys[0]}", f"LINDEX {keys[1]} 10")
+    assert not reads.held and JOBS[10] in reply
