@@ -127,7 +127,8 @@ HELD_ENTRIES_MAX = 1000
 # How much one shard lends to a transaction over several shards.
 LENT_BYTES_MAX = 32 * 1024 * 1024
 # Of a larger collection it may lend an excerpt. Commands that need more round trips, pages or time to
-# complete their excerpts begin again with whole values (shard/excerpts.py).
+# complete their excerpts begin again with whole values (shard/excerpts.py). For very large collections, only
+# the time counts (node/fetching.py).
 WHOLE_BYTES_MAX = 256 * 1024
 FETCH_ROUNDS_MAX = 32
 FETCH_PAGES_MAX = 512

@@ -80,10 +80,15 @@ class Fetching:
         """A shard has refused a copy, because a collection is much larger than it seemed."""
         self._sizes = [limits.LENT_BYTES_MAX + 1]
 
-    def page_requests(self, excerpts: Excerpts) -> _Requests:
+    def _may_fetch_many(self, now_us: int) -> bool:
+        """Whether only time limits the round trips, because a copy would take longer or fail."""
+        are_large = sum(self._sizes) > limits.LENT_BYTES_MAX // 2
+        return are_large and now_us < self._since_us + limits.FETCH_US_MAX
+
+    def page_requests(self, excerpts: Excerpts, now_us: int) -> _Requests:
         """The commands that fetch the missing pages. There are none if whole values are needed."""
         request = excerpts.request()
-        if request is None:
+        if request is None or (excerpts.needs_many() and not self._may_fetch_many(now_us)):
             return []
         db, args = request
         requests = [(self._router.shard(db, args[1]), db, args)]

@@ -285,7 +285,7 @@ class _Read:
         """Fetch the pages that the commands have lacked, and run them again."""
         now_us = self.dispatcher.clock.now_us()
         fetching = self.fetching = self.fetching or Fetching(self.dispatcher.router, now_us)
-        requests = fetching.page_requests(self.borrowed.excerpts)
+        requests = fetching.page_requests(self.borrowed.excerpts, now_us)
         if not requests:
             self._read_whole()
         elif now_us >= fetching.until_us or fetching.should_copy(now_us):

@@ -178,12 +178,16 @@ class Excerpts:
             self.missing = []
             raise KeyElsewhere([])
 
+    def needs_many(self) -> bool:
+        """Whether the missing pages would exceed the usual limits for round trips and pages."""
+        pages = self._pages + len(self.missing or ())
+        return self._rounds >= limits.FETCH_ROUNDS_MAX or pages > limits.FETCH_PAGES_MAX
+
     def request(self) -> tuple[int, list[bytes]] | None:
         """The database and the command that fetch the missing pages. None if whole values are needed."""
         if (
             not self.missing
-            or self._rounds >= limits.FETCH_ROUNDS_MAX
-            or self._pages + len(self.missing) > limits.FETCH_PAGES_MAX
+            or len(self.missing) > limits.FETCH_PAGES_MAX
             or self._bytes > limits.LENT_BYTES_MAX
         ):
             return None

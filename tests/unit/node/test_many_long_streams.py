@@ -1,27 +1,45 @@
-"""Each long stream takes several round trips for its pages, so one command can read only a few of them."""
+"""Each long stream takes several round trips for its pages, and one of them is too long for a copy."""
 
 import pytest
 
 from quoit.base import limits
-from tests.unit.node.harness import Client, Cluster
+from tests.unit.node.harness import Client
 from tests.unit.node.test_excerpts import TOO_MUCH
+from tests.unit.node.test_spanning_far import far_cluster, pass_slowly
 
 STREAMS = [f"s{number}" for number in range(20)]
 FILL = "for id = 1, ARGV[1] do redis.call('XADD', KEYS[1], id, 'job', string.rep('x', 1000)) end"
+FIRST = b"\r\n21-0\r\n"
+
+pytestmark = pytest.mark.parametrize(
+    "read",
+    [
+        ["XREAD", "COUNT", "10", "STREAMS", *STREAMS, *["20"] * 20],
+        ["XREADGROUP", "GROUP", "g", "c", "COUNT", "10", "STREAMS", *STREAMS, *">" * 20],
+    ],
+)
 
 
-@pytest.mark.parametrize(("command", "after"), [("XREAD", "20"), ("XREADGROUP GROUP g c", ">")])
-def test_a_read_of_many_long_streams_fails_and_takes_nothing(monkeypatch, command, after):
+@pytest.fixture
+def cluster(monkeypatch):
     monkeypatch.setattr(limits, "WHOLE_BYTES_MAX", 1000)
-    monkeypatch.setattr(limits, "LENT_BYTES_MAX", 500_000)
-    client = Client(Cluster(shards=3), 1)
+    monkeypatch.setattr(limits, "LENT_BYTES_MAX", 800_000)
+    cluster, _ = far_cluster(3)
+    client = Client(cluster, 1)
     for stream in STREAMS:
-        client.ask("EVAL", FILL, "1", stream, "600" if stream == "s0" else "40")
+        client.ask("EVAL", FILL, "1", stream, "900" if stream == "s0" else "40")
         client.ask("XGROUP", "CREATE", stream, "g", "20")
+    return cluster
 
-    def read(streams):
-        return client.ask(*f"{command} COUNT 1 STREAMS".split(), *streams, *[after] * len(streams))
 
-    assert read(STREAMS).startswith(TOO_MUCH)
-    for pair in zip(STREAMS[:10], STREAMS[10:], strict=True):
-        assert read(pair).count(b"\r\n21-0\r\n") == 2
+def test_one_command_reads_many_long_streams(cluster, read):
+    assert Client(cluster, 1).ask(*read).count(FIRST) == len(STREAMS)
+
+
+def test_between_far_nodes_the_read_fails_soon_and_takes_nothing(cluster, read):
+    client = Client(cluster, 1)
+    ticket = client.send(*read)
+    pass_slowly(cluster, 10, 1_500, lambda: ticket in client.replies)
+    assert client.replies[ticket].startswith(TOO_MUCH)
+    cluster.release()
+    assert client.ask(*read).count(FIRST) == len(STREAMS)
