@@ -4,9 +4,13 @@ with a fault in its middle. It ends with every shard whole and all acknowledged 
 import pytest
 
 from quoit.cluster import membership
+from quoit.cluster.changes import BeginMerge, BeginSplit
 from quoit.cluster.membership import Request
 from quoit.cluster.messages import KEEPING_UP
 from quoit.cluster.state import REMOVED
+from quoit.gateways.admin.answers import Wrong
+from quoit.gateways.admin.leaving import check_decommission, check_remove
+from quoit.node.router import UNHEARD
 from quoit.quorum.core import SharedCore
 from tests.unit.cluster.site import Refused, Site
 from tests.unit.node.harness import Client
@@ -107,6 +111,24 @@ def test_a_refused_removal_recommends_only_what_can_work():
         with pytest.raises(Refused, match=r"1 of 3 voters.*restore a backup") as refused:
             site.command(action, "n3")
         assert "decommission" not in str(refused.value) and "add a node" not in str(refused.value)
+
+
+def test_a_refusal_during_a_split_or_merge_does_not_recommend_a_rescue():
+    site = Site(size=3)
+    member = site.cluster.members[1]
+    for change in (BeginSplit(0, 0), BeginMerge(2)):
+        site.wait(2)
+        member.cluster.propose(change, lambda outcome: None)
+        unheard = 0
+        for _ in range(100):
+            site.cluster.pass_ms(10)
+            for asked in site.cluster.members.values():
+                unheard += UNHEARD in asked.every_shard()
+                for check in (check_decommission, check_remove):
+                    with pytest.raises(Wrong) as refused:
+                        check(asked, site.state, site.state.node(3))
+                    assert b"add a node first" in refused.value.answer.body
+        assert unheard
 
 
 def test_a_removal_can_be_repeated_before_the_replicas_are_replaced():

@@ -17,6 +17,7 @@ from quoit.cluster.state import (
 )
 from quoit.gateways.admin.answers import Wrong, error
 from quoit.gateways.admin.health import CATCHING_UP, losses
+from quoit.node.router import UNHEARD
 
 __all__ = ["check_decommission", "check_drain", "check_remove"]
 
@@ -102,7 +103,11 @@ def _no_quorum(member: Member) -> str:
     status = member.status()
     # A node that is frozen or cut off keeps its connections.
     answering = [peer for peer in status.peers if peer.state == "live" or peer.returned]
-    short = next(iter(losses(msgspec.structs.replace(status, peers=answering)).values()), "")
+    lost = losses(msgspec.structs.replace(status, peers=answering))
+    if member.cluster.state.splits or member.cluster.state.merges:
+        # For a moment, this node does not know who has the slots that change hands.
+        lost.pop(UNHEARD, None)
+    short = next(iter(lost.values()), "")
     return short and f"{short}; {_how_to_recover(member)}"
 
 
