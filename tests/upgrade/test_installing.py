@@ -9,8 +9,10 @@ from urllib.request import urlopen
 
 import pytest
 
+import quoit
 from quoit.cli import ports
 from tests.real.nodes import PATIENCE_S, client_at, sure, until
+from tests.upgrade.releases import PROJECT, unpack
 
 pytestmark = [pytest.mark.real, pytest.mark.usefixtures("unused_ports")]
 
@@ -49,3 +51,31 @@ def test_a_node_loads_nothing_after_its_start(tmp_path):
         finally:
             node.terminate()
         assert [line for line in node.stdout if line.startswith("late:")] == []
+
+
+PROGRAM = """
+import os, sys
+sys.path.insert(0, os.path.abspath("installed"))
+from quoit import connect, once
+
+if sys.argv[1] == "early":
+    connect(sys.argv[2])
+os.replace("newer", "installed")
+connect(sys.argv[2]).incr("runs")
+"""
+
+
+def test_a_program_must_have_created_its_first_client_before_another_release_is_installed(tmp_path):
+    """This pins a limit of docs/how-to/upgrade.md."""
+    older, url = unpack("52d8a66b"), f"file:{tmp_path / 'data'}?idle_s=0"
+    with quoit.connect(url) as db:
+        db.ping()
+        for moment in ("early", "late"):
+            folder = tmp_path / moment
+            folder.mkdir()
+            (folder / "installed").symlink_to(older / "src")
+            (folder / "newer").symlink_to(PROJECT / "src")
+            command = [sys.executable, "-c", PROGRAM, moment, url]
+            ended = subprocess.run(command, cwd=folder, capture_output=True, check=False)
+            assert bool(ended.returncode) == (moment == "late"), ended.stderr
+            assert db.get("runs") == b"1"
