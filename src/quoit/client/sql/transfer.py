@@ -92,6 +92,7 @@ def _pieces(parts: Iterable[bytes]) -> Iterator[bytes]:
 
 def _append(client: redis.Redis, scratch: bytes, version: int, length: int, piece: bytes) -> int:
     """Add a piece to an upload that has this version and length. Returns its new version."""
+    key = scratch.decode(errors="backslashreplace")
     pages: list[Any] = []
     for at in range(0, len(piece), PAGE_BYTES):
         pages += [(length + at) // PAGE_BYTES, piece[at : at + PAGE_BYTES]]
@@ -104,7 +105,6 @@ def _append(client: redis.Redis, scratch: bytes, version: int, length: int, piec
     except NoPermissionError as error:
         # redis-py has added the command, with bytes of the database.
         reason = str(error).rpartition("of pipeline caused error: ")[2]
-        key = scratch.decode(errors="backslashreplace")
         error.args = (f"{reason}; an import or a large commit writes the temporary key {key}",)
         raise
     if isinstance(committed, Exception):
@@ -112,7 +112,24 @@ def _append(client: redis.Redis, scratch: bytes, version: int, length: int, piec
         raise committed
     if committed is None:
         raise TransferError("the upload has expired or was deleted, nothing was changed; try again")
-    return int(pulled[0])
+    version = int(pulled[0])
+    # PEXPIRE takes one version. Further ones come from a contract, which may have changed the bytes.
+    if pulled[1] != length + len(piece) or (
+        version != committed + 1 and not _has_pages(client, scratch, version, pages)
+    ):
+        raise TransferError(
+            f"a contract has altered the temporary key {key}, so the database was not changed; "
+            "let your contracts skip such keys"
+        )
+    return version
+
+
+def _has_pages(client: redis.Redis, scratch: bytes, version: int, pages: list[Any]) -> bool:
+    """Whether an upload has these pages, each of which follows its number."""
+    if not pages:
+        return True
+    stored = client.execute_command("SQL.READ", scratch, version, *pages[::2], **_RAW)
+    return list(stored) == [page.ljust(PAGE_BYTES, b"\0") for page in pages[1::2]]
 
 
 def download(

@@ -1,0 +1,70 @@
+"""A contract for `shop:*` leaves the database `shop` out, but matches the temporary key of its uploads."""
+
+import sqlite3
+
+import pytest
+import redis
+
+import quoit
+from quoit.client.sql import remote, transfer
+from quoit.sql import Connection
+from tests.sql.conftest import Connect, column
+
+
+@pytest.fixture(autouse=True)
+def small_uploads(monkeypatch: pytest.MonkeyPatch, con: Connection) -> None:
+    """Each commit after the creation of the table is an upload in several pieces."""
+    monkeypatch.setattr(remote, "SQL_PAGES_MAX", 0)
+    monkeypatch.setattr(transfer, "PIECE_BYTES", 2 * transfer.PAGE_BYTES)
+
+
+def load(db: redis.Redis, body: str) -> None:
+    db.function_load(
+        "#!lua name=shop\nredis.register_contract{name='all', keys='shop:*', "
+        f"callback=function(key, old, new) if new then {body} end end}}"
+    )
+
+
+@pytest.mark.parametrize(
+    "value", ["new:lower()", "new:sub(1, 5000)", "new .. '!'", "(new:gsub('Ada', '***'))"]
+)
+def test_an_upload_that_a_contract_has_changed_does_not_replace_the_database(
+    db: redis.Redis, con: Connection, value: str
+) -> None:
+    before = db.get("shop")
+    load(db, f"redis.call('SET', key, {value})")
+    with pytest.raises(sqlite3.OperationalError, match=r"a contract .* shop:upload:"), con:
+        con.execute("insert into t values ('Ada')")
+    assert db.get("shop") == before
+    assert db.keys() == [b"shop"]
+
+
+@pytest.mark.parametrize("length", [0, 100, 8192, 9000])
+@pytest.mark.parametrize("words", ["'EXPIRE', key, 3600", "'SET', key, new", "'INCR', 'writes'"])
+def test_a_contract_that_keeps_the_bytes_does_not_stop_an_upload(
+    url: str, db: redis.Redis, words: str, length: int
+) -> None:
+    load(db, f"redis.call({words})")
+    data, client = b"\xff" * length, quoit.connect(url, decode_responses=True)
+    assert transfer.upload(client, "shop", transfer.ANY_VERSION, [data])
+    assert (db.get("shop"), db.ttl("shop")) == (data, -1)
+
+
+def test_a_contract_can_refuse_an_upload(db: redis.Redis, con: Connection) -> None:
+    load(db, "return redis.error_reply('REFUSED no number')")
+    with pytest.raises(sqlite3.OperationalError, match="REFUSED no number"), con:
+        con.execute("insert into t values (1)")
+
+
+def test_a_contract_takes_an_upload_for_a_new_key(db: redis.Redis, con: Connection) -> None:
+    load(db, "if not old then redis.call('INCR', 'created') end")
+    with con:
+        con.execute("insert into t values (1)")
+    assert db.get("created") == b"1"
+
+
+def test_a_contract_can_skip_uploads(db: redis.Redis, con: Connection, process: Connect) -> None:
+    load(db, "if key:find('^shop:upload:') then return end redis.call('SET', key, new:lower())")
+    with con:
+        con.execute("insert into t values ('Ada')")
+    assert column(process()) == ["Ada"]
