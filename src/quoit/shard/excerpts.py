@@ -47,6 +47,8 @@ _WORDS_MAX = 32
 """A key is lent whole if such commands have more words for it, because each could take a round trip."""
 _LIST_PART = 16
 """A list gets an excerpt at this part of the usual size, because that seldom takes a further round trip."""
+_REPLY_BYTES = 4 << 20
+"""A reply with so many bytes gets no further page. The commands read ahead, and may not need the rest."""
 
 _encode = msgspec.msgpack.Encoder().encode
 _decode_pages = msgspec.msgpack.Decoder(list[bytes | None] | None).decode
@@ -121,12 +123,15 @@ def _pages(view: View, args: list[bytes], context: Context) -> bytes:
         size += len(pages[-1] or b"")
         if size > limits.LENT_BYTES_MAX:
             raise CommandError(TOO_MUCH_LENT)
+        if size >= _REPLY_BYTES:
+            break
     return _encode(pages)
 
 
 PAGES = INTERNAL[b"PAGES"] = Spec(name="PAGES", arity=-4, handler=_pages)
-"""An internal command: PAGES key version address.... It returns these pages, or nil if the key has another
-version. It ignores locks and expiry times. Releases up to 52d8a66b refuse it."""
+"""An internal command: PAGES key version address.... It returns these pages, or the first ones if they are
+large, or nil if the key has another version. It ignores locks and expiry times. Releases up to 52d8a66b
+refuse it."""
 
 
 # The side of the node that runs the commands
@@ -164,13 +169,16 @@ class Excerpts:
             prefix = generation_prefix(physical, generation_of(raw))
             self.lent[prefix] = _Excerpt(*split_physical(physical), version_of(raw), records)
 
+    def lacks(self, address: bytes) -> bool:
+        """Whether this page belongs to an excerpt and has not been fetched."""
+        return address[:GENERATION_BYTES] in self.lent and address not in self._known
+
     def require(self, addresses: list[bytes]) -> None:
         """Raise KeyElsewhere if an excerpt lacks any of these pages, which belong to one collection."""
-        if addresses and addresses[0][:GENERATION_BYTES] in self.lent:
-            missing = [address for address in addresses if address not in self._known]
-            if missing:
-                self.missing = missing
-                raise KeyElsewhere([])
+        missing = list(filter(self.lacks, addresses))
+        if missing:
+            self.missing = missing
+            raise KeyElsewhere([])
 
     def require_all(self, prefix: bytes) -> None:
         """Raise KeyElsewhere if the pages with this prefix belong to an excerpt."""
@@ -199,6 +207,7 @@ class Excerpts:
         pages, addresses, self.missing = _decode_pages(reply), self.missing or [], None
         if pages is None:
             return False
+        addresses = addresses[: len(pages)]
         for address, page in zip(addresses, pages, strict=True):
             if page is not None:
                 self.lent[address[:GENERATION_BYTES]].records.append((address, page))

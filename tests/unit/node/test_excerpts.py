@@ -266,3 +266,20 @@ def test_slow_commands_do_not_run_again_for_each_page(cluster, keys, monkeypatch
     reads = HeldReads(cluster, b"PAGES")
     reply = client.transact(f"INCR {keys[0]}", f"LINDEX {keys[1]} 10")
     assert not reads.held and JOBS[10] in reply
+
+
+@pytest.mark.parametrize("read", ["XREAD COUNT 2", "XREADGROUP GROUP g c COUNT 2"])
+def test_a_small_entry_can_be_read_before_many_large_ones(monkeypatch, read):
+    monkeypatch.setattr(limits, "LENT_BYTES_MAX", 6_000_000)
+    cluster = Cluster(size=1, shards=2)
+    client, keys = Client(cluster, 1), [key_in(cluster, shard) for shard in (0, 1)]
+    values = [b"small", *[bytes([letter]) * 700_000 for letter in b"abcdefghijkl"]]
+    for key in keys:
+        client.ask("XGROUP", "CREATE", key, "g", "0", "MKSTREAM")
+    for value in values:
+        client.ask("XADD", keys[0], "1-*", "a", value)
+    after = ">" if "GROUP" in read else "0"
+    reply = client.ask(*read.split(), "STREAMS", *keys, after, after)
+    assert [value in reply for value in values[:3]] == [True, True, False]
+    reply = client.ask("XREAD", "COUNT", "8", "STREAMS", *keys, "0", "0")
+    assert [value in reply for value in values] == [True] * 8 + [False] * 5
