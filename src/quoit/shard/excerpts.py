@@ -47,6 +47,8 @@ _WORDS_MAX = 32
 """A key is lent whole if such commands have more words for it, because each could take a round trip."""
 _LIST_PART = 16
 """A list gets an excerpt at this part of the usual size, because that seldom takes a further round trip."""
+_QUICK_COMMANDS = 256
+"""So many commands can run again without a noticeable delay, unless they are scripts."""
 _REPLY_BYTES = 4 << 20
 """A reply with so many bytes gets no further page. The commands read ahead, and may not need the rest."""
 
@@ -168,6 +170,29 @@ class Excerpts:
         for physical, raw in map(records.__getitem__, places):
             prefix = generation_prefix(physical, generation_of(raw))
             self.lent[prefix] = _Excerpt(*split_physical(physical), version_of(raw), records)
+
+    def rehearsal(self, transaction: Transaction) -> Transaction | None:
+        """The commands that should run first, without effects, to find the missing pages. Otherwise a slow
+        transaction would run again, and could be committed long after its client has got UNKNOWN. None if
+        the transaction is quick, or these commands are not."""
+        commands = transaction.commands
+        if not self.lent or not (
+            len(commands) > _QUICK_COMMANDS
+            or any(spec.name in _RUN_SCRIPTS for _, spec, _ in commands)
+        ):
+            return None
+        keys = {(one.db, one.key) for one in self.lent.values()} & {
+            (db, key)
+            for db, spec, args in commands
+            if spec.name in _NEED_FEW_PAGES
+            for key in keys_of(spec, args)
+        }
+        some = [
+            (db, spec, args)
+            for db, spec, args in (commands if keys else ())
+            if any((db, key) in keys for key in keys_of(spec, args))
+        ]
+        return Transaction({}, some) if 0 < len(some) <= _QUICK_COMMANDS else None
 
     def lacks(self, address: bytes) -> bool:
         """Whether this page belongs to an excerpt and has not been fetched."""

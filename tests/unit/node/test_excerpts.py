@@ -2,9 +2,11 @@
 
 import random
 
+import msgspec
 import pytest
 
 from quoit.base import limits
+from quoit.data.table import COMMANDS
 from quoit.node.services.participant import Granted
 from tests.unit.node.harness import Client, Cluster
 from tests.unit.node.held_letters import HeldLetters, HeldReads, another_leaders_shard, key_in
@@ -283,3 +285,39 @@ def test_a_small_entry_can_be_read_before_many_large_ones(monkeypatch, read):
     assert [value in reply for value in values[:3]] == [True, True, False]
     reply = client.ask("XREAD", "COUNT", "8", "STREAMS", *keys, "0", "0")
     assert [value in reply for value in values] == [True] * 8 + [False] * 5
+
+
+@pytest.fixture
+def runs(monkeypatch):
+    """Each run of STRLEN is added to this list."""
+    runs, spec = [], COMMANDS[b"STRLEN"]
+
+    def run(view, args, context):
+        runs.append(args)
+        return spec.handler(view, args, context)
+
+    monkeypatch.setitem(COMMANDS, b"STRLEN", msgspec.structs.replace(spec, handler=run))
+    return runs
+
+
+@pytest.mark.usefixtures("little_room")
+@pytest.mark.parametrize(
+    "lines", [["EVAL return(redis.call('STRLEN',KEYS[1])) 1 {}"], ["STRLEN {}", *["INCR {}"] * 300]]
+)
+def test_scripts_and_long_transactions_run_once_if_pages_are_missing(cluster, keys, runs, lines):
+    """Two runs of three seconds would be committed well after the client has got UNKNOWN."""
+    client, (queue, other) = Client(cluster, cluster.leader()), keys
+    client.ask("RPUSH", queue, *JOBS)
+    last = f"LPUSH {queue} a b c", f"LINDEX {queue} 13", f"LPOP {queue} 6"
+    reply = client.transact(*[line.format(other) for line in lines], *last)
+    assert JOBS[10] in reply and reply.endswith(JOBS[2] + b"\r\n")
+    assert len(runs) == 1
+    assert client.ask("LLEN", queue) == b":27\r\n"
+
+
+def test_all_commands_run_again_if_hundreds_use_the_excerpt(cluster, keys, runs):
+    client, (queue, other) = Client(cluster, cluster.leader()), keys
+    client.ask("RPUSH", queue, *JOBS)
+    pushes = [f"RPUSH {queue} a"] * 300
+    assert JOBS[10] in client.transact(f"STRLEN {other}", *pushes, f"LINDEX {queue} 10")
+    assert len(runs) == 2
