@@ -1,0 +1,29 @@
+"""A slow script that runs again can take longer than a node waits for it (docs/how-to/errors.md)."""
+
+import msgspec
+import pytest
+
+from quoit.base import limits
+from quoit.data.table import COMMANDS
+from tests.unit.node.harness import Client, Cluster
+from tests.unit.node.held_letters import key_in
+
+SCRIPT = "redis.call('STRLEN', KEYS[1]) return redis.call('INCR', KEYS[2] or ARGV[1])"
+
+
+@pytest.mark.parametrize(("named", "is_late"), [("2", False), ("1", True)])
+def test_a_slow_script_is_committed_late_unless_it_names_its_keys(monkeypatch, named, is_late):
+    cluster = Cluster(size=1, shards=2)
+    client, spec = Client(cluster, 1), COMMANDS[b"STRLEN"]
+
+    def slowly(view, args, context):
+        cluster.clock.us += 3_800_000
+        return spec.handler(view, args, context)
+
+    monkeypatch.setitem(COMMANDS, b"STRLEN", msgspec.structs.replace(spec, handler=slowly))
+    began_us = cluster.clock.us
+    client.ask("EVAL", SCRIPT, named, key_in(cluster, 0), key_in(cluster, 1))
+    cluster.pass_ms(50)
+    assert client.replies[client.ticket] == b":1\r\n"
+    # A node that had forwarded it would have answered UNKNOWN after COMMAND_US.
+    assert (cluster.clock.us - began_us > limits.COMMAND_US + 1_000_000) == is_late
