@@ -149,6 +149,7 @@ def _repair(
     from quoit.runtime.disk import PatientDisk, RealDisk
     from quoit.runtime.manifest import check_manifest
     from quoit.runtime.nodes_file import config_of, read_view
+    from quoit.runtime.partial_flush import missing_index
     from quoit.runtime.quarantine import lacks_salvaged_data
     from quoit.runtime.record_file import RECORD_FILE
     from quoit.runtime.spares import SparedEngine
@@ -185,12 +186,15 @@ def _repair(
             disk = RealDisk(str(data))
             # RocksDB begins a new manifest, which needs its spare copy.
             with closing(SparedEngine(str(data), disk.free_bytes)) as engine:
+                missing = missing_index(engine) if read_data or accept_loss else {}
                 log, recovery = open_log(
                     PatientDisk(str(directory / "log")), config, engine,
                     str(directory), has_run=may_exist(directory / RECORD_FILE.name),
                     accept_loss=accept_loss, bridged=None if stop_at_gap else bridged,
                 )  # fmt: skip
                 log.close()
+            if missing:
+                _complete_index(data, missing)
         except (QuoitError, OSError) as error:
             if kept is None:
                 raise
@@ -219,6 +223,24 @@ def _repair(
     if kept is not None:
         shutil.rmtree(kept)
     return text
+
+
+def _complete_index(data: Path, missing: dict[bytes, bytes | None]) -> None:
+    """Add entries to the expiry index. A failure is only a warning, because the log is already repaired, and
+    a second run could not name the values that are in doubt."""
+    from quoit.runtime.disk import RealDisk
+    from quoit.runtime.spares import SparedEngine
+
+    try:
+        with closing(SparedEngine(str(data), RealDisk(str(data)).free_bytes)) as engine:
+            engine.fill(missing)
+            engine.flush()
+    except (QuoitError, OSError) as error:
+        print(
+            f"quoit: warning: the expiry index could not be completed ({error}), so some expired keys may "
+            "stay on the disk until they are read; to try again, run this command with --read-data",
+            file=sys.stderr,
+        )
 
 
 def _where(kept: Path | None) -> str:

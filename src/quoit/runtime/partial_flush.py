@@ -4,21 +4,26 @@ A large flush writes several tables, and only the last one has the shards' state
 (storage/buffered.py). After a crash in between, the log completes the data. But a copy of a running store
 can have the first tables together with an older log. Then some keys have a greater version than any write
 counter that the state records and the log know.
+
+Even a complete flush has a part of later writes: their changes of the expiry index, which leave the buffer
+whenever the node looks for expired keys.
 """
 
 from collections.abc import Iterable
+from contextlib import suppress
 
+from quoit.base.errors import EngineDamaged
 from quoit.base.ids import Slot
 from quoit.base.slots import META_DB
-from quoit.data.effects import decode_effects
+from quoit.data.effects import decode_effects, index_keys
 from quoit.data.keys import MAIN, position_of
 from quoit.data.record import version_of
 from quoit.placement.shard_map import ShardRange
 from quoit.quorum.agreement import EFFECTS, TAKE, Entry
 from quoit.shard.state import ShardState, decode_state, state_key
-from quoit.storage.api import Recovery
+from quoit.storage.api import Engine, Recovery
 
-__all__ = ["Versions"]
+__all__ = ["Versions", "missing_index"]
 
 _STATES_LOW, _STATES_HIGH = state_key(0), state_key((1 << 32) - 1)
 _KEYS_HIGH = MAIN + bytes([META_DB])
@@ -65,6 +70,18 @@ class Versions:
 
     def _exceeds(self, low: Slot, high: Slot, seq: int) -> bool:
         return any(self._newest.get(slot, 0) > seq for slot in range(low, high + 1))
+
+
+def missing_index(engine: Engine) -> dict[bytes, bytes | None]:
+    """The entries that the expiry index lacks. Without them, only a read would delete these keys. The search
+    ends at a bad block, which must not prevent the repair of a log."""
+    missing = {}
+    with suppress(EngineDamaged):
+        for key, raw in engine.scan(MAIN, _KEYS_HIGH):
+            for entry, what in index_keys({key: raw}).items():
+                if engine.get(entry) is None:
+                    missing[entry] = what
+    return missing
 
 
 def _last_seq(entries: list[Entry]) -> int:
