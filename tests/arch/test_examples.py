@@ -7,6 +7,7 @@ import sys
 import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 from fastapi.testclient import TestClient
@@ -84,7 +85,10 @@ def test_a_sale_does_not_overwrite_a_delivery(
         if db.delete("shelf"):
             db.set("stock", 2)
 
-    monkeypatch.setattr(time, "sleep", end_sale)
+    # Only the lock's pauses may end the sale, and not those of other threads.
+    monkeypatch.setattr(
+        "redis.lock.mod_time", SimpleNamespace(sleep=end_sale, monotonic=time.monotonic)
+    )
     shop.put("/stock", params={"pieces": 100})
     end_sale()
     assert db.get("stock") == b"100"
