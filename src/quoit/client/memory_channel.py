@@ -56,6 +56,8 @@ class Channel:
     reason  why the store closed the connection, if it said so
     left    an exception of the program has ended a transaction in its middle
     outer   the exception that the program was handling when the transaction began (its id)
+    first_db  the database in which the latest command, pipeline or transaction began
+    is_cut  whether the store has closed the connection, or raised an exception, while it ran that
     user    the thread that has sent a command and not put the connection back, or 0
     owes    the number of replies that nobody has read. Without a cache, only the next one counts, because the
             pool notices the others
@@ -73,6 +75,8 @@ class Channel:
         self.reason = ""
         self.left = False
         self.outer = 0
+        self.first_db = 0
+        self.is_cut = False
         self.user = 0
         self.owes = 0
         self.listens = False
@@ -91,7 +95,18 @@ class Channel:
         self.owes = owed
         if not self.in_transaction():
             self.outer = id(sys.exc_info()[1])
-        return self.store.feed(self.served, data) or not self.ready or self.in_transaction()
+            if not self.is_cut:
+                self.first_db = self.served.session.db
+        self.is_cut = True
+        has_run = self.store.feed(self.served, data)
+        self.is_cut = self.pipe.closed
+        return has_run or not self.ready or self.in_transaction()
+
+    def lasting_db(self) -> int:
+        """The database for the next connection. The SELECT of an unfinished pipeline or transaction does not
+        count, because the program may have meant to return at its end."""
+        is_unfinished = self.is_cut or self.served.is_waiting or self.in_transaction()
+        return self.first_db if is_unfinished else self.served.session.db
 
     def is_subscriber(self) -> bool:
         """Whether the client has ever subscribed. One thread may then send while another one reads."""
@@ -287,7 +302,7 @@ class Common:
         """Let the next connection use the database that the client has selected on this one, as in
         careful.py. Also remember whether a transaction ends with this one."""
         if channel is not None and channel.ready:
-            self.db = channel.served.session.db
+            self.db = channel.lasting_db()
             self._was_bound = channel.in_transaction() and not channel.pipe.closed
 
     def _check_transaction(self) -> None:

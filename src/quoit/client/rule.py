@@ -339,6 +339,8 @@ class Rule(_Connection):
         """Follow the database after a reply or an error that causes no repetition."""
         if (selection := self._selection) is not None and not self._logs_in:
             selection.heard(reply, unread)
+            if selection.will_last and not (self._bound or unread):
+                self.db, selection.will_last = selection.db, False
             if selection.is_back(self.db):
                 self._selection = None
 
@@ -348,7 +350,9 @@ class Rule(_Connection):
         if self._selection is None or self.numbers.doubt is None:
             self._selection = None
             return None
-        self._selection = selection = Selection(self._selection.db)
+        self._selection = selection = Selection(
+            self._selection.db, will_last=self._selection.will_last
+        )
         if selection.is_back(self.db):
             return None
         return self.pack_commands([("SELECT", selection.db)])
@@ -434,7 +438,7 @@ class Rule(_Connection):
         if not self._bound:
             self._pooled = self._stopped = False
             self._outer = id(sys.exc_info()[1])
-        if self._selection is not None or (self._multi and words[0] == "SELECT"):
+        if self._selection is not None or (self._bound and words[0] == "SELECT"):
             self._follow_db().name_last(words)
         match words[0]:
             case "WATCH":
@@ -449,8 +453,11 @@ class Rule(_Connection):
                 self._bound = self._multi = False
                 self.db = 0
             case "SELECT" if not self._multi and len(words) == 2:
-                # redis-py selects this database when it connects again.
-                self.db = words[1]
+                if self._bound:
+                    self._follow_db().will_last = True
+                else:
+                    # redis-py selects this database when it connects again.
+                    self.db = words[1]
             case listening if listening in LISTENING:
                 self._listen()
 

@@ -32,12 +32,15 @@ class Selection:
     """The database of one connection.
 
     db        where it was when it last had all its replies. A repetition has to begin there
+    will_last  whether a single SELECT has followed a WATCH. New connections will open where that transaction
+              ends. If it gets lost instead, the program begins it again in the earlier database
     _latest   where it was at the latest reply
     _sent     for each of the newest commands without a reply, its words if it changes the connection, or ()
     _queued   the same for the last commands that wait for EXEC
     """
 
-    def __init__(self, db: Any) -> None:
+    def __init__(self, db: Any, *, will_last: bool = False) -> None:
+        self.will_last = will_last
         self.db = self._latest = db or 0
         self._sent: deque[tuple[Any, ...]] = deque()
         self._queued: list[tuple[Any, ...]] = []
@@ -77,5 +80,5 @@ class Selection:
             self._latest = words[-1] if words[0] == "SELECT" else 0
 
     def is_back(self, db: Any) -> bool:
-        """Whether the connection is in `db`, and no command that was sent can change that."""
-        return not (self._sent or self._queued) and is_same_db(self.db, db)
+        """Whether the connection is in `db`, and there is nothing left to follow."""
+        return not (self._sent or self._queued or self.will_last) and is_same_db(self.db, db)

@@ -1,0 +1,97 @@
+"""A pipeline that visits another database must not leave the pool's later commands there (errors.md)."""
+
+import asyncio
+from uuid import uuid4
+
+import pytest
+import redis
+
+import quoit
+from quoit.client.store import store_named
+from tests.client.test_numbers import db, losses
+from tests.client.test_select_in_pipelines import cluster
+
+__all__ = ["cluster", "db", "losses"]
+
+
+def _close_connections(db):
+    db.close() if isinstance(db, redis.Redis) else db.aclose()
+
+
+def _visit(db, meanwhile=lambda: None, home=0):
+    with db.pipeline() as pipe:
+        pipe.watch("a")
+        pipe.select(1)
+        meanwhile()
+        pipe.multi()
+        return pipe.incr("n").select(home).execute()[0]
+
+
+@pytest.mark.parametrize("lost", [0, 1, 2])
+@pytest.mark.parametrize("home", [0, 2])
+def test_a_watching_pipeline_returns_for_good(cluster, db, losses, lost, home):
+    db.select(home)
+    assert _visit(db, lambda: setattr(losses, "left", lost), home) == 1
+    _close_connections(db)
+    assert (db.client_info()["db"], cluster.client(db=1).get("n")) == (home, b"1")
+
+
+def test_a_watching_pipeline_returns_for_good_at_its_second_attempt(cluster, db):
+    with pytest.raises(redis.WatchError):
+        _visit(db, lambda: cluster.client().set("a", 1))
+    _visit(db)
+    _close_connections(db)
+    assert db.client_info()["db"] == 0
+
+
+def test_a_lost_transaction_loses_its_select(db):
+    with pytest.raises(redis.WatchError):
+        _visit(db, lambda: _close_connections(db))
+    assert db.client_info()["db"] == 0
+
+
+def test_a_select_after_watch_lasts_once_its_transaction_has_ended(db):
+    with db.pipeline() as pipe:
+        pipe.watch("a")
+        pipe.select(1)
+    _close_connections(db)
+    assert db.client_info()["db"] == 1
+
+
+@pytest.mark.parametrize("crashes", [False, True])
+def test_a_lost_transaction_in_memory_loses_its_select(connect, crashes):
+    name = uuid4().hex
+    db = connect(f"memory:{name}")
+
+    def lose():
+        store_named(name).crash(RecursionError()) if crashes else _close_connections(db)
+
+    with pytest.raises(redis.WatchError):
+        _visit(db, lose)
+    assert db.client_info()["db"] == 0
+
+
+def test_a_pipeline_in_memory_that_is_cut_off_loses_its_select(connect):
+    db = connect(f"memory:{uuid4().hex}")
+    db.select(2)
+    with pytest.raises(quoit.OutcomeUnknown):
+        db.pipeline(transaction=False).select(1).set("k", bytes(17 << 20)).select(2).execute()
+    assert db.client_info()["db"] == 2
+
+
+def test_a_cancelled_pipeline_in_memory_loses_its_select():
+    async def main():
+        url = f"memory:{uuid4().hex}"
+        async with quoit.connect_async(url) as db, quoit.connect_async(url) as other:
+            pipe = db.pipeline(transaction=False).select(1).blpop("jobs", 0)
+            for _ in range(5000):
+                pipe.get("k")
+            task = asyncio.create_task(pipe.select(0).execute())
+            while not (task.done() or (await other.info("clients"))["blocked_clients"]):
+                await asyncio.sleep(0.001)
+            task.cancel()
+            with pytest.raises(asyncio.CancelledError):
+                await task
+            assert (await db.client_info())["db"] == 0
+
+    asyncio.run(main())
