@@ -71,10 +71,16 @@ class Fetching:
         are_few = len(excerpts.lent) <= _COPIES_FOR_SEARCH_MAX
         return excerpts.missing is None and are_few and not self._is_huge()
 
-    def should_copy(self, now_us: int) -> bool:
-        """Whether a copy would probably take less time than the pages have taken so far."""
+    def should_copy(self, now_us: int, crowd: int = 1) -> bool:
+        """Whether a copy would probably take less time than the pages have taken so far. If a `crowd` of reads
+        is under way, they may be slow because they wait for each other, and then all of them would copy."""
         affordable = (now_us - self._since_us) * limits.COPIED_BYTES_PER_US
-        return 0 < sum(self._sizes) <= min(affordable, limits.LENT_BYTES_MAX // 2)
+        return 0 < sum(self._sizes) * crowd <= min(affordable, limits.LENT_BYTES_MAX // 2)
+
+    def should_read_whole(self, now_us: int, crowd: int) -> bool:
+        """Whether a read should stop fetching pages. It holds no locks, so in a crowd it can take longer."""
+        is_late = now_us >= self.until_us and crowd == 1
+        return is_late or self.should_copy(now_us, crowd)
 
     def note_too_large(self) -> None:
         """A shard has refused a copy, because a collection is much larger than it seemed."""

@@ -110,6 +110,11 @@ class Moments:
             item = Item(waiting, number, INTERNAL[args[0]], args, db, 2)
             self._dispatcher.dispatch(shard, item, False)
 
+    def crowd(self) -> int:
+        """About how many reads are under way, but at least 1."""
+        rounds = self._next_pipeline - _FIRST_PIPELINE - len(self.idle)
+        return max(1, rounds + len(self._paused))
+
     def take_seed(self) -> int:
         """A new `Transaction.seed`. Without one, all reads of a millisecond would draw the same members."""
         self._seeds += 1
@@ -288,7 +293,7 @@ class _Read:
         requests = fetching.page_requests(self.borrowed.excerpts, now_us)
         if not requests:
             self._read_whole()
-        elif now_us >= fetching.until_us or fetching.should_copy(now_us):
+        elif fetching.should_read_whole(now_us, self.moments.crowd()):
             self._read_whole(is_late=True)
         else:
             self.moments.ask(requests, partial(self._fetched, fetching))
@@ -302,7 +307,7 @@ class _Read:
             self.ask(SHOW)
         elif fetching.add_pages(self.borrowed.excerpts, replies):
             self.moments.run_soon(self._complete)
-        elif fetching.should_copy(self.dispatcher.clock.now_us()):
+        elif fetching.should_copy(self.dispatcher.clock.now_us(), self.moments.crowd()):
             self._read_whole(is_late=True)
         else:
             self._read_again()

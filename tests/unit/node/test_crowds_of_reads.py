@@ -1,6 +1,9 @@
-"""Pins a limit of limits.md: nothing bounds how many late reads on several shards copy at once."""
+"""Reads on several shards that are slow because there are many must not all copy their collections."""
+
+import pytest
 
 from quoit.base import limits
+from quoit.node.moment import _Read
 from tests.unit.node.harness import Client
 from tests.unit.node.held_letters import HeldReads
 from tests.unit.node.test_excerpts import JOBS, cluster, keys
@@ -8,14 +11,19 @@ from tests.unit.node.test_excerpts import JOBS, cluster, keys
 __all__ = ["cluster", "keys"]
 
 
-def test_all_late_reads_copy_their_collection_at_the_same_time(cluster, keys, monkeypatch):
+@pytest.mark.parametrize("delay_ms", [50, 600])
+def test_a_slow_crowd_goes_on_fetching_pages(cluster, keys, monkeypatch, delay_ms):
+    monkeypatch.setattr(limits, "LENT_BYTES_MAX", 6 * sum(map(len, JOBS)))
     clients = [Client(cluster, cluster.leader()) for _ in range(20)]
     clients[0].ask("RPUSH", keys[1], *JOBS)
-    lines = f"LLEN {keys[0]}", f"LINDEX {keys[1]} 10"
-    copies = HeldReads(cluster, b"SHOW")
-    assert JOBS[10] in clients[0].transact(*lines)
-    monkeypatch.setattr(limits, "FETCH_US_MAX", 0)
-    assert [client.transact(*lines) for client in clients] == [None] * len(clients)
-    copies.release()
+    pages = HeldReads(cluster, b"PAGES")
+    for client in clients:
+        client.transact(f"LLEN {keys[0]}", f"LINDEX {keys[1]} 10", f"LINDEX {keys[1]} 20")
+    cluster.pass_ms(delay_ms)
+    assert not any(client.ticket in client.replies for client in clients)
+    copies = []
+    monkeypatch.setattr(_Read, "_read_whole", lambda read, **why: copies.append(read))
+    pages.release()
     cluster.pass_ms(100)
-    assert all(JOBS[10] in client.replies[client.ticket] for client in clients)
+    assert not copies
+    assert all(JOBS[20] in client.replies[client.ticket] for client in clients)
