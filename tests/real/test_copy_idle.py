@@ -122,3 +122,20 @@ def test_a_write_to_another_database_of_a_replica_does_not_count(old, unusual, c
     write()
     write()
     assert bool(writes_seen(unusual, lambda db, key: db in copied, write)) == counts
+
+
+def test_a_copy_ends_although_another_database_is_flushed_during_each_pass(old, new, monkeypatch):
+    take, flushes = Listener.take, 0
+
+    def take_after_flush(stream):
+        nonlocal flushes
+        flushes += 1
+        assert flushes < 20, "the copy does not end"
+        old.play("SELECT 1 | SET cached 1 | FLUSHDB")
+        stream.catch_up()
+        return take(stream)
+
+    old.play("SET session a")
+    monkeypatch.setattr(Listener, "take", take_after_flush)
+    assert copy(f"{old.url}/0", new.url, "--until-idle", "0") == 0
+    assert new.call("GET", "session") == b"a"

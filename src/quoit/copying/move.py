@@ -266,14 +266,16 @@ class _Work:
         """Copy everything and then what changes, until the operator cuts over. Compare at the end."""
         self._copier.follows = True
         self.copy(changes)
-        libraries_s, writes = 0.0, 0
+        libraries_s, writes, is_complete = 0.0, 0, True
         while True:
             tally = Tally()
-            while not self._round(changes, tally):
+            # A client may flush some database during every pass, so the operator is asked after each one.
+            if not (is_complete and self._round(changes, tally)):
                 self._operator.say(
                     "the source was flushed, or changes were missed; passing over all keys"
                 )
                 tally.written += self.copy(changes)
+                is_complete = self._round(changes, tally)
             if time.monotonic() >= libraries_s:
                 self._copier.libraries(tally)
                 libraries_s = time.monotonic() + _LIBRARIES_S
