@@ -858,3 +858,16 @@ def test_a_user_without_a_home_is_told_how_to_place_the_state_file(tmp_path, mon
     monkeypatch.setattr("pwd.getpwuid", {}.__getitem__)
     assert copy(f"file:{tmp_path}/old", f"file:{tmp_path}/new") == 2
     assert "XDG_STATE_HOME" in capsys.readouterr().err
+
+
+def test_a_copy_names_the_databases_that_the_address_of_its_target_leaves_out(old, new, capsys):
+    def said(source, target):
+        assert copy(source, target) == 0
+        return capsys.readouterr().err
+
+    old.play("SET session a")
+    assert "warning" not in said(old.url, f"{new.url}&db=0")
+    old.play("SELECT 1 | RPUSH jobs a | SELECT 3 | SET result a")
+    assert "other databases (1, 3)" in said(old.url, f"{new.url}&db=0")
+    assert "warning" not in said(f"{old.url}/0", f"{new.url}&db=0")
+    assert "warning" not in said(old.url, new.url)

@@ -11,7 +11,7 @@ from typing import Protocol
 from quoit.base.limits import COPY_CHANGED_KEYS_MAX
 from quoit.copying.changes import Changes
 from quoit.copying.copier import CONFLICT, Copier, Options, Tally, patiently
-from quoit.copying.errors import Denied, Refused, Unsuitable
+from quoit.copying.errors import Denied, Refused, Unreachable, Unsuitable
 from quoit.copying.ledger import Ledger
 from quoit.copying.notifications import SETTING, Notifications, restore_setting
 from quoit.copying.replication import Replication
@@ -61,6 +61,7 @@ def move(
         patiently(store.greet)
     patiently(partial(_check, source, target))
     patiently(partial(_check_rights, source, options.pattern))
+    _warn_of_other_databases(source, target, operator)
     job = [source.name, source.db, target.name, target.db, options.pattern, only_check]
     ledger = Ledger(state, repr(job))
     is_done = only_check
@@ -97,6 +98,21 @@ def _with_losses(tally: Tally, source: Store, operator: Operator) -> Tally:
             "lack the master's latest writes"
         )
     return tally
+
+
+def _warn_of_other_databases(source: Store, target: Store, operator: Operator) -> None:
+    """A node prints its address with /0, so a number on the target alone may not be meant as a choice."""
+    if source.db is not None or target.db is None:
+        return
+    try:
+        others = sorted(source.sizes().keys() - {target.db})
+    except (Denied, Refused, Unreachable):
+        return  # A copy of one database needs no access to the others.
+    if others:
+        operator.say(
+            f"warning: the target's address names database {target.db}, so the source's keys in other "
+            f"databases ({', '.join(map(str, others))}) are left out. To include them, remove that number"
+        )
 
 
 def _warn_of_contracts(copier: Copier, operator: Operator) -> None:
