@@ -871,3 +871,13 @@ def test_a_copy_names_the_databases_that_the_address_of_its_target_leaves_out(ol
     assert "other databases (1, 3)" in said(old.url, f"{new.url}&db=0")
     assert "warning" not in said(f"{old.url}/0", f"{new.url}&db=0")
     assert "warning" not in said(old.url, new.url)
+
+
+def test_a_subscriber_of_expiries_also_hears_of_writes_while_a_copy_follows(old, new, follow):
+    """move-from-redis.md states this limit."""
+    new.call("CONFIG", "SET", SETTING, "Ex")
+    with new.client().pubsub() as events:
+        events.psubscribe("__keyevent@0__:*")
+        assert events.get_message(timeout=PATIENCE_S)["type"] == "psubscribe"
+        follow(new.url, old.url, lambda: new.play("SET order 1"))
+        assert events.get_message(timeout=PATIENCE_S)["channel"] == b"__keyevent@0__:set"

@@ -9,6 +9,8 @@ import redis
 
 from quoit.cli.copy import _Operator
 from quoit.copying.changes import Listener
+from quoit.copying.ledger import Ledger
+from quoit.copying.notifications import Notifications
 from quoit.copying.replication import Replication
 from quoit.copying.store import Store
 from tests.real.nodes import sure, until
@@ -139,3 +141,18 @@ def test_a_copy_ends_although_another_database_is_flushed_during_each_pass(old, 
     monkeypatch.setattr(Listener, "take", take_after_flush)
     assert copy(f"{old.url}/0", new.url, "--until-idle", "0") == 0
     assert new.call("GET", "session") == b"a"
+
+
+def test_the_notifications_of_redis_miss_the_progress_of_a_consumer(old, state):
+    """move-from-redis.md states this limit."""
+    old.play("XADD jobs 1-1 a 1 | XGROUP CREATE jobs g 0 | XGROUP CREATECONSUMER jobs g ann")
+    ledger = Ledger(state, "job")
+    with (
+        closing(Store(old.url, "source")) as store,
+        closing(Notifications(store, lambda db, key: True, ledger)) as changes,
+    ):
+        changes.open()
+        old.play("XREADGROUP GROUP g ann STREAMS jobs > | XACK jobs g 1-1 | SET last 1")
+        until(lambda: changes.backlog() > 0)
+        assert changes.take() == {0: [b"last"]}
+    ledger.close(remove=True)
