@@ -2,19 +2,31 @@
 
 import pytest
 
+from quoit.cli import status
 from tests.real.console import Browser
 from tests.real.nodes import Cluster, client_at, port_of, until
 
 pytestmark = [pytest.mark.real, pytest.mark.slow]
 
+HOLDS = "CLIENT PAUSE holds the clients of n2 for "
 
-def test_a_paused_node_looks_healthy_and_a_new_client_can_end_the_pause(tmp_path):
-    with Cluster(tmp_path).started(1) as cluster, client_at(port_of(cluster.nodes[0])) as db:
-        browser = Browser(cluster.nodes[0]["admin"])
-        db.client_pause(3_600_000)
-        until(lambda: browser.status("/readyz") == browser.status("/healthz/cluster") == 200)
-        for path in ("/v1/status", "/v1/overview"):
-            assert "pause" not in str(browser.get(path)).replace(str(tmp_path), "")
-        with client_at(port_of(cluster.nodes[0])) as operator:
+
+def test_another_node_shows_a_pause_until_a_new_client_ends_it(tmp_path, capsys):
+    with Cluster(tmp_path).started(2) as cluster:
+        asked, paused = cluster.nodes
+
+        def printed():
+            status.main(["--admin", asked["admin"]])
+            return capsys.readouterr().out
+
+        def events():
+            return str(Browser(asked["admin"]).get("/v1/events"))
+
+        with client_at(port_of(paused)) as db:
+            db.client_pause(3_600_000)
+        until(lambda: HOLDS in printed() and HOLDS in events())
+        until(lambda: Browser(paused["admin"]).status("/readyz") == 200)
+        with client_at(port_of(paused)) as operator:
             operator.client_unpause()
-        assert db.set("a", 1)
+        until(lambda: HOLDS not in printed() and "the pause on n2 is over" in events())
+        assert events().count(HOLDS) == 1

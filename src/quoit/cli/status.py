@@ -64,7 +64,7 @@ def status(
         facts = {"healthy": good, "sentence": text, "idle_nodes": idle_nodes(found)}
         print_json("Status", {**found, **facts})
     else:
-        warnings = [*_silent_nodes(found), *_missing_copies(admin, found), *_full_disks(admin)]
+        warnings = [*_silent_nodes(found), *_missing_copies(admin, found), *_troubles(admin)]
         _show(found, text, [*warnings, *security_lines(admin, found)])
     if check and not good:
         raise typer.Exit(UNHEALTHY)
@@ -353,13 +353,19 @@ def _missing_copies(admin: str, status: dict[str, Any]) -> list[str]:
     ]
 
 
-def _full_disks(admin: str) -> list[str]:
-    """A line for each node that has little room left. Only the overview knows the other nodes' disks."""
+def _troubles(admin: str) -> list[str]:
+    """A line for each node that is paused or has little room left. Only the overview knows that of others."""
     try:
         nodes = ask(admin, "/v1/overview")["nodes"]
     except (OSError, ValueError, AdminError):
         return []
-    return [
+    paused = [
+        f"CLIENT PAUSE holds the clients of {node['name']} for another {node['paused_s']:,} s. "
+        "To end it, send CLIENT UNPAUSE to that node."
+        for node in nodes
+        if node.get("paused_s")
+    ]
+    return paused + [
         f"The disk of {node['name']} is almost full ({size(node['free'])} free). Free some space there: "
         "without room, a node takes no writes and cannot catch up."
         for node in nodes

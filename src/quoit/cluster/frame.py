@@ -42,6 +42,7 @@ class FrameNode(msgspec.Struct, kw_only=True):
     clock     By how many milliseconds its clock is ahead of the asked node's.
     hears     The nodes that it is connected to and does not take for unreachable.
     trips     Node -> round trip in milliseconds, for up to 16 nodes that share a shard with it.
+    paused_s  For how many more seconds a CLIENT PAUSE holds its clients; absent without one.
     """
 
     id: int
@@ -74,6 +75,7 @@ class FrameNode(msgspec.Struct, kw_only=True):
     memory: int | None = None
     hears: list[int] | None = None
     trips: dict[int, float] | None = None
+    paused_s: int | msgspec.UnsetType = msgspec.UNSET
 
 
 class Place(msgspec.Struct, gc=False):

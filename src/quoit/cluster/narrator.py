@@ -73,6 +73,7 @@ class Narrator:
     _differed  the highest `differed` since all nodes last had figures. A restart lowers the sum for good
     _names     node -> its name, also after it was removed
     _full      the nodes whose disks were last said to be almost full
+    _paused    the nodes whose clients were last said to be paused
     """
 
     def __init__(self) -> None:
@@ -84,6 +85,7 @@ class Narrator:
         self._lost: tuple[float, int] | None = None
         self._names: dict[int, str] = {}
         self._full: set[int] = set()
+        self._paused: set[int] = set()
         self._differed = 0
         self._t = 0.0
 
@@ -93,7 +95,7 @@ class Narrator:
         if last is None:
             self._began = frame.t
         self._names.update((node.id, node.name) for node in frame.nodes)
-        events = [*self._nodes(last, frame), *self._disks(frame)]
+        events = [*self._nodes(last, frame), *self._disks(frame), *self._pauses(frame)]
         if all(shard.id >= 0 for shard in frame.shards):
             events += self._slots(self._mapped or frame, frame)
             self._mapped = frame
@@ -162,6 +164,16 @@ class Narrator:
             elif node.id in self._full and not is_almost_full(node.free * 4 // 5, node.disk):
                 self._full.remove(node.id)
                 yield self._event("note", "good", f"{disk} has room again", node=node.id)
+
+    def _pauses(self, frame: Frame) -> Iterator[Event]:
+        for node in frame.nodes:
+            if node.paused_s and node.id not in self._paused:
+                self._paused.add(node.id)
+                text = f"CLIENT PAUSE holds the clients of {node.name} for {node.paused_s:,} s"
+                yield self._event("note", "warn", text, node=node.id)
+            elif node.id in self._paused and not node.paused_s and node.clients is not None:
+                self._paused.remove(node.id)
+                yield self._event("note", "good", f"the pause on {node.name} is over", node=node.id)
 
     # Shards
 

@@ -193,6 +193,8 @@ class _Merge:
         node.since = self._time(heard.at_us - figures.uptime_us)
         node.clock, node.memory = heard.clock_ms, machine.memory
         node.clients = figures.vitals.traffic.clients
+        if paused_s := figures.vitals.traffic.paused_s:
+            node.paused_s = paused_s
         deaf = {number, *figures.deaf}
         node.hears = [other for other in ids if other not in deaf]
         node.trips = {other: round(us / 1000, 2) for other, us in figures.trips_us.items()}

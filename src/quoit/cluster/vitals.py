@@ -24,6 +24,7 @@ class Traffic(msgspec.Struct, frozen=True):
     latency     A sample of the times from a request's arrival to its reply, as counts for the buckets of
                 `quoit_command_duration_seconds` and finer ones. Blocking commands are left out.
     latency_us  The sum of these times.
+    paused_s    For how many more seconds a CLIENT PAUSE holds commands; 0 without one.
     """
 
     commands: int = 0
@@ -32,6 +33,7 @@ class Traffic(msgspec.Struct, frozen=True):
     clients: int = 0
     latency: tuple[int, ...] = ()
     latency_us: int = 0
+    paused_s: int = 0
 
 
 class Machine(msgspec.Struct, frozen=True):

@@ -72,8 +72,8 @@ class Fetching:
         return excerpts.missing is None and are_few and not self._is_huge()
 
     def should_copy(self, now_us: int, crowd: int = 1) -> bool:
-        """Whether a copy would probably take less time than the pages have taken so far. If a `crowd` of reads
-        is under way, they may be slow because they wait for each other, and then all of them would copy."""
+        """Whether a copy would probably take less time than the pages have taken so far. The reads of a
+        `crowd` may be slow because they wait for each other, and then all of them would copy."""
         affordable = (now_us - self._since_us) * limits.COPIED_BYTES_PER_US
         return 0 < sum(self._sizes) * crowd <= min(affordable, limits.LENT_BYTES_MAX // 2)
 

@@ -79,7 +79,7 @@ def test_status_names_each_node_whose_disk_is_almost_full(monkeypatch: pytest.Mo
         for number, free in enumerate((10**9, None, 0), 1)
     ]
     monkeypatch.setattr(status, "ask", lambda *_: {"nodes": nodes})
-    (line,) = status._full_disks("n1:7400")
+    (line,) = status._troubles("n1:7400")
     assert line.startswith("The disk of n3 is almost full (0 B free)")
 
 
@@ -158,7 +158,7 @@ def test_status_says_what_to_do_about_a_node_that_does_not_answer(
         assert status.main([]) == 0
         return "\n".join(shown)
 
-    monkeypatch.setattr(status, "_full_disks", lambda _: [])
+    monkeypatch.setattr(status, "_troubles", lambda _: [])
     monkeypatch.setattr(status, "security_lines", lambda *_: [])
     said = warnings(_status("live", state, "live"))
     assert said.startswith("n2 does not answer.")

@@ -358,7 +358,7 @@ class RespGateway:
 
     def traffic(self) -> Traffic:
         """What clients have sent since the start."""
-        return self.meter.traffic(len(self.clients))
+        return self.meter.traffic(len(self.clients), self.pause.left_s())
 
     def abort(self) -> None:
         """Close all connections at once."""

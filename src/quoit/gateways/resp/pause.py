@@ -41,6 +41,10 @@ class Pause:
         self._gateway.refresh()
         return True
 
+    def left_s(self) -> int:
+        """In how many seconds the pause ends; 0 only if there is none."""
+        return max(1, round(self.until_s - time.monotonic())) if self.until_s else 0
+
     def holds(self, spec: Spec, multi: "Transaction | None") -> bool:
         """Whether this command has to wait. `multi` is its client's open transaction."""
         if not self.until_s or spec.name in _FREE:

@@ -49,6 +49,8 @@ class TrafficMeter:
         """Call this just before the counts of the calls are cleared."""
         self._before = self._totals()
 
-    def traffic(self, clients: int) -> Traffic:
+    def traffic(self, clients: int, paused_s: int = 0) -> Traffic:
         """The totals since the start."""
-        return Traffic(*self._totals(), clients, tuple(self.latency.counts), self.latency.sum_us)
+        return Traffic(
+            *self._totals(), clients, tuple(self.latency.counts), self.latency.sum_us, paused_s
+        )
