@@ -125,8 +125,8 @@ def test_repair_notices_a_damaged_value_if_it_reads_the_data(store, capsys):
     engine.write([([], values)])
     engine.flush()
     engine.close()
-    assert dispatch(["repair", str(store), "--read-data"]) == 0
     (table,) = data.glob("*.sst")
+    assert dispatch(["repair", str(store), "--read-data"]) == 0
     with table.open("r+b") as file:
         file.seek(400_000)
         file.write(bytes(4096))
