@@ -149,7 +149,6 @@ def _repair(
     from quoit.runtime.disk import PatientDisk, RealDisk
     from quoit.runtime.manifest import check_manifest
     from quoit.runtime.nodes_file import config_of, read_view
-    from quoit.runtime.partial_flush import missing_index
     from quoit.runtime.quarantine import lacks_salvaged_data
     from quoit.runtime.record_file import RECORD_FILE
     from quoit.runtime.spares import SparedEngine
@@ -180,13 +179,13 @@ def _repair(
         data = directory / "data"
         check_manifest(data)
         versions = _read_all(data) if read_data and exists(data / "CURRENT") else None
+        missing = _search_index(data) if read_data or accept_loss else {}
         kept = _keep(directory) if accept_loss else None
         try:
             # RocksDB would create a missing folder without syncing its parent.
             disk = RealDisk(str(data))
             # RocksDB begins a new manifest, which needs its spare copy.
             with closing(SparedEngine(str(data), disk.free_bytes)) as engine:
-                missing = missing_index(engine) if read_data or accept_loss else {}
                 log, recovery = open_log(
                     PatientDisk(str(directory / "log")), config, engine,
                     str(directory), has_run=may_exist(directory / RECORD_FILE.name),
@@ -223,6 +222,20 @@ def _repair(
     if kept is not None:
         shutil.rmtree(kept)
     return text
+
+
+def _search_index(data: Path) -> dict[bytes, bytes | None]:
+    """The entries that the expiry index lacks. This can take minutes, so the engine is only opened for
+    reading. Otherwise a compaction could meet a bad block meanwhile, which would make the repair fail."""
+    from quoit.runtime.partial_flush import missing_index
+    from quoit.runtime.spares import forget_options
+    from quoit.storage.engine import RocksEngine
+
+    if exists(data / "CURRENT"):
+        forget_options(data)
+        with suppress(EngineDamaged), closing(RocksEngine(str(data), read_only=True)) as engine:
+            return missing_index(engine)
+    return {}
 
 
 def _complete_index(data: Path, missing: dict[bytes, bytes | None]) -> None:

@@ -1,7 +1,8 @@
 """`quoit repair` in a directory whose expiry index is newer than its keys and its log."""
 
 import random
-from contextlib import closing
+from contextlib import closing, suppress
+from unittest.mock import Mock
 
 import pytest
 
@@ -10,6 +11,7 @@ from quoit.cli.main import dispatch
 from quoit.data.effects import Effects, index_keys
 from quoit.data.keys import physical_key
 from quoit.data.record import FIELDS_EXPIRE, HASH, STRING, encode_record
+from quoit.runtime import partial_flush
 from quoit.storage.buffered import BufferedEngine
 from quoit.storage.engine import RocksEngine
 from tests.unit.cli.test_repair_later_writes import with_gap
@@ -63,15 +65,53 @@ def test_a_repair_without_room_for_the_index_succeeds_and_warns(tmp_path, capsys
     assert "with --read-data" in capsys.readouterr().err
 
 
-def test_a_bad_block_ends_the_search_but_not_the_repair(tmp_path):
-    """This is a limit that storage-and-damage.md states."""
-    with_gap(tmp_path)
+def with_bad_block(directory):
+    """Returns the keys around the block, which have their entries in the index."""
+    with_gap(directory)
     noise = random.Random(1).randbytes
     earlier = {physical_key(0, b"{b}%d" % number): SESSION + noise(5000) for number in range(9)}
-    store(tmp_path, earlier | index_keys(earlier) | {KEY: SESSION})
-    (table,) = tmp_path.glob("data/*.sst")
+    store(directory, earlier | index_keys(earlier) | {KEY: SESSION})
+    (table,) = directory.glob("data/*.sst")
     with table.open("r+b") as file:
         file.seek(table.stat().st_size // 2)
         file.write(bytes(16))
+    return earlier
+
+
+def test_a_bad_block_ends_the_search_but_not_the_repair(tmp_path):
+    """This is a limit that storage-and-damage.md states."""
+    earlier = with_bad_block(tmp_path)
     assert dispatch(["repair", str(tmp_path), "--accept-loss", "--stop-at-gap"]) == 0
     assert index_of(tmp_path) == index_keys(earlier)
+
+
+def test_no_compaction_meets_a_bad_block_during_the_search(tmp_path, monkeypatch):
+    """The repair would fail after it has changed the log, and never name the values that are in doubt."""
+    search = partial_flush.missing_index
+
+    def long_search(engine):
+        engine._db.compact_range(None, None)  # RocksDB does this by itself if it has the time.
+        return search(engine)
+
+    with_bad_block(tmp_path)
+    store(tmp_path, {KEY: SESSION})
+    monkeypatch.setattr(partial_flush, "missing_index", long_search)
+    assert dispatch(["repair", str(tmp_path), "--accept-loss", "--stop-at-gap"]) == 0
+
+
+def test_an_interrupted_search_leaves_no_old_files(tmp_path, monkeypatch):
+    with_gap(tmp_path)
+    store(tmp_path, {KEY: SESSION})
+    monkeypatch.setattr(partial_flush, "missing_index", Mock(side_effect=KeyboardInterrupt))
+    with suppress(KeyboardInterrupt):
+        dispatch(["repair", str(tmp_path), "--accept-loss"])
+    assert not (tmp_path / "before-repair").exists()
+
+
+def test_the_search_costs_one_lookup_for_each_key_that_expires():
+    """storage-and-damage.md states how long that takes."""
+    engine = Mock()
+    lasting = physical_key(0, b"b"), encode_record(STRING, 1, 0, b"")
+    engine.scan.return_value = [lasting, (KEY, SESSION)]
+    assert partial_flush.missing_index(engine) == {}
+    assert engine.get.call_count == 1
