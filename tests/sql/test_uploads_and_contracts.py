@@ -1,6 +1,8 @@
 """A contract for `shop:*` leaves the database `shop` out, but matches the temporary key of its uploads."""
 
 import sqlite3
+from contextlib import closing
+from pathlib import Path
 
 import pytest
 import redis
@@ -68,3 +70,56 @@ def test_a_contract_can_skip_uploads(db: redis.Redis, con: Connection, process: 
     with con:
         con.execute("insert into t values ('Ada')")
     assert column(process()) == ["Ada"]
+
+
+@pytest.mark.parametrize(
+    "body",
+    [
+        pytest.param("redis.call('SET', key, (new:gsub('ada', 'Ada')))", id="word in two pieces"),
+        pytest.param("if #new == 24576 then redis.call('SETRANGE', key, 0, '!') end", id="header"),
+        pytest.param("redis.call('DEL', key) redis.call('SADD', key, 1)", id="type"),
+    ],
+)
+def test_a_change_outside_the_newest_piece_stops_an_upload(db: redis.Redis, body: str) -> None:
+    before = db.get("shop")
+    load(db, body)
+    with pytest.raises(transfer.TransferError, match="a contract has altered"):
+        transfer.upload(db, "shop", transfer.ANY_VERSION, [b"x" * 8191, b"ada", b"x" * 20_000])
+    assert db.get("shop") == before
+    assert db.keys() == [b"shop"]
+
+
+def test_a_late_change_far_behind_the_beginning_is_missed(
+    db: redis.Redis, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """This is a limit that contracts.md states."""
+    monkeypatch.setattr(transfer, "_VISIBLE_BYTES", transfer.PIECE_BYTES)
+    load(db, "if #new == 20000 then redis.call('SETRANGE', key, 9000, '!') end")
+    assert transfer.upload(db, "shop", transfer.ANY_VERSION, [b"x" * 20_000])
+    assert db.getrange("shop", 9000, 9000) == b"!"
+
+
+def test_a_contract_can_remove_the_expiry_time_of_an_upload(db: redis.Redis) -> None:
+    """This is a limit that contracts.md states."""
+    load(db, "redis.call('SET', key, new)")
+    ttls: list[object] = []
+    transfer.upload(
+        db, "shop", transfer.ANY_VERSION, [b"x"],
+        lambda _: ttls.extend(map(db.ttl, db.scan_iter("shop:*"))),
+    )  # fmt: skip
+    assert ttls == [-1]
+
+
+@pytest.mark.slow
+def test_an_upload_needs_sql_read_only_under_a_contract_that_writes(tmp_path: Path) -> None:
+    """This is a limit that contracts.md states."""
+    url = f"file:{tmp_path}/data"
+    with closing(quoit.connect(url)) as db:
+        assert transfer.upload(db, "shop", 0, [b"old"])  # This waits for the level.
+        db.execute_command("ACL", "SETUSER", "ada", "on", ">secret", "~*", "+@all", "-sql.read")
+        with closing(quoit.connect(url, username="ada", password="secret")) as client:
+            assert transfer.upload(client, "shop", transfer.ANY_VERSION, [b"x" * 9000])
+            load(db, "redis.call('EXPIRE', key, 3600)")
+            with pytest.raises(redis.exceptions.NoPermissionError, match=r"sql\.read"):
+                transfer.upload(client, "shop", transfer.ANY_VERSION, [b"y"])
+        assert db.get("shop") == b"x" * 9000

@@ -5,7 +5,8 @@ import secrets
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from itertools import count
-from typing import IO, Any
+from typing import IO, Any, NamedTuple
+from zlib import crc32
 
 import redis
 from redis.exceptions import NoPermissionError
@@ -21,6 +22,8 @@ ANY_VERSION = -1
 """With this version, `upload` replaces the database whatever it contains."""
 
 _PIECE_PAGES = PIECE_BYTES // PAGE_BYTES
+_VISIBLE_BYTES = 16 * 1024 * 1024
+"""Contracts get the whole value up to this length, so they may change earlier pieces along with a new one."""
 _KEPT_MS = 300_000
 """An upload that does not go on for so long is deleted."""
 _PATIENT_SETBACKS = 8
@@ -38,6 +41,14 @@ class TransferError(redis.ResponseError):
     """An upload or download could not be finished. The database is unchanged."""
 
 
+class _Sent(NamedTuple):
+    """A piece that was uploaded."""
+
+    offset: int
+    length: int
+    checksum: int
+
+
 def upload(
     client: redis.Redis,
     name: str | bytes,
@@ -53,13 +64,25 @@ def upload(
     function `swap`, it gets that key, and has to send SQL.SWAP."""
     scratch = _scratch_key(client.get_encoder().encode(name))
     uploaded = length = 0
+    visible: list[_Sent] = []
+    doubtful: list[_Sent] = []
     new: int | None
     try:
         for piece in _pieces(pages):
-            uploaded = patiently(_append, client, scratch, uploaded, length, piece)
+            uploaded, is_touched = patiently(_append, client, scratch, uploaded, length, piece)
+            sent = _Sent(length, len(piece), crc32(piece))
+            if is_touched:
+                _check_piece(client, scratch, uploaded, sent)
+                doubtful = visible.copy()
+            if length < _VISIBLE_BYTES:
+                visible.append(sent)
             length += len(piece)
             if progress is not None:
                 progress(length)
+        for sent in doubtful:
+            _check_piece(client, scratch, uploaded, sent)
+            if progress is not None:
+                progress(length)  # A commit prolongs its lock there.
         if swap is None:
             new = patiently(client.execute_command, "SQL.SWAP", name, version, scratch)
         else:
@@ -90,8 +113,11 @@ def _pieces(parts: Iterable[bytes]) -> Iterator[bytes]:
     yield bytes(gathered)
 
 
-def _append(client: redis.Redis, scratch: bytes, version: int, length: int, piece: bytes) -> int:
-    """Add a piece to an upload that has this version and length. Returns its new version."""
+def _append(
+    client: redis.Redis, scratch: bytes, version: int, length: int, piece: bytes
+) -> tuple[int, bool]:
+    """Add a piece to an upload that has this version and length. Returns its new version, and whether a
+    contract may have written it."""
     key = scratch.decode(errors="backslashreplace")
     pages: list[Any] = []
     for at in range(0, len(piece), PAGE_BYTES):
@@ -112,24 +138,26 @@ def _append(client: redis.Redis, scratch: bytes, version: int, length: int, piec
         raise committed
     if committed is None:
         raise TransferError("the upload has expired or was deleted, nothing was changed; try again")
-    version = int(pulled[0])
-    # PEXPIRE takes one version. Further ones come from a contract, which may have changed the bytes.
-    if pulled[1] != length + len(piece) or (
-        version != committed + 1 and not _has_pages(client, scratch, version, pages)
-    ):
-        raise TransferError(
-            f"a contract has altered the temporary key {key}, so the database was not changed; "
-            "let your contracts skip such keys"
-        )
-    return version
+    if isinstance(pulled, Exception) or pulled[1] != length + len(piece):
+        raise _altered(scratch)
+    # PEXPIRE takes one version. Further ones come from a contract.
+    return int(pulled[0]), pulled[0] != committed + 1
 
 
-def _has_pages(client: redis.Redis, scratch: bytes, version: int, pages: list[Any]) -> bool:
-    """Whether an upload has these pages, each of which follows its number."""
-    if not pages:
-        return True
-    stored = client.execute_command("SQL.READ", scratch, version, *pages[::2], **_RAW)
-    return list(stored) == [page.ljust(PAGE_BYTES, b"\0") for page in pages[1::2]]
+def _check_piece(client: redis.Redis, scratch: bytes, version: int, sent: _Sent) -> None:
+    """Raise TransferError unless an upload still has this piece."""
+    if numbers := [(sent.offset + at) // PAGE_BYTES for at in range(0, sent.length, PAGE_BYTES)]:
+        stored = client.execute_command("SQL.READ", scratch, version, *numbers, **_RAW)
+        if crc32(b"".join(stored)[: sent.length]) != sent.checksum:
+            raise _altered(scratch)
+
+
+def _altered(scratch: bytes) -> TransferError:
+    key = scratch.decode(errors="backslashreplace")
+    return TransferError(
+        f"a contract has altered the temporary key {key}, so the database was not changed; "
+        "let your contracts skip such keys"
+    )
 
 
 def download(
