@@ -2,6 +2,7 @@
 and so that their size does not matter. This needs no SQLite."""
 
 import secrets
+import warnings
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from itertools import count
@@ -31,6 +32,10 @@ _PATIENT_SETBACKS = 8
 _SETBACKS_MAX = 24
 _RESTART_SETBACKS = 4
 _WAIT_MS = 250
+_UNCHECKED = (
+    "a contract may have altered a SQL upload, and this user cannot check that; "
+    "allow SQL.READ, or let your contracts skip the keys of uploads"
+)
 _RAW: dict[str, Any] = {"NEVER_DECODE": True}
 
 Progress = Callable[[int], object]
@@ -145,9 +150,13 @@ def _append(
 
 
 def _check_piece(client: redis.Redis, scratch: bytes, version: int, sent: _Sent) -> None:
-    """Raise TransferError unless an upload still has this piece."""
+    """Raise TransferError if this piece has changed. A user who may not read it only gets a warning."""
     if numbers := [(sent.offset + at) // PAGE_BYTES for at in range(0, sent.length, PAGE_BYTES)]:
-        stored = client.execute_command("SQL.READ", scratch, version, *numbers, **_RAW)
+        try:
+            stored = client.execute_command("SQL.READ", scratch, version, *numbers, **_RAW)
+        except NoPermissionError:
+            warnings.warn(_UNCHECKED, RuntimeWarning, stacklevel=1)
+            return
         if crc32(b"".join(stored)[: sent.length]) != sent.checksum:
             raise _altered(scratch)
 
