@@ -1,6 +1,7 @@
 """A pipeline that visits another database must not leave the pool's later commands there (errors.md)."""
 
 import asyncio
+from contextlib import suppress
 from uuid import uuid4
 
 import pytest
@@ -95,3 +96,26 @@ def test_a_cancelled_pipeline_in_memory_loses_its_select():
             assert (await db.client_info())["db"] == 0
 
     asyncio.run(main())
+
+
+@pytest.mark.parametrize("choices", [(1, 0), (0,), (99,)])
+def test_a_queued_select_does_not_last_because_another_one_followed_watch(db, choices):
+    with db.pipeline() as pipe:
+        pipe.watch("a")
+        for number in choices:
+            with suppress(redis.ResponseError):
+                pipe.select(number)
+        pipe.multi()
+        pipe.select(1).incr("n").execute()
+        pipe.select(0).execute()
+    _close_connections(db)
+    assert db.client_info()["db"] == 0
+
+
+def test_a_select_after_watch_is_forgotten_silently_if_only_unwatch_gets_lost(db):
+    """errors.md states this limit."""
+    with db.pipeline() as pipe:
+        pipe.watch("a")
+        pipe.select(1)
+        _close_connections(db)
+    assert db.client_info()["db"] == 0

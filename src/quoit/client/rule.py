@@ -148,6 +148,7 @@ class Rule(_Connection):
     _born      the id of the process that owns the connection; 0 if its constructor has failed early
     _age_ms    how old the data of its reads may be (max_age.py)
     _selection  follows the database while that may differ from `db`; otherwise None
+    _usual_db  what `db` would be if no SELECT had followed a WATCH; None stands for `db` itself
     """
 
     _next = Sent.PIPELINE
@@ -171,6 +172,7 @@ class Rule(_Connection):
     _born = 0
     _age_ms = 0
     _selection: Selection | None = None
+    _usual_db: Any = None
     _retry: Retry | AsyncRetry
     db: Any
     socket_timeout: float | None
@@ -339,10 +341,21 @@ class Rule(_Connection):
         """Follow the database after a reply or an error that causes no repetition."""
         if (selection := self._selection) is not None and not self._logs_in:
             selection.heard(reply, unread)
-            if selection.will_last and not (self._bound or unread):
-                self.db, selection.will_last = selection.db, False
+            if selection.chosen is not None and not unread:
+                self._follow_choice(selection)
             if selection.is_back(self.db):
                 self._selection = None
+
+    def _follow_choice(self, selection: Selection) -> None:
+        """Let a SELECT after WATCH last once its transaction has ended, unless that has returned to the usual
+        database. No other queued SELECT counts, because a later pipeline could not undo it."""
+        if self._bound:
+            selection.chosen = selection.db  # The node may have refused the number.
+            return
+        if self._usual_db is None:
+            self._usual_db = self.db or 0
+        has_returned = is_same_db(selection.db, self._usual_db)
+        self.db, selection.chosen = selection.db if has_returned else selection.chosen, None
 
     def _reselection(self) -> Any:
         """The packed SELECT that this login needs because a write is repeated, or None. It is a pipeline,
@@ -350,9 +363,7 @@ class Rule(_Connection):
         if self._selection is None or self.numbers.doubt is None:
             self._selection = None
             return None
-        self._selection = selection = Selection(
-            self._selection.db, will_last=self._selection.will_last
-        )
+        self._selection = selection = Selection(self._selection.db, chosen=self._selection.chosen)
         if selection.is_back(self.db):
             return None
         return self.pack_commands([("SELECT", selection.db)])
@@ -451,13 +462,15 @@ class Rule(_Connection):
                 self._bound = self._multi
             case "RESET":
                 self._bound = self._multi = False
-                self.db = 0
+                self.db = self._usual_db = 0
             case "SELECT" if not self._multi and len(words) == 2:
                 if self._bound:
-                    self._follow_db().will_last = True
+                    self._follow_db().chosen = words[1]
                 else:
                     # redis-py selects this database when it connects again.
                     self.db = words[1]
+                    if not self._logs_in:
+                        self._usual_db = None
             case listening if listening in LISTENING:
                 self._listen()
 

@@ -32,15 +32,15 @@ class Selection:
     """The database of one connection.
 
     db        where it was when it last had all its replies. A repetition has to begin there
-    will_last  whether a single SELECT has followed a WATCH. New connections will open where that transaction
-              ends. If it gets lost instead, the program begins it again in the earlier database
+    chosen    the database of the last single SELECT after WATCH, or None. It counts for new connections once
+              that transaction has ended. If it gets lost, the program begins it again in the earlier database
     _latest   where it was at the latest reply
     _sent     for each of the newest commands without a reply, its words if it changes the connection, or ()
     _queued   the same for the last commands that wait for EXEC
     """
 
-    def __init__(self, db: Any, *, will_last: bool = False) -> None:
-        self.will_last = will_last
+    def __init__(self, db: Any, *, chosen: Any = None) -> None:
+        self.chosen = chosen
         self.db = self._latest = db or 0
         self._sent: deque[tuple[Any, ...]] = deque()
         self._queued: list[tuple[Any, ...]] = []
@@ -81,4 +81,4 @@ class Selection:
 
     def is_back(self, db: Any) -> bool:
         """Whether the connection is in `db`, and there is nothing left to follow."""
-        return not (self._sent or self._queued or self.will_last) and is_same_db(self.db, db)
+        return not (self._sent or self._queued) and self.chosen is None and is_same_db(self.db, db)
