@@ -149,7 +149,7 @@ class Script:
     def showing(self, what):
         return contextlib.nullcontext(lambda part, size: None)
 
-    def cuts_over(self, written, backlog, is_in_use):
+    def cuts_over(self, written, backlog, **_):
         assert time.monotonic() < self.deadline, f"{len(self.steps)} steps are left"
         if self.steps and self.steps[0]() is not False:
             del self.steps[0]
@@ -644,7 +644,7 @@ def test_what_a_pass_over_all_keys_writes_is_not_idle_time(old, new, follow, mon
     old.play("SET a 1")
     rounds = []
 
-    def cuts_over(script, written, backlog, is_in_use):
+    def cuts_over(script, written, backlog, **_):
         rounds.append(written)
         if len(rounds) == 1:
             old.play("FLUSHALL")

@@ -9,6 +9,7 @@ import redis
 
 from quoit.cli.copy import _Operator
 from quoit.copying.changes import Listener
+from quoit.copying.copier import Copier
 from quoit.copying.ledger import Ledger
 from quoit.copying.notifications import Notifications
 from quoit.copying.replication import Replication
@@ -156,3 +157,53 @@ def test_the_notifications_of_redis_miss_the_progress_of_a_consumer(old, state):
         until(lambda: changes.backlog() > 0)
         assert changes.take() == {0: [b"last"]}
     ledger.close(remove=True)
+
+
+@pytest.fixture
+def after_each_pass(monkeypatch):
+    """Takes a step, which gets the number of the pass. Each pass takes 10 seconds."""
+    passes, everything, take = 0, Copier.everything, Listener.take
+
+    def take_all(stream):
+        stream.catch_up()
+        return take(stream)
+
+    def arrange(step):
+        def slow(copier, tally):
+            nonlocal passes
+            yield from everything(copier, tally)
+            passes += 1
+            assert passes < 20, "the copy does not end"
+            step(passes)
+
+        monkeypatch.setattr(Copier, "everything", slow)
+        monkeypatch.setattr(Listener, "take", take_all)
+        monkeypatch.setattr("quoit.cli.copy.time", SimpleNamespace(monotonic=lambda: passes * 10))
+
+    return arrange
+
+
+@pytest.mark.parametrize("change", ["DEL job:{}", "SELECT 1 | SET rate {} | SWAPDB 0 1"])
+def test_a_change_that_a_flush_has_hidden_keeps_the_copy_following(
+    old, new, after_each_pass, change
+):
+    due = [5, 8]
+
+    def step(number):
+        if number in due:
+            old.play(change.format(due.pop(0)))
+        old.play("SELECT 1 | SET cached 1 | FLUSHDB")
+
+    old.play("MSET job:5 a job:8 a")
+    after_each_pass(step)
+    code = copy(f"{old.url}/0", new.url, "--until-idle", "30")
+    assert (code, due) == (0, [])
+
+
+def test_a_comparison_that_a_flush_has_caused_misses_a_late_write(old, new, after_each_pass):
+    """move-from-redis.md states this limit."""
+    steps = {2: "SELECT 1 | SET cached 1 | FLUSHDB", 3: "SET session b"}
+    old.play("SET session a")
+    after_each_pass(lambda number: old.play(steps.get(number, "PING")))
+    assert copy(f"{old.url}/0", new.url, "--until-idle", "0") == 0
+    assert (old.call("GET", "session"), new.call("GET", "session")) == (b"b", b"a")

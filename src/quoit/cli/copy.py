@@ -48,6 +48,7 @@ class _Operator:
     _written        keys written since the last line
     _was_in_use     whether clients have written to the source since the last line
     _change_s       when a round last wrote something or found the source in use; None before the first round
+    _round_s        when the previous round ended
     """
 
     def __init__(self, idle_s: float | None, as_json: bool) -> None:
@@ -55,7 +56,7 @@ class _Operator:
         self.is_asked = self.is_interrupted = False
         self._written = 0
         self._was_in_use = False
-        self._line_s = 0.0
+        self._line_s = self._round_s = 0.0
         self._change_s: float | None = None
 
     def say(self, text: str) -> None:
@@ -73,7 +74,9 @@ class _Operator:
 
             yield progress
 
-    def cuts_over(self, written: int, backlog: int, *, is_in_use: bool = False) -> bool:
+    def cuts_over(
+        self, written: int, backlog: int, *, is_in_use: bool = False, is_complete: bool = True
+    ) -> bool:
         if self.is_interrupted:
             raise KeyboardInterrupt
         now_s = time.monotonic()
@@ -94,7 +97,9 @@ class _Operator:
             )
             self._was_in_use = False
             self._written, self._line_s = 0, now_s + _LINE_S
-        is_idle = self._idle_s is not None and now_s - self._change_s >= self._idle_s
+        known_s = now_s if is_complete else max(self._round_s, self._change_s)
+        self._round_s = now_s
+        is_idle = self._idle_s is not None and known_s - self._change_s >= self._idle_s
         return is_idle or self.is_asked or _has_pressed_enter()
 
 

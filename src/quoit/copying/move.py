@@ -34,9 +34,10 @@ class Operator(Protocol):
     def showing(self, what: str) -> AbstractContextManager[Callable[[float, int], None]]:
         """A pass begins. The function takes the part that is done, and its bytes."""
 
-    def cuts_over(self, written: int, backlog: int, *, is_in_use: bool) -> bool:
+    def cuts_over(self, written: int, backlog: int, *, is_in_use: bool, is_complete: bool) -> bool:
         """Whether to stop following, after so many keys were written since the last call. `is_in_use`
-        says that a client has written to the source meanwhile, even if that has left nothing to copy."""
+        says that a client has written to the source meanwhile, even if that has left nothing to copy.
+        Unless `is_complete`, changes since the last call may be known only at the next one."""
 
 
 def move(
@@ -297,7 +298,7 @@ class _Work:
                 libraries_s = time.monotonic() + _LIBRARIES_S
             before, writes = writes, changes.writes()
             if self._operator.cuts_over(
-                tally.written, changes.backlog(), is_in_use=writes > before
+                tally.written, changes.backlog(), is_in_use=writes > before, is_complete=is_complete
             ):
                 return self._finish(changes)
             time.sleep(_ROUND_S)
