@@ -29,6 +29,10 @@ __all__ = ["idle_nodes", "main", "sentence", "state_of", "upgrade_text"]
 
 _HANDOVER_S = 0.3
 """After this time, a shard that was only changing its leader usually has one again."""
+_FRESH_S = 1.5
+"""The figures of a node are older than this only if nobody has watched lately, or the cluster is large."""
+_ANSWERS_S = 0.25
+"""After this time, the asked node usually has new figures of the others."""
 
 app = new_app()
 
@@ -353,10 +357,22 @@ def _missing_copies(admin: str, status: dict[str, Any]) -> list[str]:
     ]
 
 
+def _fresh_nodes(admin: str) -> Any:
+    """The nodes of the overview. The first request after a quiet time only makes the node fetch figures."""
+    frame = ask(admin, "/v1/overview")
+    if any(
+        node.get("reported") and node["seen"] == "live" and frame["t"] - node["reported"] > _FRESH_S
+        for node in frame["nodes"]
+    ):
+        time.sleep(_ANSWERS_S)
+        frame = ask(admin, "/v1/overview")
+    return frame["nodes"]
+
+
 def _troubles(admin: str) -> list[str]:
     """A line for each node that is paused or has little room left. Only the overview knows that of others."""
     try:
-        nodes = ask(admin, "/v1/overview")["nodes"]
+        nodes = _fresh_nodes(admin)
     except (OSError, ValueError, AdminError):
         return []
     paused = [

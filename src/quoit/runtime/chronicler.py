@@ -61,6 +61,7 @@ class Chronicler:
     _signs     what was compared last to find out whether something has changed
     _began     whether the node has been up for long enough to tell events
     _owes_scene  whether there were events since the last scene; _scene_s: the least time after that one
+    _awaits_answers  whether the frame may be older than the figures that were fetched for a new watcher
     _wrong     shards without a leader and nodes that do not answer, in the last sample
     _jobs      work for the thread; None ends it
     _at        what -> when it was done last
@@ -76,7 +77,7 @@ class Chronicler:
         self._recorded: Frame | None = None
         self._news = asyncio.Event()
         self._signs: object = None
-        self._began = self._writes_fail = self._owes_scene = False
+        self._began = self._writes_fail = self._owes_scene = self._awaits_answers = False
         self._scene_s = 0.0
         self._wrong = (0, 0)
         self._used: int | None = None
@@ -114,11 +115,15 @@ class Chronicler:
     # Watchers
 
     def frame(self) -> Frame:
-        """The present frame, for somebody who watches. All who ask between two beats get the same object."""
+        """The present frame, for somebody who watches. All who ask between two beats get the same object,
+        except that the first watcher's frame is replaced when the peers have had time to answer."""
         was_watched = self._age("watched") < _WATCHED_S
         self._did("watched")
         if not was_watched and self._age("asked") >= _BEAT_S:
             self._ask()
+            self._awaits_answers = True
+        elif self._awaits_answers and self._age("asked") >= _ANSWERS_S:
+            self._frame, self._awaits_answers = None, False
         if self._frame is None or self._age("frame") > self._pace_s + 2 * _ANSWERS_S:
             return self._look()[0]
         return self._frame
