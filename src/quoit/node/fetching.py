@@ -23,6 +23,8 @@ _COPIES_FOR_SEARCH_MAX = 4
 """More collections of unknown size are not copied together, because each may have LENT_BYTES_MAX."""
 _PATIENCE = 3
 """Pages get this many times as long if their collection seems too large for a copy."""
+_UNLOCKED_US_MAX = 4_000_000
+"""How long a read whose keys change may wait for room to copy them. Then it locks them."""
 
 
 def _size(view: View, args: list[bytes], context: Context) -> bytes:
@@ -62,6 +64,11 @@ class Fetching:
         """When the transaction stops waiting for pages, and begins again with whole values."""
         return self._since_us + limits.FETCH_US_MAX * (_PATIENCE if self._is_huge() else 1)
 
+    @property
+    def size(self) -> int:
+        """About how many bytes a copy has; 0 until that is known."""
+        return sum(self._sizes)
+
     def _is_huge(self) -> bool:
         return max(self._sizes, default=0) > limits.LENT_BYTES_MAX
 
@@ -75,12 +82,20 @@ class Fetching:
         """Whether a copy would probably take less time than the pages have taken so far. The reads of a
         `crowd` may be slow because they wait for each other, and then all of them would copy."""
         affordable = (now_us - self._since_us) * limits.COPIED_BYTES_PER_US
-        return 0 < sum(self._sizes) * crowd <= min(affordable, limits.LENT_BYTES_MAX // 2)
+        return 0 < self.size * crowd <= min(affordable, limits.LENT_BYTES_MAX // 2)
 
     def should_read_whole(self, now_us: int, crowd: int) -> bool:
         """Whether a read should stop fetching pages. It holds no locks, so in a crowd it can take longer."""
         is_late = now_us >= self.until_us and crowd == 1
         return is_late or self.should_copy(now_us, crowd)
+
+    def prefers_copy_to_locks(self, now_us: int) -> bool:
+        """Whether a read whose keys keep changing would copy them if it were alone, and still has time."""
+        return self.should_copy(now_us) and now_us < self._since_us + _UNLOCKED_US_MAX
+
+    def fits_beside(self, copied_bytes: int) -> bool:
+        """Whether there is room for a copy while other reads copy so many bytes."""
+        return copied_bytes + self.size <= limits.LENT_BYTES_MAX // 2
 
     def note_too_large(self) -> None:
         """A shard has refused a copy, because a collection is much larger than it seemed."""
@@ -88,7 +103,7 @@ class Fetching:
 
     def _may_fetch_many(self, now_us: int) -> bool:
         """Whether only time limits the round trips, because a copy would take longer or fail."""
-        are_large = sum(self._sizes) > limits.LENT_BYTES_MAX // 2
+        are_large = self.size > limits.LENT_BYTES_MAX // 2
         return are_large and now_us < self._since_us + limits.FETCH_US_MAX
 
     def page_requests(self, excerpts: Excerpts, now_us: int) -> _Requests:

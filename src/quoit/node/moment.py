@@ -78,16 +78,19 @@ class Moments:
 
     idle     pipelines that no round uses at the moment. Each round has a pipeline of its own, because its
              parts must not wait for the client's other commands
+    crowd    each read that has lacked pages -> about how many bytes it copies instead, or 0. A read leaves
+             when it is answered or becomes a transaction
     _paused  the reads that have their records and wait for a tick, oldest first
     _seeds   how many seeds were taken
     """
 
-    __slots__ = ("_dispatcher", "_next_pipeline", "_paused", "_seeds", "idle")
+    __slots__ = ("_dispatcher", "_next_pipeline", "_paused", "_seeds", "crowd", "idle")
 
     def __init__(self, dispatcher: Dispatcher) -> None:
         self._dispatcher = dispatcher
         self._next_pipeline = _FIRST_PIPELINE
         self.idle: list[Pipeline] = []
+        self.crowd: dict[_Read, int] = {}
         self._paused: deque[Callable[[], None]] = deque()
         self._seeds = 0
 
@@ -109,11 +112,6 @@ class Moments:
         for number, (shard, db, args) in enumerate(requests):
             item = Item(waiting, number, INTERNAL[args[0]], args, db, 2)
             self._dispatcher.dispatch(shard, item, False)
-
-    def crowd(self) -> int:
-        """About how many reads are under way, but at least 1."""
-        rounds = self._next_pipeline - _FIRST_PIPELINE - len(self.idle)
-        return max(1, rounds + len(self._paused))
 
     def take_seed(self) -> int:
         """A new `Transaction.seed`. Without one, all reads of a millisecond would draw the same members."""
@@ -266,15 +264,24 @@ class _Read:
 
     def _read_whole(self, *, is_late: bool = False) -> None:
         self.item.args.needs_whole, self.item.args.has_missed_pages = True, is_late
+        if self.fetching is not None:
+            self.moments.crowd[self] = self.fetching.size
         self.ask(SHOW)
 
     def _read_again(self) -> None:
-        """A key has changed meanwhile."""
+        """A key has changed meanwhile. If only the crowd has kept this read from copying, it does that before
+        it locks: with locks, the whole crowd would take its round trips one read after the other."""
+        fetching = self.fetching if self.excerpts else None
         if self.attempts < _ATTEMPTS_MAX:
             self.attempts += 1
             self.ask(SHOW)
-        else:
+        elif fetching is None or not fetching.prefers_copy_to_locks(self.dispatcher.clock.now_us()):
             self._lock()
+        elif fetching.fits_beside(sum(self.moments.crowd.values())):
+            self.attempts = 1
+            self._read_whole(is_late=True)
+        else:
+            self.ask(SHOW)
 
     def _complete(self) -> None:
         try:
@@ -290,10 +297,11 @@ class _Read:
         """Fetch the pages that the commands have lacked, and run them again."""
         now_us = self.dispatcher.clock.now_us()
         fetching = self.fetching = self.fetching or Fetching(self.dispatcher.router, now_us)
+        self.moments.crowd[self] = 0
         requests = fetching.page_requests(self.borrowed.excerpts, now_us)
         if not requests:
             self._read_whole()
-        elif fetching.should_read_whole(now_us, self.moments.crowd()):
+        elif fetching.should_read_whole(now_us, len(self.moments.crowd)):
             self._read_whole(is_late=True)
         else:
             self.moments.ask(requests, partial(self._fetched, fetching))
@@ -307,13 +315,14 @@ class _Read:
             self.ask(SHOW)
         elif fetching.add_pages(self.borrowed.excerpts, replies):
             self.moments.run_soon(self._complete)
-        elif fetching.should_copy(self.dispatcher.clock.now_us(), self.moments.crowd()):
+        elif fetching.should_copy(self.dispatcher.clock.now_us(), len(self.moments.crowd)):
             self._read_whole(is_late=True)
         else:
             self._read_again()
 
     def _lock(self) -> None:
         """Run the commands as a transaction instead."""
+        self.moments.crowd.pop(self, None)
         self.item.origin.becomes_write(self.shard, self.item.ticket)
         self.dispatcher.redispatch(self.shard, self.item.becomes(SPANNING, self.item.args))
 
@@ -352,4 +361,5 @@ class _Read:
         return reply
 
     def _finish(self, reply: bytes) -> None:
+        self.moments.crowd.pop(self, None)
         self.dispatcher.answer(self.shard, self.item, reply)
