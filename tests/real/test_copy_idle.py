@@ -200,10 +200,18 @@ def test_a_change_that_a_flush_has_hidden_keeps_the_copy_following(
     assert (code, due) == (0, [])
 
 
-def test_a_comparison_that_a_flush_has_caused_misses_a_late_write(old, new, after_each_pass):
-    """move-from-redis.md states this limit."""
-    steps = {2: "SELECT 1 | SET cached 1 | FLUSHDB", 3: "SET session b"}
+FLUSH = "SELECT 1 | SET cached 1 | FLUSHDB"
+
+
+@pytest.mark.parametrize(
+    ("late", "code"),
+    [("SET session b", 1), ("DEL session", 1), (f"SET session b | {FLUSH}", 1), (FLUSH, 0)],
+)
+def test_a_comparison_that_a_flush_has_caused_notices_a_late_write(
+    old, new, after_each_pass, late, code
+):
+    steps = {2: FLUSH, 3: late}
     old.play("SET session a")
     after_each_pass(lambda number: old.play(steps.get(number, "PING")))
-    assert copy(f"{old.url}/0", new.url, "--until-idle", "0") == 0
-    assert (old.call("GET", "session"), new.call("GET", "session")) == (b"b", b"a")
+    assert copy(f"{old.url}/0", new.url, "--until-idle", "0") == code
+    assert new.call("GET", "session") == b"a"

@@ -323,7 +323,11 @@ class _Work:
         patiently(changes.catch_up)
         late = Tally()
         if not self._round(changes, late):
-            return self._last_pass()
+            writes = changes.writes()
+            tally = self._last_pass()
+            patiently(changes.catch_up)
+            if not self._round(changes, late) and changes.writes() > writes:
+                late.different, late.examples = 1, ["a key was written during the comparison"]
         if (late.different and not tally.different) or (late.conflicts and not tally.conflicts):
             tally.different = tally.different or late.different
             tally.conflicts = tally.conflicts or late.conflicts
