@@ -4,6 +4,8 @@ Nobody knows in advance how many round trips the commands will need. So the firs
 collections are, and the node copies them once the round trips have taken as long as a copy would.
 """
 
+from collections import Counter
+
 from quoit.base import limits
 from quoit.data.collections import open_collection
 from quoit.data.record import TYPE, version_of
@@ -50,14 +52,16 @@ class Fetching:
 
     _since_us  when the first run that lacked a page began
     _sizes     about how many bytes each collection has; empty until that is known
+    _shard_bytes  the greatest sum of these sizes in one shard
     """
 
-    __slots__ = ("_router", "_since_us", "_sizes")
+    __slots__ = ("_router", "_shard_bytes", "_since_us", "_sizes")
 
     def __init__(self, router: Router, since_us: int) -> None:
         self._router = router
         self._since_us = since_us
         self._sizes: list[int] = []
+        self._shard_bytes = 0
 
     @property
     def until_us(self) -> int:
@@ -99,11 +103,15 @@ class Fetching:
 
     def note_too_large(self) -> None:
         """A shard has refused a copy, because a collection is much larger than it seemed."""
-        self._sizes = [limits.LENT_BYTES_MAX + 1]
+        self._shard_bytes = limits.LENT_BYTES_MAX + 1
+        self._sizes = [self._shard_bytes]
 
     def _may_fetch_many(self, now_us: int) -> bool:
-        """Whether only time limits the round trips, because a copy would take longer or fail."""
-        are_large = self.size > limits.LENT_BYTES_MAX // 2
+        """Whether only time limits the round trips, because a copy would probably fail. One that works
+        is usually faster, because the commands run again after each round trip."""
+        most = limits.LENT_BYTES_MAX
+        # The sizes are only estimates.
+        are_large = self._shard_bytes > most // 8 * 7 or self.size > 2 * most
         return are_large and now_us < self._since_us + limits.FETCH_US_MAX
 
     def page_requests(self, excerpts: Excerpts, now_us: int) -> _Requests:
@@ -119,7 +127,11 @@ class Fetching:
 
     def add_pages(self, excerpts: Excerpts, replies: list[bytes]) -> bool:
         """Add the replies to `page_requests`, which must not be errors. False if the key has changed."""
-        self._sizes += map(int, replies[1:])
+        if sizes := list(map(int, replies[1:])):
+            by_shard: Counter[int] = Counter()
+            for one, size in zip(excerpts.lent.values(), sizes, strict=True):
+                by_shard[self._router.shard(one.db, one.key)] += size
+            self._sizes, self._shard_bytes = sizes, max(by_shard.values())
         return excerpts.add(replies[0])
 
     def copy_requests(self, excerpts: Excerpts) -> _Requests:
