@@ -321,3 +321,14 @@ def test_all_commands_run_again_if_hundreds_use_the_excerpt(cluster, keys, runs)
     pushes = [f"RPUSH {queue} a"] * 300
     assert JOBS[10] in client.transact(f"STRLEN {other}", *pushes, f"LINDEX {queue} 10")
     assert len(runs) == 2
+
+
+@pytest.mark.usefixtures("little_room")
+def test_a_pop_beside_a_script_needs_pages_of_a_queue_that_it_does_not_reach(cluster, keys):
+    client, (queue, urgent) = Client(cluster, cluster.leader()), keys
+    client.ask("RPUSH", queue, *JOBS)
+    pop = f"LMPOP 2 {urgent} {queue} LEFT COUNT 25"
+    reply = client.transact(f"EVAL return(redis.call('RPUSH',KEYS[1],'now')) 1 {urgent}", pop)
+    assert reply.startswith(TOO_MUCH)
+    assert [client.ask("LLEN", key) for key in keys] == [b":30\r\n", b":0\r\n"]
+    assert client.transact(f"RPUSH {urgent} now", pop).endswith(b"*1\r\n$3\r\nnow\r\n")
