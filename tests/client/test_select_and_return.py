@@ -119,3 +119,14 @@ def test_a_select_after_watch_is_forgotten_silently_if_only_unwatch_gets_lost(db
         pipe.select(1)
         _close_connections(db)
     assert db.client_info()["db"] == 0
+
+
+def test_a_select_after_watch_does_not_change_which_database_is_the_usual_one(db):
+    """errors.md states this limit."""
+    with db.pipeline() as pipe:
+        pipe.watch("a")
+        pipe.select(2)
+    _visit(db, home=2)
+    assert db.client_info()["db"] == 2
+    _close_connections(db)
+    assert db.client_info()["db"] == 1
