@@ -40,3 +40,21 @@ def test_a_read_that_needs_too_much_fetches_for_half_a_second_only_once(monkeypa
     reply, took_us = read_streams(monkeypatch, here=1, there=20, room=700_000, delay_ms=delay_ms)
     assert reply.startswith(TOO_MUCH)
     assert limits.FETCH_US_MAX < took_us < 2 * limits.FETCH_US_MAX
+
+
+@pytest.mark.parametrize("is_even", [True, False])
+def test_a_stream_whose_few_large_entries_escape_the_estimate_gets_no_further_round_trips(
+    monkeypatch, is_even
+):
+    """limits.md states this limit, and compatibility.md what it means for taskiq."""
+    monkeypatch.setattr(limits, "WHOLE_BYTES_MAX", 1000)
+    monkeypatch.setattr(limits, "LENT_BYTES_MAX", 800_000)
+    cluster, (stream, lock, _) = far_cluster(3)
+    client = Client(cluster, 1)
+    client.ask("EVAL", FILL, "1", stream, "900" if is_even else "500")
+    if not is_even:
+        client.ask("XADD", stream, "*", "job", "x" * 400_000)
+    client.ask("XGROUP", "CREATE", stream, "g", "0")
+    client.ask("XREADGROUP", "GROUP", "g", "c", "COUNT", "100", "STREAMS", stream, ">")
+    reply = client.transact(f"SET {lock} 1 NX", f"XAUTOCLAIM {stream} g c 600000 0-0")
+    assert reply.startswith(b"*2\r\n+OK\r\n*3" if is_even else TOO_MUCH)
