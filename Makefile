@@ -136,7 +136,7 @@ reference: $(VENV)/.dev
 	PYTHONPATH="$(CURDIR)/src:$(CURDIR)" $(BIN)/python scripts/reference.py
 
 # Run the examples in the documentation. PAGE=docs/how-to/errors.md runs those of one page.
-docs-test: $(VENV)/.run
+docs-test: $(VENV)/.dev
 	@$(BIN)/python scripts/docs_test.py $(PAGE)
 
 format: $(VENV)/.dev
