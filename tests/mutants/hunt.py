@@ -141,8 +141,11 @@ class _Failures:
 def _run_test(test: str) -> Failure | None:
     failures = _Failures()
     with redirect_stdout(StringIO()) as output:
-        # The empty expression of marks also selects the tests that are marked `long`.
-        code = pytest.main(["-x", "-m", "", "-p", "no:cacheprovider", test], [failures])
+        # The empty expression of marks also selects the tests that are marked `long`. Other styles of
+        # traceback parse whole files, which can fail on Python 3.11 while a test's leftovers print errors.
+        code = pytest.main(
+            ["-x", "--tb=native", "-m", "", "-p", "no:cacheprovider", test], [failures]
+        )
     ran = code in (pytest.ExitCode.OK, pytest.ExitCode.TESTS_FAILED)
     invariant(ran, "a mutant's test can run", test=test, output=output.getvalue())
     return Failure(CORRECTNESS, "test", failures.errors[0], 0) if failures.errors else None
