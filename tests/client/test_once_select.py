@@ -116,8 +116,13 @@ def test_a_task_begins_again_in_the_clients_database_if_its_connection_breaks(
     assert worker.count() == 1
 
 
-def test_a_reset_gives_the_pool_no_connection_in_another_database(worker: Worker) -> None:
-    assert worker.deliver(1, select, lambda tx: tx.reset(), lambda tx: worker.db.set("other", 1))
+@pytest.mark.parametrize("later", [[], [lambda tx: tx.unwatch()]])
+def test_a_reset_gives_the_pool_no_connection_in_another_database(
+    worker: Worker, later: list[Any]
+) -> None:
+    assert worker.deliver(
+        1, select, *later, lambda tx: tx.reset(), lambda tx: worker.db.set("other", 1)
+    )
     assert worker.store.client().exists("other", "once:1") == 2
 
 

@@ -588,14 +588,14 @@ CLIENT_MUTANTS = [
     ),
     Mutant(
         id="xJO1",
-        what="a task begins again in the database that its writes have selected",
+        what="a task leaves its connection in the database that it has selected",
         module="quoit.client.once_reads",
         function="Reads.reset",
         old="_unwrapped(self._tx.connection).db, self.selection = self.db, ()",
         new="pass",
         checks="test",
         test="tests/client/test_once_select.py::"
-        "test_a_task_begins_again_in_the_clients_database_if_its_connection_breaks",
+        "test_a_reset_gives_the_pool_no_connection_in_another_database",
     ),
     Mutant(
         id="xMCONN1",
