@@ -78,7 +78,7 @@ class Fetching:
 
     def should_copy_for_search(self, excerpts: Excerpts) -> bool:
         """Whether the last run has lacked a key, and the node can copy the whole values that the search for
-        such keys needs (node/search.py). That is faster than to lock all shards again."""
+        such keys needs (node/search.py). That is faster than locking all shards again."""
         are_few = len(excerpts.lent) <= _COPIES_FOR_SEARCH_MAX
         return excerpts.missing is None and are_few and not self._is_huge()
 
@@ -107,8 +107,8 @@ class Fetching:
         self._sizes = [self._shard_bytes]
 
     def _may_fetch_many(self, now_us: int) -> bool:
-        """Whether only time limits the round trips, because a copy would probably fail. One that works
-        is usually faster, because the commands run again after each round trip."""
+        """Whether only time limits the round trips, because a copy would probably fail. A copy that works
+        is usually faster than many round trips, because the commands run again after each one."""
         most = limits.LENT_BYTES_MAX
         # The sizes are only estimates.
         are_large = self._shard_bytes > most // 8 * 7 or self.size > 2 * most

@@ -48,9 +48,9 @@ _WORDS_MAX = 32
 _LIST_PART = 16
 """A list gets an excerpt at this part of the usual size, because that seldom takes a further round trip."""
 _QUICK_COMMANDS = 256
-"""So many commands can run again without a noticeable delay, unless they are scripts."""
+"""Up to this many commands can run again without a noticeable delay, unless they are scripts."""
 _REPLY_BYTES = 4 << 20
-"""A reply with so many bytes gets no further page. The commands read ahead, and may not need the rest."""
+"""A reply of this size gets no further page. The commands read ahead, and may not need the rest."""
 
 _encode = msgspec.msgpack.Encoder().encode
 _decode_pages = msgspec.msgpack.Decoder(list[bytes | None] | None).decode
