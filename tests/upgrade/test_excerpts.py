@@ -25,3 +25,15 @@ def test_long_lists_work_in_a_mixed_cluster(old, new, older):
         )
         assert client.transact(*(f"LPOP {key} 3" for key in KEYS)).count(JOBS[2 + 3 * popped]) == 3
     cluster.check_replicas()
+
+
+def test_a_crowd_copies_from_an_older_leader(old, new):
+    cluster = cluster_of({1: old, 2: new, 3: new}, way_back_us=1 << 50, shards=3)
+    for shard, key in enumerate(KEYS):
+        cluster.lead(shard + 1, shard)
+        cluster.client(2).ask("RPUSH", key, *JOBS, "last")
+    readers = [cluster.client(2) for _ in range(10)]
+    for reader in readers:
+        reader.send_exec(*(f"LPOS {key} last" for key in KEYS))
+    cluster.pass_ms(200)
+    assert [reader.replies[1] for reader in readers] == [b"*3\r\n" + b":100\r\n" * 3] * 10

@@ -28,6 +28,7 @@ __all__ = [
     "KEYS_BYTES_MAX",
     "KEY_BYTES_MAX",
     "LENT_BYTES_MAX",
+    "UNSIZED_COPIES_MAX",
     "WHOLE_BYTES_MAX",
     "FETCH_ROUNDS_MAX",
     "FETCH_PAGES_MAX",
@@ -126,7 +127,9 @@ HELD_ENTRIES_MAX = 1000
 
 # How much one shard lends to a transaction over several shards.
 LENT_BYTES_MAX = 32 * 1024 * 1024
-# Of a larger collection it may lend an excerpt. Commands that need more round trips, pages or time to
+# How many reads of a node may copy whole collections without asking for their sizes (node/copies.py).
+UNSIZED_COPIES_MAX = 4
+# Of a larger collection a shard may lend an excerpt. Commands that need more round trips, pages or time to
 # complete their excerpts begin again with whole values (shard/excerpts.py). For very large collections, only
 # the time counts (node/fetching.py).
 WHOLE_BYTES_MAX = 256 * 1024

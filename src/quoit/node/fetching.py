@@ -15,11 +15,11 @@ from quoit.node.router import Router
 from quoit.shard.excerpts import Excerpts
 from quoit.shard.intents import decode_lent
 
-__all__ = ["Fetching"]
+__all__ = ["SIZES_MAX", "Fetching"]
 
 _Requests = list[tuple[int, int, list[bytes]]]
 
-_SIZES_MAX = 256
+SIZES_MAX = 256
 """A transaction with more excerpts does not ask for their sizes."""
 _COPIES_FOR_SEARCH_MAX = 4
 """More collections of unknown size are not copied together, because each may have LENT_BYTES_MAX."""
@@ -121,7 +121,7 @@ class Fetching:
             return []
         db, args = request
         requests = [(self._router.shard(db, args[1]), db, args)]
-        if not self._sizes and len(excerpts.lent) <= _SIZES_MAX:
+        if not self._sizes and len(excerpts.lent) <= SIZES_MAX:
             requests += self._for_each(excerpts, b"ABOUT_BYTES")
         return requests
 

@@ -16,12 +16,13 @@ import msgspec
 from quoit.base.seams import Clock
 from quoit.data.deletions import ABSENT
 from quoit.data.errors import TOO_MUCH_LENT, KeyElsewhere
-from quoit.data.keys import physical_key
+from quoit.data.keys import physical_key, split_physical
 from quoit.data.record import STRING, encode_record
 from quoit.data.scripts.cache import ScriptCache
 from quoit.data.table import INTERNAL, Spec, keys_of
 from quoit.node.config import NodeConfig
-from quoit.node.fetching import Fetching
+from quoit.node.copies import Copies, collections_of
+from quoit.node.fetching import SIZES_MAX, Fetching
 from quoit.node.listing import Listing
 from quoit.node.router import Router
 from quoit.node.session import Pipeline
@@ -84,12 +85,13 @@ class Moments:
     _seeds   how many seeds were taken
     """
 
-    __slots__ = ("_dispatcher", "_next_pipeline", "_paused", "_seeds", "crowd", "idle")
+    __slots__ = ("_dispatcher", "_next_pipeline", "_paused", "_seeds", "copies", "crowd", "idle")
 
     def __init__(self, dispatcher: Dispatcher) -> None:
         self._dispatcher = dispatcher
         self._next_pipeline = _FIRST_PIPELINE
         self.idle: list[Pipeline] = []
+        self.copies = Copies(dispatcher.repeat)
         self.crowd: dict[_Read, int] = {}
         self._paused: deque[Callable[[], None]] = deque()
         self._seeds = 0
@@ -183,11 +185,13 @@ class _Read:
     asked_us  when the records were asked for
     excerpts  the keys of which the commands need few pages (shard/excerpts.py)
     fetching  fetches the pages that their excerpts lack; None until the first one is missing
+    unsized   the parts that need whole collections, but only get excerpts for now (node/copies.py)
+    is_limited  whether the read may have to wait for room to copy
     """
 
     __slots__ = (
-        "asked_us", "attempts", "borrowed", "dispatcher", "excerpts", "fetching", "heads", "item", "map",
-        "moments", "parts", "replies", "shard", "spec", "versions",
+        "asked_us", "attempts", "borrowed", "dispatcher", "excerpts", "fetching", "heads", "is_limited",
+        "item", "map", "moments", "parts", "replies", "shard", "spec", "unsized", "versions",
     )  # fmt: skip
 
     def __init__(self, moments: Moments, dispatcher: Dispatcher, shard: int, item: Item) -> None:
@@ -196,6 +200,7 @@ class _Read:
         self.shard = shard
         self.item = item
         self.attempts = 1
+        self.is_limited = True
         self.fetching: Fetching | None = None
         self.heads = all(spec.name in NEED_NO_VALUES for _, spec, _ in item.args.commands)
 
@@ -211,6 +216,15 @@ class _Read:
             keys += [(db, key) for key in keys_of(spec, args)]
         for db, key in dict.fromkeys(keys):
             self.parts.setdefault((router.shard(db, key), db), []).append(key)
+        self.unsized: set[tuple[int, int]] = set()
+        if self.is_limited and (collections := collections_of(transaction)):
+            whole = {
+                (shard, db)
+                for (shard, db), some in self.parts.items()
+                if not self._needs_few(db, some) and any((db, key) in collections for key in some)
+            }
+            if whole and not self.moments.copies.admit_unsized(self):
+                self.unsized = whole
 
     def ask(self, spec: Spec) -> None:
         """Begin a round: SHOW reads the records, RECHECK only the versions. If shards have split or merged
@@ -221,17 +235,19 @@ class _Read:
             self.asked_us = self.dispatcher.clock.now_us()
         self.spec = spec
         requests = [
-            (shard, db, [self._reader(db, keys).name.encode(), *keys])
+            (shard, db, [self._reader(shard, db, keys).name.encode(), *keys])
             for (shard, db), keys in self.parts.items()
         ]
         self.moments.ask(requests, self._answered)
 
-    def _reader(self, db: int, keys: list[bytes]) -> Spec:
+    def _reader(self, shard: int, db: int, keys: list[bytes]) -> Spec:
         """The command that this round sends for one part."""
         if self.heads or self.spec is RECHECK:
             return RECHECK
-        are_few = self.excerpts and all((db, key) in self.excerpts for key in keys)
-        return EXCERPTS if are_few else SHOW
+        return EXCERPTS if (shard, db) in self.unsized or self._needs_few(db, keys) else SHOW
+
+    def _needs_few(self, db: int, keys: list[bytes]) -> bool:
+        return bool(self.excerpts) and all((db, key) in self.excerpts for key in keys)
 
     def _answered(self, replies: list[bytes]) -> None:
         self.replies = replies
@@ -242,8 +258,10 @@ class _Read:
         elif errors:
             self._fail(errors[0])
         elif self.spec is SHOW:
-            self._collect()
-            self.ask(RECHECK)
+            if large := self._collect():
+                self._ask_for_sizes(large)
+            else:
+                self.ask(RECHECK)
         elif self.map != self.dispatcher.router.changes:
             # A part may have run as a transaction, which does not know the versions of missing keys.
             self.ask(SHOW)
@@ -252,18 +270,53 @@ class _Read:
         else:
             self._read_again()
 
+    def _ask_for_sizes(self, keys: list[Key]) -> None:
+        known = sum(map(len, self.replies))
+        del self.borrowed, self.replies  # They take room, and the read will begin again.
+        self.moments.crowd.pop(self, None)
+        shard = self.dispatcher.router.shard
+        requests = [(shard(db, key), db, [b"ABOUT_BYTES", key]) for db, key in keys[:SIZES_MAX]]
+
+        def sized(replies: list[bytes]) -> None:
+            if errors := [reply for reply in replies if reply[:1] == b"-"]:
+                self._fail(errors[0])
+            else:
+                size = known + sum(map(int, replies)) * len(keys) // len(replies)
+                self.moments.copies.queue(self, size)
+
+        self.moments.ask(requests, sized)
+
+    def is_wanted(self) -> bool:
+        """See copies.Read."""
+        return not self.item.origin.owner.closed
+
+    def resume(self) -> None:
+        """See copies.Read."""
+        if self.is_wanted():
+            self.ask(SHOW)
+        else:
+            self._finish(resp.error("ERR the client has disconnected"))
+
     def _fail(self, error: bytes) -> None:
         transaction: Transaction = self.item.args
-        if self.excerpts and error.startswith((b"-ERR this node does not know", b"-EXECABORT")):
-            self._read_whole()  # The shard's leader runs an older release.
+        is_older = error.startswith((b"-ERR this node does not know", b"-EXECABORT"))
+        if is_older and (self.excerpts or self.unsized):
+            # The shard's leader runs an older release.
+            self.is_limited = False
+            self._read_whole()
         elif transaction.has_missed_pages and error == resp.error(TOO_MUCH_LENT):
             transaction.needs_whole = transaction.has_missed_pages = False
             self._lock()
         else:
+            if error.startswith(b"-CLUSTERDOWN") and self in self.moments.copies.running:
+                self.moments.copies.release_all()
             self._finish(error)
 
     def _read_whole(self, *, is_late: bool = False) -> None:
         self.item.args.needs_whole, self.item.args.has_missed_pages = True, is_late
+        self.moments.copies.leave(self)
+        if is_late:
+            self.is_limited = False  # `Fetching` has taken the crowd into account.
         if self.fetching is not None:
             self.moments.crowd[self] = self.fetching.size
         self.ask(SHOW)
@@ -323,16 +376,22 @@ class _Read:
     def _lock(self) -> None:
         """Run the commands as a transaction instead."""
         self.moments.crowd.pop(self, None)
+        self.moments.copies.leave(self)
         self.item.origin.becomes_write(self.shard, self.item.ticket)
         self.dispatcher.redispatch(self.shard, self.item.becomes(SPANNING, self.item.args))
 
-    def _collect(self) -> None:
+    def _collect(self) -> list[Key]:
+        """Take the records from the replies. Returns the keys that are needed whole, but are excerpts."""
+        large = []
         self.borrowed = Borrowed(self.dispatcher.scripts)
         self.versions = []
-        for ((_, db), keys), reply in zip(self.parts.items(), self.replies, strict=True):
+        for ((shard, db), keys), reply in zip(self.parts.items(), self.replies, strict=True):
             lent = self._existing(db, keys, reply) if self.heads else decode_lent(reply)
             self.borrowed.add([(db, key) for key in keys], lent)
             self.versions.append(lent.versions)
+            if (shard, db) in self.unsized:
+                large += [split_physical(lent.records[place][0]) for place in lent.excerpts]
+        return large
 
     def _existing(self, db: int, keys: list[bytes], reply: bytes) -> Lent:
         """Records without values for the keys that exist, judging by their versions."""
@@ -362,4 +421,5 @@ class _Read:
 
     def _finish(self, reply: bytes) -> None:
         self.moments.crowd.pop(self, None)
+        self.moments.copies.leave(self)
         self.dispatcher.answer(self.shard, self.item, reply)

@@ -34,6 +34,7 @@ def scaled_limits(divisor: int, commands_divisor: int = 1) -> Iterator[None]:
     # Hardly any simulated collection would be large enough for an excerpt.
     normal["WHOLE_BYTES_MAX"], limits.WHOLE_BYTES_MAX = limits.WHOLE_BYTES_MAX, 0
     normal["COPIED_BYTES_PER_US"], limits.COPIED_BYTES_PER_US = limits.COPIED_BYTES_PER_US, 1
+    normal["UNSIZED_COPIES_MAX"], limits.UNSIZED_COPIES_MAX = limits.UNSIZED_COPIES_MAX, 0
     try:
         yield
     finally:

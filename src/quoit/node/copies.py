@@ -1,0 +1,112 @@
+"""Limits how many bytes of whole collections a node's reads on several shards copy at once (node/moment.py).
+
+A short command with a short reply, such as ZINTERCARD, can need copies of many megabytes. A few such reads
+copy at once. Further ones first ask for excerpts, which are enough for small collections. For large ones,
+they ask for the sizes and wait here.
+"""
+
+from collections.abc import Callable
+from typing import Protocol
+
+from quoit.base import limits
+from quoit.data.table import keys_of
+from quoit.shard.batch import Transaction
+from quoit.shard.intents import Key
+
+__all__ = ["Copies", "collections_of"]
+
+_GROUPS = frozenset(("geo", "hash", "list", "set", "sorted-set", "stream"))
+
+
+def collections_of(transaction: Transaction) -> set[Key]:
+    """The keys that the commands use as collections."""
+    return {
+        (db, key)
+        for db, spec, args in transaction.commands
+        if spec.group in _GROUPS
+        for key in keys_of(spec, args)
+    }
+
+
+class Read(Protocol):
+    """What the queue needs from a read."""
+
+    def is_wanted(self) -> bool:
+        """Whether its client is still connected."""
+        ...
+
+    def resume(self) -> None:
+        """Begin again after waiting, or end if it is not wanted."""
+        ...
+
+
+class Copies:
+    """The reads of one node that need whole collections.
+
+    running  each read that may copy -> about how many bytes, or 0 if they do not count
+    waiting  the same for those that lack room, oldest first
+    _eldest  the one read that runs outside the limit. Without it, large copies could wait for ever
+    _bytes   the sum of `running`
+    """
+
+    __slots__ = ("_bytes", "_eldest", "_is_due", "_repeat", "running", "waiting")
+
+    def __init__(self, repeat: Callable[[Callable[[], None]], None]) -> None:
+        self._repeat = repeat
+        self.running: dict[Read, int] = {}
+        self.waiting: dict[Read, int] = {}
+        self._eldest: Read | None = None
+        self._bytes = 0
+        self._is_due = False
+
+    def admit_unsized(self, read: Read) -> bool:
+        """Whether the read may copy now. If not, it has to find out how much it needs."""
+        if not self.waiting and len(self.running) < limits.UNSIZED_COPIES_MAX:
+            self.running.setdefault(read, 0)
+        return read in self.running
+
+    def queue(self, read: Read, size: int) -> None:
+        """Resume the read when there is room for so many bytes."""
+        if not self.waiting and self._fits(size):
+            self._start(read, size)
+        else:
+            self.waiting[read] = size
+            self._advance_soon()
+
+    def leave(self, read: Read) -> None:
+        """The read needs its copies no longer."""
+        if read in self.running:
+            self._bytes -= self.running.pop(read)
+            if read is self._eldest:
+                self._eldest = None
+            self._advance_soon()
+
+    def release_all(self) -> None:
+        """Let all waiting reads begin again, because a shard does not answer. Otherwise those that need
+        it would wait for their errors one after the other."""
+        waiting, self.waiting = self.waiting, {}
+        for read in waiting:
+            read.resume()
+
+    def _fits(self, size: int) -> bool:
+        """A copy takes at most half of the free room, so that smaller ones can pass a queue of large ones."""
+        return self._bytes + 2 * size <= limits.LENT_BYTES_MAX
+
+    def _start(self, read: Read, size: int) -> None:
+        self.running[read] = size
+        self._bytes += size
+        read.resume()
+
+    def _advance_soon(self) -> None:
+        if self.waiting and not self._is_due:
+            self._is_due = True
+            self._repeat(self._advance)
+
+    def _advance(self) -> None:
+        self._is_due = False
+        for read, size in list(self.waiting.items()):
+            if self._eldest is None:
+                self._eldest = read
+            if read is self._eldest or self._fits(size) or not read.is_wanted():
+                del self.waiting[read]
+                self._start(read, 0 if read is self._eldest else size)

@@ -1,0 +1,145 @@
+"""Reads on several shards take turns if they need copies of large collections."""
+
+import pytest
+
+from quoit.base import limits
+from quoit.node.moment import _Read
+from tests.unit.node.harness import Client
+from tests.unit.node.held_letters import HeldReads, another_leaders_shard, key_in
+from tests.unit.node.test_excerpts import cluster, keys
+
+__all__ = ["cluster", "keys"]
+
+MEMBERS = [b"member%03d" % number + b"x" * 200 for number in range(200)]
+SIZE = sum(map(len, MEMBERS))
+AT_ONCE = limits.UNSIZED_COPIES_MAX + 2
+
+
+@pytest.fixture(autouse=True)
+def large_set(cluster, keys, monkeypatch):
+    monkeypatch.setattr(limits, "LENT_BYTES_MAX", 3 * SIZE)
+    client = Client(cluster, cluster.leader())
+    client.ask("SADD", keys[0], *MEMBERS[:2])
+    client.ask("SADD", keys[1], *MEMBERS)
+
+
+@pytest.fixture
+def runs(monkeypatch):
+    """The sessions whose reads have run their commands, in order."""
+    found, run = [], _Read._run
+    monkeypatch.setattr(_Read, "_run", lambda read: found.append(read.item.origin) or run(read))
+    return found
+
+
+def start_crowd(cluster, keys, count=20):
+    readers = [Client(cluster, cluster.leader()) for _ in range(count)]
+    for reader in readers:
+        reader.send("SINTERCARD", "2", *keys)
+    return readers
+
+
+def count_requests(cluster, name):
+    """A list that gets each command of this name that a node forwards."""
+    found, edit = [], cluster.edit or (lambda source, target, frame: frame)
+
+    def count(source, target, frame):
+        found.extend(forward for forward in frame.forwards if forward[-1][0] == name)
+        return edit(source, target, frame)
+
+    cluster.edit = count
+    return found
+
+
+def is_empty(reader):
+    copies = reader.node.commands.moments.copies
+    return not (copies.running or copies.waiting or copies._bytes or copies._eldest)
+
+
+def test_a_crowd_copies_a_few_at_a_time(cluster, keys):
+    held = HeldReads(cluster, b"SHOW")
+    copies = count_requests(cluster, b"SHOW")
+    readers = start_crowd(cluster, keys)
+    cluster.pass_ms(100)
+    assert len(copies) == AT_ONCE
+    held.release()
+    cluster.pass_ms(300)
+    assert [reader.replies[1] for reader in readers] == [b":2\r\n"] * 20
+    assert is_empty(readers[0])
+
+
+def test_reads_that_lack_too_many_pages_also_take_turns(cluster, keys, monkeypatch):
+    monkeypatch.setattr(limits, "FETCH_ROUNDS_MAX", 0)
+    held = HeldReads(cluster, b"SHOW")
+    copies = count_requests(cluster, b"SHOW")
+    readers = [Client(cluster, cluster.leader()) for _ in range(20)]
+    for reader in readers:
+        reader.send_exec(f"SCARD {keys[0]}", f"SISMEMBER {keys[1]} other")
+    cluster.pass_ms(100)
+    assert len(copies) == AT_ONCE
+    held.release()
+    cluster.pass_ms(300)
+    assert [reader.replies[1] for reader in readers] == [b"*2\r\n:2\r\n:0\r\n"] * 20
+    assert is_empty(readers[0])
+
+
+def test_copies_that_never_fit_run_one_after_the_other(cluster, keys, monkeypatch, runs):
+    monkeypatch.setattr(limits, "LENT_BYTES_MAX", SIZE * 3 // 2)
+    readers = start_crowd(cluster, keys)
+    cluster.pass_ms(300)
+    assert [reader.replies[1] for reader in readers] == [b":2\r\n"] * 20
+    assert runs == [reader.session for reader in readers]
+
+
+def test_small_collections_take_no_further_round_trip(cluster, keys):
+    small = f"{{{keys[1]}}}small"
+    Client(cluster, cluster.leader()).ask("SADD", small, MEMBERS[0])
+    sizes = count_requests(cluster, b"ABOUT_BYTES")
+    readers = start_crowd(cluster, [keys[0], small])
+    cluster.run()
+    assert [reader.replies[1] for reader in readers] == [b":1\r\n"] * 20
+    assert not sizes
+
+
+def test_a_smaller_copy_passes_the_queue(cluster, keys, runs):
+    smaller = key_in(cluster, another_leaders_shard(cluster), "smaller")
+    client = Client(cluster, cluster.leader())
+    client.ask("SADD", smaller, *MEMBERS[:50])
+    start_crowd(cluster, keys, 40)
+    client.send("SINTERCARD", "2", keys[0], smaller)
+    cluster.pass_ms(500)
+    assert runs.index(client.session) < 10
+
+
+def test_reads_of_clients_that_have_left_copy_nothing(cluster, keys, runs):
+    held = HeldReads(cluster, b"SHOW")
+    readers = start_crowd(cluster, keys)
+    cluster.pass_ms(100)
+    for reader in readers:
+        reader.node.commands.close_session(reader.session)
+    held.release()
+    cluster.pass_ms(50)
+    assert len(runs) == AT_ONCE
+    assert is_empty(readers[0])
+    assert not readers[0].node.commands.pending
+
+
+def test_the_queue_fails_together_when_its_shard_is_down(cluster, keys):
+    HeldReads(cluster, b"SHOW")
+    readers = start_crowd(cluster, keys, 40)
+    cluster.pass_ms(100)
+    for number in cluster.followers():
+        cluster.stop(number)
+    cluster.pass_s(12)
+    assert all(reader.replies[1].startswith(b"-CLUSTERDOWN") for reader in readers)
+    assert is_empty(readers[0])
+
+
+def test_a_read_that_locks_its_keys_gives_its_room_back(cluster, keys):
+    writer = Client(cluster, cluster.leader())
+    readers = start_crowd(cluster, keys)
+    for number in range(60):
+        writer.send("SADD" if number % 2 else "SREM", keys[0], "other")
+        cluster.step()
+    cluster.pass_s(2)
+    assert [reader.replies[1] for reader in readers] == [b":2\r\n"] * 20
+    assert is_empty(readers[0])
