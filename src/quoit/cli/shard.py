@@ -2,6 +2,7 @@
 
 import sys
 import time
+from collections.abc import Iterable
 from typing import Annotated, Any, NoReturn
 
 import typer
@@ -181,7 +182,7 @@ def merge(shard: Shard, admin: Admin = DEFAULT, json: AsJson = False) -> None:
     while time.monotonic() < deadline:
         # The node hears that the old shard has ended before it hears who has the slots.
         shards = _status(admin, json)["shards"]
-        one = next(one for one in shards if one["slot_low"] <= last_slot <= one["slot_high"])
+        one = _owner(shards, last_slot)
         recorded, merging = _recorded(admin, json)
         # The shard below may have split again already, so any other shard will do.
         if one["id"] != shard and shard not in recorded:
@@ -193,16 +194,24 @@ def merge(shard: Shard, admin: Admin = DEFAULT, json: AsJson = False) -> None:
     else:
         fail(UNAVAILABLE, "NOT_YET", f"shard {shard} has not been merged yet; it will be when it can",
              "quoit shard ls", as_json=json)  # fmt: skip
+    if one["id"] < 0:
+        # The node did not know the new owner yet, but the record does.
+        one = _owner(recorded.values(), last_slot)
+        one["leader"] = next((seen["leader"] for seen in shards if seen["id"] == one["id"]), 0)
     if json:
         print_json("Merge", {key: one[key] for key in ("id", "slot_low", "slot_high", "leader")})
     else:
         print(f"shard {one['id']}: slots {one['slot_low']}-{one['slot_high']}")
 
 
-def _recorded(admin: str, as_json: bool) -> tuple[list[int], list[int]]:
-    """The shards in the cluster's record, and those of them that are being merged."""
+def _owner(shards: Iterable[dict[str, Any]], slot: int) -> dict[str, Any]:
+    return next(one for one in shards if one["slot_low"] <= slot <= one["slot_high"])
+
+
+def _recorded(admin: str, as_json: bool) -> tuple[dict[int, dict[str, Any]], list[int]]:
+    """The shards in the cluster's record by their numbers, and the numbers of those that are being merged."""
     ring = ask_cluster(admin, "/v1/ring", as_json=as_json)
-    return [one["id"] for one in ring["shards"]], list(ring["merges"])
+    return {one["id"]: one for one in ring["shards"]}, list(ring["merges"])
 
 
 def _post(admin: str, shard: int, what: str, body: dict[str, Any], as_json: bool) -> dict[str, Any]:

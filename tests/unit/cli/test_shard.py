@@ -148,6 +148,19 @@ def test_a_merge_ends_although_the_merged_shard_splits_again_at_once(
     assert capsys.readouterr().out == "shard 2: slots 100-16383\n"
 
 
+@pytest.mark.slow
+def test_a_merge_names_the_merged_shard_although_the_asked_node_has_not_heard_of_it(
+    served: Served, capsys: pytest.CaptureFixture[str]
+) -> None:
+    assert quoit("leader", "0", "--to", "n3", admin=served.admins[1]) == 0
+    served.sleep(1)
+    served.cluster.slow.add((3, 4))
+    capsys.readouterr()
+    assert quoit("merge", "1", admin=served.admins[4]) == 0
+    assert capsys.readouterr().out == "shard 0: slots 0-16383\n"
+    assert [one["id"] for one in ask(served.admins[4], "/v1/status")["shards"]] == [0, -1]
+
+
 def test_a_web_page_cannot_begin_an_operation(served: Served) -> None:
     path = "/v1/shards/0/operations"
     body = b'{"kind": "remove-replica", "node": 1}'
