@@ -115,3 +115,30 @@ def test_a_client_that_is_gone_is_forgotten(cluster: Cluster) -> None:
     client.run("SUBSCRIBE", "+switch-master")
     client.connection.connection_lost(None)
     assert not cluster.place.gateway.events.clients
+
+
+@pytest.mark.parametrize("question", ["GET-MASTER-ADDR-BY-NAME", "MASTER", "CKQUORUM"])
+@pytest.mark.parametrize("space", [" ", "\t", "\N{NO-BREAK SPACE}"])
+def test_a_name_cannot_put_another_address_into_the_messages_of_others(
+    cluster: Cluster, question: str, space: str
+) -> None:
+    listener, other = cluster.place.client(), cluster.place.client()
+    listener.run("SUBSCRIBE", "+switch-master")
+    name = space.join(["quoit", "old.invalid", "7379", "new.invalid", "7379"])
+    assert not other.run("SENTINEL", question, name.encode()).startswith(b"-")
+    cluster.lead(1)
+    text = b"quoit 127.0.0.1 7002 127.0.0.1 7001"
+    assert cluster.news(listener) == message(b"message", b"+switch-master", text)
+
+
+def test_only_the_name_quoit_outlasts_a_hundred_other_names(cluster: Cluster) -> None:
+    listener, other = cluster.place.client(), cluster.place.client()
+    listener.run("SENTINEL", "GET-MASTER-ADDR-BY-NAME", "mymaster")
+    listener.run("SUBSCRIBE", "+switch-master")
+    for number in range(100):
+        other.run("SENTINEL", "GET-MASTER-ADDR-BY-NAME", f"name{number}")
+    cluster.lead(1)
+    news = cluster.news(listener)
+    assert b"quoit " in news
+    assert b"name0 " in news
+    assert b"mymaster " not in news

@@ -86,7 +86,7 @@ class SentinelEvents:
             self._answers[client.session.id] = self.told
             if len(self._answers) > _ANSWERS_MAX:
                 del self._answers[next(iter(self._answers))]
-        if name != MASTER_NAME and len(name) <= _NAME_BYTES_MAX:
+        if name != MASTER_NAME and len(name) <= _NAME_BYTES_MAX and _is_one_word(name):
             self._names.pop(name, None)
             self._names[name] = None
             if len(self._names) > _NAMES_MAX:
@@ -136,6 +136,12 @@ class SentinelEvents:
                 found.receive(None, name, text)
             elif name[:1] == PATTERN and Glob(name[1:]).matches(_SWITCH):
                 found.receive(name[1:], CHANNEL + _SWITCH, text)
+
+
+def _is_one_word(name: bytes) -> bool:
+    """Subscribers split the message at spaces, and would take further words for the master's address."""
+    text = name.decode("utf-8", "replace")
+    return text.split() == [text]
 
 
 def _concerns(verb: bytes, word: bytes) -> bool:
