@@ -386,6 +386,51 @@ def test_no_index_entry_stays_for_long_after_a_flush(monkeypatch):
     assert held(cluster, b"x") == dict.fromkeys(ALL, 1)
 
 
+def stay_idle(cluster, seconds):
+    """The only node gets just the ticks that it asks for. Returns their number."""
+    node, end_us = cluster.nodes[1], cluster.clock.us + seconds * 1_000_000
+    ticks = 0
+    while cluster.clock.us < end_us:
+        cluster.clock.us = max(node.next_tick_us, cluster.clock.us + 1_000)
+        node.tick()
+        cluster.run()
+        ticks += 1
+    return ticks
+
+
+def set_expiring(cluster, db, count, seconds):
+    client = Client(cluster, 1)
+    client.session.db = db
+    for number in range(count):
+        client.send("SET", f"k{number}", "v", "EX", str(seconds))
+        if not (count - 1 - number) % 500:
+            cluster.run()
+    return client
+
+
+def test_an_idle_node_soon_deletes_the_index_entries_of_flushed_keys():
+    cluster = Cluster(size=1, idle_tick_us=60_000, heartbeat_us=60_000)
+    client = set_expiring(cluster, 0, 12_000, 2_000)
+    stay_idle(cluster, 1)
+    set_expiring(cluster, 1, 1, 3_000)
+    client.ask("FLUSHDB")
+    assert held(cluster, b"x") == {1: 12_001}
+    stay_idle(cluster, 12)
+    assert held(cluster, b"x") == {1: 1}
+    assert cluster.members[1].expiry.may_rest
+
+
+def test_an_idle_node_passes_the_index_entries_of_living_keys_slowly():
+    """docs/explanation/storage-and-damage.md states this limit."""
+    cluster = Cluster(size=1, idle_tick_us=60_000, heartbeat_us=60_000)
+    set_expiring(cluster, 0, 1_000, 1_000)
+    set_expiring(cluster, 1, 500, 2_000).ask("FLUSHDB")
+    assert stay_idle(cluster, 15) < 300
+    assert held(cluster, b"x") == {1: 1_500}
+    stay_idle(cluster, 25)
+    assert held(cluster, b"x") == {1: 1_000}
+
+
 def test_the_sweep_rests_at_the_end_of_a_short_index(monkeypatch):
     cluster = Cluster(size=1)
     client = Client(cluster, 1)

@@ -124,7 +124,10 @@ class Expiry(Service):
 
     @property
     def may_rest(self) -> bool:
-        """Only if no key expires soon, because clients may wait for the notice."""
+        """Only if no key expires soon, because clients may wait for the notice. A long run of leftover
+        entries keeps the service awake, too. It is no reason to hurry, which would delay clients."""
+        if self.sweep_entries == _ENTRIES_PER_SWEEP_MAX and self.swept != _INDEX_LOW:
+            return False
         return not self.has_due(self.clock.wall_ms() + _SOON_MS)
 
     def tick(self, now_us: int) -> None:
