@@ -15,7 +15,7 @@ from quoit.base import limits
 from quoit.data.collections.list import List
 from quoit.data.errors import TOO_MUCH_LENT, CommandError, KeyElsewhere
 from quoit.data.keys import GENERATION_BYTES, generation_prefix, split_physical
-from quoit.data.record import LIST, STRING, TYPE, generation_of, version_of
+from quoit.data.record import LIST, PAGED, STRING, TYPE, generation_of, version_of
 from quoit.data.table import INTERNAL, Context, Spec, keys_of
 from quoit.data.view import View
 from quoit.shard.batch import Transaction
@@ -85,17 +85,19 @@ def keys_for_excerpts(transaction: Transaction) -> set[tuple[int, bytes]]:
 class Lender:
     """Makes the excerpts for one request.
 
-    _left  how many more bytes of pages it may read to learn that collections are small. After that, it lends
-           excerpts of all of them. So the request stays short, and the reply has room for the rest
+    _left   how many more bytes of pages it may read to learn that collections are small. After that, it lends
+            excerpts of all of them. So the request stays short, and the reply has room for the rest
+    _lists  (database, key) of the excerpts that are lists
     """
 
-    __slots__ = ("_left",)
+    __slots__ = ("_left", "_lists")
 
     def __init__(self) -> None:
         self._left = limits.LENT_BYTES_MAX // 4 * 3
+        self._lists: list[tuple[int, bytes]] = []
 
     def lend(self, view: View, db: int, key: bytes) -> tuple[Iterable[tuple[bytes, bytes]], bool]:
-        """What `View.lend` returns, but only an excerpt of a large collection; and whether it is one."""
+        """What `View.lend` returns, but only the record of a large collection; and whether it is one."""
         records: _Records = []
         room = limits.WHOLE_BYTES_MAX
         for physical, raw in view.lend(db, key):
@@ -106,11 +108,24 @@ class Lender:
                 return view.lend(db, key), False
             elif raw[0] & TYPE == LIST:
                 room //= _LIST_PART
-            if records and min(room, self._left) < 0:
-                is_list = records[0][1][0] & TYPE == LIST
-                return [records[0], *(List(view, db, key).end_pages() if is_list else ())], True
             records.append((physical, raw))
+            if min(room, self._left) < 0 and (head := records[0][1][0]) & PAGED:
+                if head & TYPE == LIST:
+                    self._lists.append((db, key))
+                return records[:1], True
         return records, False
+
+    def end_pages(self, view: View, room: int) -> _Records:
+        """The pages at the ends of the large lists, or none if they take more than `room` bytes. The commands
+        then fetch those that they need."""
+        pages = []
+        for db, key in self._lists:
+            for address, page in List(view, db, key).end_pages():
+                room -= len(address) + len(page)
+                if room < 0:
+                    return []
+                pages.append((address, page))
+        return pages
 
 
 def _pages(view: View, args: list[bytes], context: Context) -> bytes:

@@ -303,6 +303,7 @@ def _lent(
             if size > limits.LENT_BYTES_MAX:
                 raise CommandError(TOO_MUCH_LENT)
             records.append((physical, raw))
+    records += lender.end_pages(view, limits.LENT_BYTES_MAX - size)
     # The counts come last, because lending has deleted the keys that had expired.
     counts = view.totals() if whole else {}
     moment_us = context.scripts.last_moment(view.now_ms, view.slot_low)

@@ -2,6 +2,7 @@
 
 import pytest
 
+from quoit.base import limits
 from tests.unit.node.harness import Client, Cluster
 from tests.unit.node.held_letters import another_leaders_shard, key_in
 from tests.unit.node.test_spanning import settled
@@ -23,3 +24,31 @@ def test_a_pop_does_not_wait_behind_a_push_that_waits_for_its_lock(line):
     assert producer.replies.get(producer.ticket) == b":3\r\n"
     assert worker.replies[worker.ticket].count(job) == 10
     assert settled(cluster)
+
+
+JOB = b"x" * 20_000
+
+
+def full_queues(monkeypatch, length):
+    """A client, six lists of one shard that can lend four of their jobs, and a key of another shard."""
+    monkeypatch.setattr(limits, "LENT_BYTES_MAX", 5 * len(JOB))
+    cluster = Cluster(shards=2)
+    client = Client(cluster, cluster.leader(1))
+    queues = [f"{{{key_in(cluster, 0)}}}{number}" for number in range(6)]
+    for queue in queues:
+        client.ask("RPUSH", queue, *[JOB] * length)
+    return client, [*queues, key_in(cluster, 1)]
+
+
+def test_queues_can_be_drained_although_their_ends_do_not_fit_into_one_reply(monkeypatch):
+    client, keys = full_queues(monkeypatch, 3)
+    assert client.transact(*[f"LLEN {key}" for key in keys]).count(b":3\r\n") == 6
+    for _ in range(18):
+        assert JOB in client.ask("BRPOP", *keys, "0")
+    assert client.ask("DBSIZE") == b":0\r\n"
+    assert settled(client.cluster)
+
+
+def test_the_only_element_of_a_list_is_always_lent(monkeypatch):
+    client, keys = full_queues(monkeypatch, 1)
+    assert client.ask("BRPOP", *keys, "0").startswith(b"-ERR too much is needed from one shard")
