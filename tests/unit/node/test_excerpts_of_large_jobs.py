@@ -3,6 +3,7 @@
 import pytest
 
 from quoit.base import limits
+from quoit.data.layers import Layers
 from tests.unit.node.harness import Client, Cluster
 from tests.unit.node.held_letters import another_leaders_shard, key_in
 from tests.unit.node.test_spanning import settled
@@ -52,3 +53,17 @@ def test_queues_can_be_drained_although_their_ends_do_not_fit_into_one_reply(mon
 def test_the_only_element_of_a_list_is_always_lent(monkeypatch):
     client, keys = full_queues(monkeypatch, 1)
     assert client.ask("BRPOP", *keys, "0").startswith(b"-ERR too much is needed from one shard")
+
+
+def test_the_estimate_of_a_size_reads_32_elements_of_each_collection(monkeypatch):
+    """This is a documented limit."""
+    client, keys = full_queues(monkeypatch, 3)
+    page, reads = Layers.page, []
+
+    def counted(view, address):
+        reads.append(address)
+        return page(view, address)
+
+    monkeypatch.setattr(Layers, "page", counted)
+    assert JOB in client.ask("BRPOP", *keys, "0")
+    assert len(reads) > 32 * 6
