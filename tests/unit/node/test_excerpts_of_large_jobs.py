@@ -55,15 +55,20 @@ def test_the_only_element_of_a_list_is_always_lent(monkeypatch):
     assert client.ask("BRPOP", *keys, "0").startswith(b"-ERR too much is needed from one shard")
 
 
-def test_the_estimate_of_a_size_reads_32_elements_of_each_collection(monkeypatch):
-    """This is a documented limit."""
-    client, keys = full_queues(monkeypatch, 3)
+@pytest.mark.parametrize("length", [3, 40])
+def test_the_estimate_of_a_size_reads_few_large_elements(monkeypatch, length):
+    cluster = Cluster(size=1)
+    client = Client(cluster, 1)
+    client.ask("RPUSH", "queue", *[b"x" * 100_000] * length)
     page, reads = Layers.page, []
 
     def counted(view, address):
-        reads.append(address)
-        return page(view, address)
+        reads.append(page(view, address))
+        return reads[-1]
 
     monkeypatch.setattr(Layers, "page", counted)
-    assert JOB in client.ask("BRPOP", *keys, "0")
-    assert len(reads) > 32 * 6
+    sizes = []
+    client.node.commands.moments.ask([(0, 0, [b"ABOUT_BYTES", b"queue"])], sizes.extend)
+    cluster.run()
+    assert int(sizes[0]) == pytest.approx(length * 100_000, rel=0.01)
+    assert len(reads) == 2 * min(length, 4)  # Each page passes through two views.

@@ -25,7 +25,10 @@ from quoit.data.errors import CommandError
 
 __all__ = ["Inner", "Leaf", "Tree"]
 
-_SAMPLES = 32
+_SAMPLES = tuple(13 * number % 32 / 32 for number in range(32))
+"""The places at which a size is estimated. The first few are already spread over the whole sequence."""
+_LARGE_SAMPLES_MAX = 4
+_LARGE_SAMPLE_BYTES = 64 * 1024
 _EXCERPT_PAGES_AHEAD = 32
 _EXCERPT_BYTES_AHEAD = 1024 * 1024
 """A walk that goes on in an excerpt asks for so many pages at once, because it takes a round trip. It asks
@@ -121,11 +124,15 @@ class Tree:
     def about_bytes(self) -> int:
         """About how many bytes all entries take, judging by a few pages."""
         length = len(self)
-        total = 0.0
-        for sample in range(_SAMPLES if length else 0):
-            _, page, _ = self._seek(sample * length // _SAMPLES)
-            total += (_bytes(page) + PAGE_HEAD_BYTES) / max(len(page.entries), 1)
-        return round(total * length / _SAMPLES)
+        sizes = []
+        large = 0
+        for rank in dict.fromkeys(int(place * length) for place in _SAMPLES if length):
+            _, page, _ = self._seek(rank)
+            sizes.append((_bytes(page) + PAGE_HEAD_BYTES) / max(len(page.entries), 1))
+            large += sizes[-1] > _LARGE_SAMPLE_BYTES
+            if large == _LARGE_SAMPLES_MAX:
+                break
+        return round(sum(sizes) * length / max(len(sizes), 1))
 
     def end_pages(self) -> list[tuple[bytes, bytes]]:
         """(address, page) of the pages that lead to the first and the last entry."""
