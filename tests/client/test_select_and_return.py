@@ -8,6 +8,7 @@ import pytest
 import redis
 
 import quoit
+from quoit.client.simulated_lines import _Channel
 from quoit.client.store import store_named
 from tests.client.test_numbers import db, losses
 from tests.client.test_select_in_pipelines import cluster
@@ -17,6 +18,17 @@ __all__ = ["cluster", "db", "losses"]
 
 def _close_connections(db):
     db.close() if isinstance(db, redis.Redis) else db.aclose()
+
+
+def _lose_request(monkeypatch):
+    """Let the next send succeed although its node has gone, as TCP does."""
+    usual = _Channel.sendall
+
+    def lose(channel, data):
+        monkeypatch.setattr(_Channel, "sendall", usual)
+        channel.close()
+
+    monkeypatch.setattr(_Channel, "sendall", lose)
 
 
 def _visit(db, meanwhile=lambda: None, home=0):
@@ -112,13 +124,69 @@ def test_a_queued_select_does_not_last_because_another_one_followed_watch(db, ch
     assert db.client_info()["db"] == 0
 
 
-def test_a_select_after_watch_is_forgotten_silently_if_only_unwatch_gets_lost(db):
-    """errors.md states this limit."""
+@pytest.mark.parametrize("fault", ["closed", "unsent", "unanswered"])
+def test_a_select_after_watch_lasts_if_only_unwatch_gets_lost(db, losses, monkeypatch, fault):
+    with db.pipeline() as pipe:
+        pipe.watch("a")
+        pipe.select(1)
+        if fault == "closed":
+            _close_connections(db)
+        elif fault == "unsent":
+            _lose_request(monkeypatch)
+        else:
+            losses.left = 1
+    assert db.client_info()["db"] == 1
+
+
+def test_a_select_after_watch_lasts_if_unwatch_needs_no_server(db):
     with db.pipeline() as pipe:
         pipe.watch("a")
         pipe.select(1)
         _close_connections(db)
+        pipe.unwatch()
+    assert db.client_info()["db"] == 1
+
+
+def test_a_select_after_watch_lasts_in_memory_if_only_unwatch_gets_lost(connect):
+    db = connect(f"memory:{uuid4().hex}")
+    with db.pipeline() as pipe:
+        pipe.watch("a")
+        pipe.select(1)
+        _close_connections(db)
+    assert db.client_info()["db"] == 1
+
+
+@pytest.mark.parametrize("is_in_memory", [False, True])
+def test_an_exception_of_the_program_loses_the_select_of_a_lost_transaction(cluster, is_in_memory):
+    db = quoit.connect(f"memory:{uuid4().hex}") if is_in_memory else cluster.client()
+    with pytest.raises(KeyError):
+        _visit(db, lambda: (db.close(), {}["missing"]))
     assert db.client_info()["db"] == 0
+
+
+@pytest.mark.parametrize("is_closed", [False, True])
+@pytest.mark.parametrize("line", ["GET a", "SELECT 0", "SELECT 99", "WATCH b"])
+def test_a_caught_watch_error_loses_the_select(db, losses, line, is_closed):
+    with db.pipeline() as pipe:
+        pipe.watch("a")
+        pipe.select(1)
+        _close_connections(db) if is_closed else setattr(losses, "left", 1)
+        with pytest.raises(redis.WatchError):
+            pipe.execute_command(*line.split())
+    assert db.client_info()["db"] == 0
+
+
+@pytest.mark.parametrize("has_failed", [False, True])
+def test_a_single_client_keeps_its_select_unless_it_gets_an_error(db, losses, has_failed):
+    with db.client() as single:
+        single.execute_command("WATCH", "a")
+        single.select(1)
+        losses.left = 1
+        if has_failed:
+            with pytest.raises(redis.WatchError):
+                single.get("a")
+        single.execute_command("UNWATCH")
+        assert single.client_info()["db"] == (0 if has_failed else 1)
 
 
 def test_a_select_after_watch_does_not_change_which_database_is_the_usual_one(db):

@@ -591,7 +591,7 @@ CLIENT_MUTANTS = [
         what="a task leaves its connection in the database that it has selected",
         module="quoit.client.once_reads",
         function="Reads.reset",
-        old="_unwrapped(self._tx.connection).db, self.selection = self.db, ()",
+        old="self._undo_select()",
         new="pass",
         checks="test",
         test="tests/client/test_once_select.py::"

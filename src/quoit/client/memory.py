@@ -123,6 +123,8 @@ class MemoryConnection(Common, NewsReader, AbstractConnection):
     def should_reconnect(self) -> bool:
         if self._sock is not None:
             self._sock.released()
+        else:
+            self._end_without_store()
         return self._should_reconnect
 
     def can_read(self, timeout: float = 0) -> bool:

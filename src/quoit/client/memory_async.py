@@ -101,6 +101,8 @@ class AsyncMemoryConnection(Common, AsyncConnectionBase, AsyncAbstractConnection
     def should_reconnect(self) -> bool:
         if self._writer is not None:
             self._channel.released()
+        else:
+            self._end_without_store()
         return self._should_reconnect
 
     async def can_read(self) -> bool:

@@ -15,6 +15,7 @@ from quoit.client.packing import PackedPipeline
 from quoit.client.patience import TIMEOUT_S
 from quoit.client.retries import BROKEN, AsyncSingleAttempt, SingleAttempt
 from quoit.client.rule import has_subscriber
+from quoit.client.selection import is_raising
 from quoit.client.signals import uninterrupted
 from quoit.client.store import Pipe, store_named
 from quoit.client.versions import NOT_ENOUGH_DATA
@@ -239,6 +240,7 @@ class Common:
     _begins  whether the next thing to be sent is a new command or pipeline of redis-py, which has read all
              earlier replies unless it was interrupted. Libraries may send several commands before they read
     _was_bound  whether the connection was closed after WATCH or MULTI, and the program has not learned that
+    _choice  the database and the channel's `outer` at that moment, until the pool gets the connection back
     _sent    the names of the commands that were sent last
     _monitor_s  how long a monitor waits for the next command, as in rule.py, or None for no limit
     """
@@ -247,6 +249,7 @@ class Common:
     _policy: type[SingleAttempt | AsyncSingleAttempt]
     _begins = False
     _was_bound = False
+    _choice: tuple[int, int] | None = None
     _sent: Sequence[Any] = ()
 
     def __init__(self, **options: Any) -> None:
@@ -304,12 +307,28 @@ class Common:
         if channel is not None and channel.ready:
             self.db = channel.lasting_db()
             self._was_bound = channel.in_transaction() and not channel.pipe.closed
+            self._choice = (channel.served.session.db, channel.outer) if self._was_bound else None
+
+    def _end_without_store(self) -> None:
+        """The pool gets the connection back closed. As in rule.py, the SELECT of its transaction lasts unless
+        an exception is the reason."""
+        if self._choice is not None and not is_raising(self._choice[1]):
+            self.db = self._choice[0]
+        self.forget_choice()
+
+    def forget_choice(self) -> None:
+        """Keep a SELECT of the lost transaction from counting for new connections."""
+        self._choice = None
 
     def _check_transaction(self) -> None:
         """Call this before connecting for a command. Raises ConnectionError if the command would go on with a
         transaction that has lost its WATCH. A pipeline turns that into WatchError."""
         if self._was_bound:
             self._was_bound = False
+            # redis-py hides the error only for its last UNWATCH. In 8.1, another task then releases the
+            # connection, and sees no exception.
+            if self._choice is not None and (self._begins or is_raising(self._choice[1])):
+                self.forget_choice()
             raise redis.ConnectionError(
                 "nothing was changed: the connection was closed after WATCH or MULTI"
             )

@@ -198,8 +198,15 @@ class Reads:
         this way. Closing it undoes the SELECT without a command that could fail and hide an exception."""
         if self.selection and self._tx.connection:
             self._tx.connection.disconnect()
-            _unwrapped(self._tx.connection).db, self.selection = self.db, ()
+            self._undo_select()
         self._reset()
+
+    def _undo_select(self) -> None:
+        """Let the closed connection open in `db`."""
+        connection = _unwrapped(self._tx.connection)
+        if hasattr(connection, "forget_choice"):
+            connection.forget_choice()
+        connection.db, self.selection = self.db, ()
 
     @contextmanager
     def before_commit(self) -> Iterator[None]:
@@ -307,7 +314,7 @@ class Turns(Reads):
         """Like `Reads.reset`."""
         if self.selection and self._tx.connection:
             await self._tx.connection.disconnect(nowait=True)
-            _unwrapped(self._tx.connection).db, self.selection = self.db, ()
+            self._undo_select()
         await self._reset()
 
     def queue_key(self, key: bytes, value: str, keep_s: int | None) -> None:

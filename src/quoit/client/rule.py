@@ -30,7 +30,7 @@ from quoit.client.numbers import Numbers
 from quoit.client.packing import PackedPipeline, as_pipeline
 from quoit.client.patience import TIMEOUT_S, seconds, seconds_of_pipeline
 from quoit.client.retries import FINAL, AsyncRetry, Retry, unknown
-from quoit.client.selection import Selection, is_same_db, may_select
+from quoit.client.selection import Selection, is_raising, is_same_db, may_select
 from quoit.client.versions import subscriber_of
 
 __all__ = ["CLOSED", "Rule", "checking_subscriber", "has_subscriber"]
@@ -342,20 +342,34 @@ class Rule(_Connection):
         if (selection := self._selection) is not None and not self._logs_in:
             selection.heard(reply, unread)
             if selection.chosen is not None and not unread:
-                self._follow_choice(selection)
+                if self._bound:
+                    selection.chosen = selection.db  # The node may have refused the number.
+                else:
+                    self._keep_choice(selection)
             if selection.is_back(self.db):
                 self._selection = None
 
-    def _follow_choice(self, selection: Selection) -> None:
+    def _keep_choice(self, selection: Selection) -> None:
         """Let a SELECT after WATCH last once its transaction has ended, unless that has returned to the usual
         database. No other queued SELECT counts, because a later pipeline could not undo it."""
-        if self._bound:
-            selection.chosen = selection.db  # The node may have refused the number.
-            return
         if self._usual_db is None:
             self._usual_db = self.db or 0
         has_returned = is_same_db(selection.db, self._usual_db)
         self.db, selection.chosen = selection.db if has_returned else selection.chosen, None
+
+    def _end_without_server(self) -> None:
+        """A transaction ends after its connection was closed. Unless an exception is the reason, the program
+        never learns of that, so its SELECT has to last."""
+        selection, self._selection = self._selection, None
+        if selection is None or selection.chosen is None or is_raising(self._outer):
+            return
+        if is_same_db(selection.chosen, selection.db):
+            self._keep_choice(selection)
+
+    def forget_choice(self) -> None:
+        """Keep a SELECT of the present transaction from counting for new connections."""
+        if self._selection is not None:
+            self._selection.chosen = None
 
     def _reselection(self) -> Any:
         """The packed SELECT that this login needs because a write is repeated, or None. It is a pipeline,
@@ -436,10 +450,13 @@ class Rule(_Connection):
         if name in ("WATCH", "UNWATCH", "EXEC", "DISCARD", "RESET"):
             self._bound = self._multi = False
         if name == "UNWATCH" or (bound and name == "DISCARD"):
+            if bound:
+                self._end_without_server()
             self._answered = True
             self._unread += 1
             return True
         if bound and name != "RESET":
+            self.forget_choice()
             raise _lost_transaction()
         return False
 
@@ -489,6 +506,8 @@ class Rule(_Connection):
             error = sys.exc_info()[1]
             if id(error) != self._outer and not isinstance(error, (redis.RedisError, NoneType)):
                 self._stopped = True
+            if not (self.is_connected or self.numbers.busy):
+                self._end_without_server()
         return bool(super().should_reconnect())
 
     def _is_left_open(self) -> bool:
@@ -559,6 +578,7 @@ class Rule(_Connection):
     def _check_login(self) -> None:
         """Raise an exception if the connection must not be opened now."""
         if self._bound:
+            self.forget_choice()
             raise _lost_transaction()
         if self._deadline is not None:
             if self._deadline.listens and not has_subscriber(self):

@@ -4,12 +4,13 @@ A new connection does not select such a database again, unless it repeats a writ
 is in the shard of the database, so it would run a second time in another one.
 """
 
+import sys
 from collections import deque
 from typing import Any
 
 from quoit.client.kinds import ENDINGS, name_of, state_words
 
-__all__ = ["Selection", "is_same_db", "may_select"]
+__all__ = ["Selection", "is_raising", "is_same_db", "may_select"]
 
 _NAMES = frozenset(("SELECT", "RESET"))
 
@@ -24,6 +25,13 @@ def is_same_db(one: Any, other: Any) -> bool:
     return _text(one) == _text(other)
 
 
+def is_raising(outer: int) -> bool:
+    """Whether an exception is ending a transaction. `outer` is the id of the one that the program was already
+    handling when the transaction began."""
+    error = sys.exc_info()[1]
+    return error is not None and id(error) != outer
+
+
 def _text(db: Any) -> str:
     return db.decode("latin-1") if isinstance(db, bytes) else str(db or 0)
 
@@ -33,7 +41,8 @@ class Selection:
 
     db        where it was when it last had all its replies. A repetition has to begin there
     chosen    the database of the last single SELECT after WATCH, or None. It counts for new connections once
-              that transaction has ended. If it gets lost, the program begins it again in the earlier database
+              that transaction has ended. If the program learns that it got lost, it begins it again in the
+              earlier database
     _latest   where it was at the latest reply
     _sent     for each of the newest commands without a reply, its words if it changes the connection, or ()
     _queued   the same for the last commands that wait for EXEC
