@@ -189,6 +189,12 @@ def test_a_single_client_keeps_its_select_unless_it_gets_an_error(db, losses, ha
         assert single.client_info()["db"] == (0 if has_failed else 1)
 
 
+def test_a_transaction_that_never_reaches_its_node_loses_its_select(cluster, db, monkeypatch):
+    with pytest.raises(redis.WatchError):
+        _visit(db, lambda: _lose_request(monkeypatch))
+    assert (db.client_info()["db"], cluster.client(db=1).get("n")) == (0, None)
+
+
 def test_a_select_after_watch_does_not_change_which_database_is_the_usual_one(db):
     """errors.md states this limit."""
     with db.pipeline() as pipe:

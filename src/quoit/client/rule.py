@@ -117,6 +117,7 @@ class _Connection:
         def pack_command(self, *args: Any) -> Any: ...
         def pack_commands(self, commands: Any) -> Any: ...
         def should_reconnect(self) -> Any: ...
+        def mark_for_reconnect(self) -> Any: ...
         def _is_foreign(self) -> bool: ...
         def _start_anew(self) -> None: ...
 
@@ -344,6 +345,11 @@ class Rule(_Connection):
             if selection.chosen is not None and not unread:
                 if self._bound:
                     selection.chosen = selection.db  # The node may have refused the number.
+                elif reply is None and self._sent is Sent.ATOMIC and self.numbers.doubt is not None:
+                    # The repeated EXEC has lost its WATCH, so the program begins again.
+                    selection.chosen = None
+                    if not selection.is_back(self.db):
+                        self.mark_for_reconnect()
                 else:
                     self._keep_choice(selection)
             if selection.is_back(self.db):
