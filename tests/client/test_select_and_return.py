@@ -195,6 +195,24 @@ def test_a_transaction_that_never_reaches_its_node_loses_its_select(cluster, db,
     assert (db.client_info()["db"], cluster.client(db=1).get("n")) == (0, None)
 
 
+@pytest.mark.parametrize("cause", ["lost watch", "subscriber"])
+def test_a_replaced_connection_knows_the_usual_database(cluster, db, losses, cause):
+    with pytest.raises(redis.WatchError):
+        _visit(db, lambda: cluster.client().set("a", 1))
+    if cause == "subscriber":
+        with db.pubsub() as subscriber:
+            subscriber.subscribe("c")
+    else:
+        with db.pipeline() as pipe:
+            pipe.watch("a")
+            losses.left = 1
+            with pytest.raises(redis.WatchError):
+                pipe.get("a")
+    _visit(db)
+    _close_connections(db)
+    assert db.client_info()["db"] == 0
+
+
 def test_a_select_after_watch_does_not_change_which_database_is_the_usual_one(db):
     """errors.md states this limit."""
     with db.pipeline() as pipe:

@@ -19,6 +19,7 @@ from quoit.client.errors import explaining_options
 from quoit.client.max_age import milliseconds
 from quoit.client.place import Place
 from quoit.client.quick import QuickPool, forget_lost
+from quoit.client.selection import inherit_db
 from quoit.client.versions import ASYNC_OPTIONS, NAMELESS, OPENS_UNDER_LOCK, OPTIONS, AsyncPoolBase
 
 __all__ = ["AsyncPool", "Pool"]
@@ -121,8 +122,7 @@ class AsyncPool(AsyncPoolBase):
         if spent not in self._in_use_connections:
             return spent
         made = self.make_connection()
-        # The program may have sent SELECT.
-        made.db = spent.db
+        inherit_db(made, spent)
         spent.is_spent = True
         self._kept.discard(spent)
         self._in_use_connections.remove(spent)

@@ -15,6 +15,7 @@ from typing import Any
 from weakref import ref
 
 from quoit.client.errors import explaining_options
+from quoit.client.selection import inherit_db
 from quoit.client.versions import PoolBase
 
 __all__ = ["QuickPool", "forget_lost"]
@@ -111,7 +112,8 @@ class QuickPool(PoolBase):
     def without_cache(self, proxy: Any) -> Any:
         """Close a connection of the cache that is in use, and return a plain one in its place."""
         proxy.disconnect()
-        plain = self.connection_class(**{**self.connection_kwargs, "db": proxy._conn.db})
+        plain = self.connection_class(**self.connection_kwargs)
+        inherit_db(plain, proxy._conn)
         plain.is_spent = True
         with self._lock:
             self._in_use_connections.discard(proxy)
@@ -127,8 +129,7 @@ class QuickPool(PoolBase):
             self._in_use_connections.remove(spent)
             self._created_connections -= 1
             made = self.make_connection()
-            # The program may have sent SELECT.
-            getattr(made, "_conn", made).db = getattr(spent, "_conn", spent).db
+            inherit_db(getattr(made, "_conn", made), getattr(spent, "_conn", spent))
             self._in_use_connections.add(made)
             return made
 

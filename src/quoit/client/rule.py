@@ -149,7 +149,7 @@ class Rule(_Connection):
     _born      the id of the process that owns the connection; 0 if its constructor has failed early
     _age_ms    how old the data of its reads may be (max_age.py)
     _selection  follows the database while that may differ from `db`; otherwise None
-    _usual_db  what `db` would be if no SELECT had followed a WATCH; None stands for `db` itself
+    usual_db   what `db` would be if no SELECT had followed a WATCH; None stands for `db` itself
     """
 
     _next = Sent.PIPELINE
@@ -173,7 +173,7 @@ class Rule(_Connection):
     _born = 0
     _age_ms = 0
     _selection: Selection | None = None
-    _usual_db: Any = None
+    usual_db: Any = None
     _retry: Retry | AsyncRetry
     db: Any
     socket_timeout: float | None
@@ -358,9 +358,9 @@ class Rule(_Connection):
     def _keep_choice(self, selection: Selection) -> None:
         """Let a SELECT after WATCH last once its transaction has ended, unless that has returned to the usual
         database. No other queued SELECT counts, because a later pipeline could not undo it."""
-        if self._usual_db is None:
-            self._usual_db = self.db or 0
-        has_returned = is_same_db(selection.db, self._usual_db)
+        if self.usual_db is None:
+            self.usual_db = self.db or 0
+        has_returned = is_same_db(selection.db, self.usual_db)
         self.db, selection.chosen = selection.db if has_returned else selection.chosen, None
 
     def _end_without_server(self) -> None:
@@ -485,7 +485,7 @@ class Rule(_Connection):
                 self._bound = self._multi
             case "RESET":
                 self._bound = self._multi = False
-                self.db = self._usual_db = 0
+                self.db = self.usual_db = 0
             case "SELECT" if not self._multi and len(words) == 2:
                 if self._bound:
                     self._follow_db().chosen = words[1]
@@ -493,7 +493,7 @@ class Rule(_Connection):
                     # redis-py selects this database when it connects again.
                     self.db = words[1]
                     if not self._logs_in:
-                        self._usual_db = None
+                        self.usual_db = None
             case listening if listening in LISTENING:
                 self._listen()
 

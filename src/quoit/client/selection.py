@@ -10,7 +10,7 @@ from typing import Any
 
 from quoit.client.kinds import ENDINGS, name_of, state_words
 
-__all__ = ["Selection", "is_raising", "is_same_db", "may_select"]
+__all__ = ["Selection", "inherit_db", "is_raising", "is_same_db", "may_select"]
 
 _NAMES = frozenset(("SELECT", "RESET"))
 
@@ -23,6 +23,13 @@ def may_select(names: list[Any]) -> bool:
 def is_same_db(one: Any, other: Any) -> bool:
     """Whether both name the same database. Programs write its number as int, str or bytes."""
     return _text(one) == _text(other)
+
+
+def inherit_db(made: Any, spent: Any) -> None:
+    """Give a new connection what the program has selected on the one that it replaces."""
+    made.db = spent.db
+    if hasattr(spent, "usual_db"):
+        made.usual_db = spent.usual_db
 
 
 def is_raising(outer: int) -> bool:
