@@ -222,3 +222,13 @@ def test_a_select_after_watch_does_not_change_which_database_is_the_usual_one(db
     assert db.client_info()["db"] == 2
     _close_connections(db)
     assert db.client_info()["db"] == 1
+
+
+def test_an_interrupted_select_counts_even_if_the_node_refuses_it(db, monkeypatch):
+    """errors.md states this limit."""
+    with monkeypatch.context() as patch, pytest.raises(KeyError):
+        patch.setattr(_Channel, "wait", lambda *_: {}["missing"])
+        db.select(99)
+    for _ in range(2):
+        with pytest.raises(redis.ResponseError, match="out of range"):
+            db.select(0)
