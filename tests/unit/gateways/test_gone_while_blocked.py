@@ -367,3 +367,25 @@ def test_after_a_pause_a_half_closed_client_can_hear_that_a_healthy_shard_has_no
         replies = client.taken().splitlines()
     assert replies[-2].startswith(b"-CLUSTERDOWN shard 0 has no leader; nothing was changed")
     assert admin.run("GET", "a") == b"$-1\r\n"
+
+
+@pytest.mark.parametrize("hangs_up", [True, False])
+def test_a_client_that_hangs_up_during_a_pause_frees_its_place(hangs_up: bool) -> None:
+    host = Host()
+    client, admin = host.client(), host.client()
+    client.connection.trusted = False
+    admin.run("CLIENT", "PAUSE", 600_000, "WRITE")
+    host.timers.clear()
+    ours, theirs = socket.socketpair()
+    with ours, theirs:
+        client.transport.socket = ours
+        client.raw(encode("SET", "a", 1))
+        host.wait()
+        if hangs_up:
+            theirs.close()
+        host.wait()
+        # A transport that reads finds the end, and closes.
+        assert (client.transport.closed or client.transport.reading) == hangs_up
+        admin.run("CLIENT", "UNPAUSE")
+        host.wait()
+    assert admin.run("EXISTS", "a") == b":%d\r\n" % (not hangs_up)

@@ -47,7 +47,7 @@ __all__ = ["Commands", "Host", "RespGateway", "RespSettings", "settings_of_proce
 
 _STATUS_MAX_AGE_S = 0.1
 _UNHEARD_S = 0.1
-"""How often to look whether blocked clients have hung up, if the node does not read from them."""
+"""How often to look whether blocked or paused clients have hung up, if the node does not read from them."""
 _NEVER_NS = 1 << 63
 
 # Importing these packages registers their commands. The names are used so that linters keep the imports.
@@ -395,13 +395,17 @@ class RespGateway:
 
     def _look_at_unheard(self) -> None:
         numbers, self._unheard = self._unheard, {}
-        blocked = []
+        blocked, held = [], []
         for number in numbers:
             client = self.clients.get(number)
             if client is not None and client.is_unheard:
                 self.watch_unheard(client)
                 if client.session in client.host.member.waiting.of:
                     blocked.append(client)
+                elif self.pause.until_s and client.is_paused and not client.buffered()[1]:
+                    held.append(client)
+        # Clients that time out and try again would fill `maxclients`, and keep out CLIENT UNPAUSE.
+        self.drop_gone(held)
         gone = hung_up([client.descriptor() for client in blocked])
         for client in blocked:
             if client.descriptor() in gone:
