@@ -389,3 +389,26 @@ def test_a_client_that_hangs_up_during_a_pause_frees_its_place(hangs_up: bool) -
         admin.run("CLIENT", "UNPAUSE")
         host.wait()
     assert admin.run("EXISTS", "a") == b":%d\r\n" % (not hangs_up)
+
+
+def test_a_paused_write_runs_late_if_a_full_buffer_hides_that_its_client_has_gone() -> None:
+    """errors.md and limits.md state this limit."""
+    host = Host()
+    client, admin = host.client(), host.client()
+    admin.run("CLIENT", "PAUSE", 600_000, "WRITE")
+    host.timers.clear()
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        listener.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4096)
+        with (
+            socket.create_connection(listener.getsockname()) as theirs,
+            listener.accept()[0] as ours,
+        ):
+            client.transport.socket = ours
+            client.raw(encode("SET", "a", 1))
+            theirs.send(encode("SET", "b", bytes(1 << 20)), socket.MSG_DONTWAIT)
+            theirs.close()
+            host.wait()
+            assert client.connection.is_unheard
+            admin.run("CLIENT", "UNPAUSE")
+            host.wait()
+    assert admin.run("EXISTS", "a") == b":1\r\n"
