@@ -11,8 +11,9 @@ import redis.asyncio
 
 from quoit.client.once_guards import check_finished, check_key, guarded
 from quoit.client.once_reads import Attempts, Reads, Turns
+from quoit.client.pool import Pool
 
-__all__ = ["Writes", "commit_if", "commit_if_async", "once"]
+__all__ = ["Writes", "commit_if", "commit_if_async", "get_current", "has_plain_cache", "once"]
 
 Writes = Callable[[Any], object]
 """Gets a pipeline and queues commands in it."""
@@ -88,7 +89,7 @@ def commit_if(
                 is_late = old is None and attempts.watches_late(has_watches=bool(watches))
                 tx.watch(*(watches if is_late and watches else (key, *watches)))
                 reads = Reads(tx, attempts)
-                if not _equals(tx.get(key), old):
+                if not _equals(get_current(db, key, tx), old):
                     return False
                 attempts.begin()
                 before = reads.dump(watches) if attempts.is_last else None
@@ -109,8 +110,9 @@ def commit_if(
                         tx.immediate_execute_command("UNWATCH")
                     if is_late or reads.may_have_unwatched():
                         reads.now("WATCH", key)
+                        get = "get" if has_plain_cache(db) else "GET"
                         # redis-py's cache refuses a read without `keys`.
-                        if not _equals(reads.now("GET", key, keys=[key]), old):
+                        if not _equals(reads.now(get, key, keys=[key]), old):
                             return False
                 if reads.has_new_socket and watches:
                     _check_unchanged(before, before and reads.watch_again(watches))
@@ -175,6 +177,22 @@ async def commit_if_async(
                 attempts.end(error)
                 continue
             return True
+
+
+def has_plain_cache(db: Any) -> bool:
+    """Whether reads have to bypass a cache of plain redis-py, which they do with a name in lower case. Older
+    releases would keep a key that is named in bytes, and the stream of changes, for ever.
+
+    This is False for a subclass, which may need the usual names to rename keys."""
+    if type(db) is not redis.Redis or isinstance(db.connection_pool, Pool):
+        return False
+    return getattr(db.connection_pool, "cache", None) is not None
+
+
+def get_current(db: Any, key: bytes, tx: Any = None) -> Any:
+    """GET through `db` or its pipeline `tx`, past a cache of plain redis-py."""
+    reader = db if tx is None else tx
+    return reader.execute_command("get", key) if has_plain_cache(db) else reader.get(key)
 
 
 def _check_unchanged(before: list[Any] | None, after: list[Any] | None) -> None:

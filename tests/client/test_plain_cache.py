@@ -1,0 +1,71 @@
+"""Consumers and tasks bypass the cache of plain redis-py. Older releases keep a key that is named in bytes,
+and the stream of changes, for ever. `make redis-py-test` runs these tests with them."""
+
+from itertools import islice
+from typing import Any
+
+import pytest
+import redis
+
+import quoit
+
+cache = pytest.importorskip("redis.cache", reason="this redis-py has no cache")
+
+
+@pytest.fixture
+def start(quoit_server: Any) -> str:
+    """An ID behind the changes of earlier tests."""
+    with redis.Redis.from_url(quoit_server.url, protocol=2, decode_responses=True) as db:
+        return db.xread({"__keyspace@0__:*": "+"})[0][1][0][0]
+
+
+def plain(server: Any, kind: type[redis.Redis] = redis.Redis, **options: Any) -> Any:
+    return kind.from_url(server.url, protocol=3, cache_config=cache.CacheConfig(), **options)
+
+
+def test_a_consumer_commits_each_change_once(quoit_server: Any, start: str) -> None:
+    with plain(quoit_server) as db:
+        for done in (0, 4, 8):
+            db.mset({f"orders:{done + number}": 1 for number in range(4)})
+            for change in islice(
+                quoit.changes(db, "orders:*", name="sum", start=start, block=False), 20
+            ):
+                change.commit(lambda tx: tx.incr("sum"))
+            assert db.incrby("sum", 0) == done + 4
+
+
+def test_a_consumer_gets_no_change_again(quoit_server: Any, start: str) -> None:
+    with plain(quoit_server) as db:
+        for count in (1, 2, 3):
+            db.set("a", count)
+            assert len(list(islice(quoit.changes(db, "a", start=start, block=False), 9))) == count
+            assert not list(islice(quoit.changes(db, "a", start="$", block=False), 9))
+
+
+def test_a_consumer_that_decodes_gets_a_binary_change(quoit_server: Any, start: str) -> None:
+    with plain(quoit_server, decode_responses=True) as db:
+        db.set("binary", b"\xff")
+        assert next(quoit.changes(db, "binary", start=start)).value == b"\xff"
+
+
+def test_a_task_runs_again_when_its_key_is_gone(quoit_server: Any) -> None:
+    with plain(quoit_server) as db:
+        for _ in range(2):
+            assert quoit.once(db, "task", lambda tx: tx.incr("runs"))
+            assert not quoit.once(db, "task", lambda tx: tx.incr("runs"))
+            db.delete("once:task")
+
+
+def test_a_subclass_gets_the_usual_names_of_commands(quoit_server: Any, start: str) -> None:
+    """It may look them up to rename keys, so it does not bypass the cache."""
+    names = []
+
+    class Noting(redis.Redis):
+        def execute_command(self, *args: Any, **options: Any) -> Any:
+            names.append(args[0])
+            return super().execute_command(*args, **options)
+
+    with plain(quoit_server, Noting) as db:
+        db.set("b", 1)
+        next(quoit.changes(db, "b", name="b", start=start))
+    assert set(names) == {"SET", "GET", "XREAD"}
