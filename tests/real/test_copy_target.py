@@ -10,6 +10,7 @@ from tests.compare.real import FAR_S
 from tests.real.nodes import sure, until
 from tests.real.test_copy import (  # noqa: F401  (fixtures)
     CONTRACT,
+    LIBRARY,
     copy,
     follow,
     interrupt,
@@ -306,3 +307,43 @@ def test_a_copy_that_ends_with_conflicts_forgets_which_keys_it_has_written(old, 
     old.play("DEL session")
     assert copy(old.url, new.url, "--replace") == 0
     assert new.call("EXISTS", "session")
+
+
+def test_an_empty_source_does_not_delete_the_libraries_of_the_target(old, new, capsys):
+    new.call("FUNCTION", "LOAD", LIBRARY % 1)
+    assert copy(old.url, new.url, "--delete") == 2
+    new.play("SET a 1")
+    assert copy(f"{old.url}/3", new.url, "--delete") == 2
+    assert "swapped" in capsys.readouterr().err
+    assert copy(f"{old.url}/3", new.url, "--delete", "--keys", "*") == 0
+    assert new.call("FCALL", "price", 0) == 1
+
+
+def test_a_copy_of_one_database_deletes_libraries_unless_it_has_a_pattern(old, new):
+    """move-from-redis.md warns of this."""
+    old.play("SELECT 3 | SET a 1")
+    new.call("FUNCTION", "LOAD", LIBRARY % 1)
+    assert copy(f"{old.url}/3", new.url, "--delete", "--keys", "*") == 0
+    assert new.call("FCALL", "price", 0) == 1
+    assert copy(f"{old.url}/3", new.url, "--delete") == 0
+    assert new.call("FUNCTION", "LIST") == []
+
+
+def test_a_key_that_was_found_equal_is_followed_although_its_expiry_time_is_inexact(
+    old, new, follow, monkeypatch
+):
+    """Redis 6 tells only a time to live, so an earlier copy may have computed another millisecond."""
+    greet = Store.greet
+
+    def greet_redis_6(store):
+        greet(store)
+        store.has_expire_times = store.is_quoit
+
+    monkeypatch.setattr(Store, "greet", greet_redis_6)
+    monkeypatch.setattr(copier, "_SLACK_MS", 60_000)  # A busy machine may delay TIME.
+    for key, earlier_ms in (("ended", 5), ("changed", 5), ("foreign", 600_000)):
+        old.play(f"SET {key} 1 EXAT {FAR_S}")
+        new.play(f"SET {key} 1 PXAT {FAR_S * 1000 - earlier_ms}")
+    new.play(f"SET own 1 EXAT {FAR_S}")
+    follow(old.url, new.url, lambda: old.play("DEL ended foreign | SET changed 2"))
+    assert new.call("MGET", "ended", "changed", "foreign", "own") == [None, b"2", b"1", b"1"]

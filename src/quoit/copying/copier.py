@@ -168,6 +168,13 @@ class Copier:
         if self._options.pattern is None:
             patiently(partial(self._libraries, tally, with_contracts))
 
+    def only_target_has_libraries(self) -> bool:
+        """Whether libraries belong to this copy, and the target has some while the source has none."""
+        if self._options.pattern is not None:
+            return False
+        ours, theirs = self._read_libraries()
+        return bool(theirs) and not ours
+
     def target_contract_libraries(self) -> list[bytes]:
         """The names of the target's libraries with contracts. Raises Denied if its user may not list them."""
         if not self._target.is_quoit:
@@ -267,7 +274,10 @@ class Copier:
 
     def _agree(self, one: Value | None, other: Value | None) -> bool:
         now_ms = max(self._source.now_ms(), self._target.now_ms())
-        return agree(one, other, now_ms, 0 if self._source.has_expire_times else _SLACK_MS)
+        return agree(one, other, now_ms, self._slack_ms())
+
+    def _slack_ms(self) -> int:
+        return 0 if self._source.has_expire_times else _SLACK_MS
 
     def _is_asked(self, ours: Value | None) -> bool:
         """Whether the user wants this value in the target, whatever is there."""
@@ -289,7 +299,14 @@ class Copier:
             for name, pair in pairs.items()
             if pair[0] == pair[1] or self._may_change(db, name, *pair)
         }
-        failures = self._write(db, allowed) if self.writes else {}
+        # These are equal except for details such as an inexact expiry time, so they become ours unwritten.
+        # With the time 0, values that are about to expire must be equal, too.
+        alike: _Pairs = {
+            name: (theirs, theirs)
+            for name, (ours, theirs) in pairs.items()
+            if name not in allowed and agree(ours, theirs, 0, self._slack_ms())
+        }
+        failures = self._write(db, allowed | alike) if self.writes else {}
         # Everything that can raise Unreachable comes before the counting, or a repetition would count twice.
         if self.verifies or not self.writes:
             for name in differing:

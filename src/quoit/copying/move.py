@@ -74,7 +74,7 @@ def move(
         patiently(partial(_probe, source, target, ledger))
         patiently(partial(restore_setting, source, ledger))
         if options.delete:
-            patiently(partial(_check_direction, source, target))
+            patiently(partial(_check_direction, source, target, copier))
         _resume(source, ledger, operator)
         _warn_of_contracts(copier, operator)
         if follow:
@@ -167,14 +167,18 @@ def _check_rights(source: Store, pattern: bytes | None) -> None:
         ) from None
 
 
-def _check_direction(source: Store, target: Store) -> None:
+def _check_direction(source: Store, target: Store, copier: Copier) -> None:
     """Refuse to let an empty source empty the target."""
     db = target.db if source.db is None else source.db
     there = db if target.db is None else target.db
     ours, theirs = source.sizes(), target.sizes()
-    if (not ours and theirs) if db is None else (db not in ours and there in theirs):
+    if ours if db is None else db in ours:
+        return
+    has_keys = bool(theirs) if db is None else there in theirs
+    if has_keys or copier.only_target_has_libraries():
+        what = "those" if has_keys else "the libraries"
         raise Unsuitable(
-            f"{source.name} has no keys, so --delete would only delete those of {target.name}; nothing "
+            f"{source.name} has no keys, so --delete would only delete {what} of {target.name}; nothing "
             "was changed. Are source and target swapped?"
         )
 
