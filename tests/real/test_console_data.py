@@ -5,6 +5,7 @@ import socket
 
 import pytest
 
+from quoit.base.slots import home_slot
 from tests.real.console import Browser, path_of
 from tests.real.nodes import PATIENCE_S, Cluster, client_at, log_of, port_of
 
@@ -251,3 +252,9 @@ def test_a_stream_may_end_with_the_greatest_id(db, root):
     last = f"{2**64 - 1}-{2**64 - 1}"
     db.xadd("stream", {"a": "b"}, last)
     assert [one["rows"] for one in parts(root, b"stream")] == [[[last, "a=b"]]]
+
+
+def test_all_keys_of_another_database_have_its_home_slot(node, db, root):
+    with client_at(port_of(node), password="root", db=1) as other:
+        other.mset({"a": 1, "b": 2})
+    assert {root.get(f"{path_of(key)}?db=1")["slot"] for key in (b"a", b"b")} == {home_slot(1)}

@@ -106,3 +106,12 @@ def test_an_rq_worker_whose_key_has_expired_is_not_counted(tmp_path):
         assert browser.log_in("mail", "") == 200
         assert browser.get("/v1/queues")["queues"][0]["workers"] == 2
         assert db.acl_log() == []
+
+
+def test_an_rq_job_that_was_fetched_but_not_begun_is_not_counted(tmp_path):
+    """console.md states this limit. A job that begins is briefly in this list and among the running ones."""
+    with Cluster(tmp_path).started(1) as cluster, client_at(port_of(cluster.nodes[0])) as db:
+        db.sadd("rq:queues", "rq:queue:mail")
+        db.rpush("rq:queue:mail:intermediate", "a")
+        (queue,) = Browser(cluster.nodes[0]["admin"]).get("/v1/queues")["queues"]
+        assert {queue[name] for name in ("waiting", "running", "scheduled", "failed")} == {0}

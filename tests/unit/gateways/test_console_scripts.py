@@ -809,3 +809,15 @@ def test_the_header_and_the_banner_give_old_times_a_date(tab, tmp_path):
     """
     _, text = tab(script, [frame_at(60), frame_at(3 * 86400)])
     assert "saw it at 1970-01-01 00:01:00" in text and "is from 1970-01-01 00:01:00" in text
+
+
+def test_the_ring_says_for_which_database_it_finds_a_key(tab):
+    script = """
+    Map.groupBy ??= (items, keyOf) => items.reduce( // Node.js 20 lacks it.
+      (map, item, i) => map.set(keyOf(item, i), [...map.get(keyOf(item, i)) ?? [], item]), new Map());
+    const { RingView } = await import('./ring.js');
+    await connect();
+    Object.assign(ui, { live: prepare(given), form: { key: 'a' } });
+    await draw(RingView);
+    """
+    assert "In database 0, a is in slot 15495" in tab(script, frame_at(60))[0]

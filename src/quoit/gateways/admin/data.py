@@ -12,7 +12,7 @@ from collections.abc import Awaitable, Callable
 import msgspec
 from aiohttp import web
 
-from quoit.base.slots import slot_of
+from quoit.base.slots import slot_for
 from quoit.gateways.admin.answers import Wrong, error
 from quoit.gateways.admin.data_client import DATA_ERRORS, DataClient, DataClients, number
 from quoit.gateways.admin.routes import Route
@@ -164,7 +164,7 @@ async def value(request: web.Request, client: DataClient) -> ValuePart:
     if kind == "none":
         raise Wrong(error(404, "NO_SUCH_KEY", "there is no such key; it may have expired"))
     (view,) = await _described(client, [key])
-    part = ValuePart(**msgspec.structs.asdict(view), slot=slot_of(key))
+    part = ValuePart(**msgspec.structs.asdict(view), slot=slot_for(client.db, key))
     part.type = kind
     if kind == "string":
         offset = number(request, "offset", 0, 2**62)

@@ -101,7 +101,7 @@ export function RingView(f) {
     f.ring.sectors[0]?.one ? '' : ' Each sector has several shards: open it to see them.'}`;
   return html`<div class="ring-page"><div class="side">${Head({ level: grave && f.truth.level, say, more })}
     ${Field('Where is this key?', key, (text) => edit({ key: text }), 'user:1041')}
-    <p class="answer" aria-live="polite">${shard ? html`<bdi class="mono">${key}</bdi> is in slot ${slot}, so in ${Shard(shard.id)}: ${
+    <p class="answer" aria-live="polite">${shard ? html`In database 0, <bdi class="mono">${key}</bdi> is in slot ${slot}, so in ${Shard(shard.id)}: ${
     tense(shard.leader ? `${f.node(shard.leader).name} leads it${followers.length ? `, followed by ${list(followers)}` : ''}.` : 'it has no leader.')}`
     : 'Type a key, and the hand shows its place. Nothing is sent.'}</p>
     ${moving.length > 0 && html`<h2>Moving</h2>${Moves(moving.map((s) => ({ ...s.copy, shard: s.id, to: s.copy.node })))}`}
