@@ -67,7 +67,7 @@ test-repeat: $(VENV)/.dev
 # Run the tests of the clients with the oldest release of redis-py that quoit supports, and with some between that and the
 # pinned one. Those that kill real servers need a quiet machine and more time, so only `make test-long` runs them with these
 # releases.
-# CI runs ONLY_FILE=test_versions.py.
+# ONLY_FILE names one or more files of tests/client, as in .ci/run.
 REDIS_PY ?= 5.0.1 6.2.0 6.4.0 7.2.2 8.1.0
 REDIS_PY_TESTS ?= not real and not long
 ONLY_FILE ?=
@@ -79,7 +79,7 @@ redis-py-test: $(VENV)/.dev
 	  export PYTHONPATH="$(CURDIR)/$$place:$(CURDIR)/src"; \
 	  $(BIN)/python -c 'import redis; print("redis-py", redis.__version__)'; \
 	  $(BIN)/python -m pytest -n 2 --dist worksteal -m "$(REDIS_PY_TESTS)" \
-	    --ignore tests/client/test_examples.py tests/client/$(ONLY_FILE); \
+	    --ignore tests/client/test_examples.py $(or $(addprefix tests/client/,$(ONLY_FILE)),tests/client); \
 	done
 
 # Run Celery, RQ and other libraries on a cluster, each with real workers, in an environment of their own. Those for
