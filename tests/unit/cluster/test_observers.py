@@ -302,3 +302,37 @@ def test_previews_do_not_say_that_an_observer_leads_or_passes_its_data_on():
     assert "leads no shard anyway" in preview("drain")
     site.command("drain", "n4")
     assert preview("undrain") == "n4 is live again, and follows every shard while it runs."
+
+
+def round_trips(cluster, line, *, changes):
+    """How often a command of the observer's client goes to the voters and back. With `changes`, a client of a
+    voter keeps writing the key `a`."""
+    client, writer = Client(cluster, 4), Client(cluster, 1)
+    cluster.slow = {(voter, 4) for voter in (1, 2, 3)}
+    ticket = client.send(*line.split())
+    for trips in range(20):
+        cluster.pass_ms(20)
+        if ticket in client.replies:
+            assert not client.replies[ticket].startswith(b"-")
+            return trips
+        if changes:
+            writer.ask("INCR", "a")
+        arriving, cluster.waiting = cluster.waiting, []
+        for source, target, payload in arriving:
+            cluster.nodes[target].on_frame(source, payload)
+    raise AssertionError(f"{line} gets no reply")
+
+
+def test_a_read_of_several_shards_takes_more_round_trips_than_other_commands():
+    """docs/how-to/far-sites.md gives these numbers."""
+    cluster = observed_site().cluster
+    for line in ("GET a", "MSET a 1 b 1", "MGET a {a}b"):
+        assert round_trips(cluster, line, changes=True) == 1
+    assert round_trips(cluster, "MGET a b", changes=False) == 2
+    assert round_trips(cluster, "MGET a b", changes=True) == 7
+
+
+def test_the_stream_of_changes_takes_several_round_trips():
+    cluster = observed_site().cluster
+    Client(cluster, 1).ask("SET", "a", "1")
+    assert round_trips(cluster, "XREAD STREAMS __keyspace@0__:a 0", changes=False) > 2
