@@ -347,3 +347,44 @@ def test_a_key_that_was_found_equal_is_followed_although_its_expiry_time_is_inex
     new.play(f"SET own 1 EXAT {FAR_S}")
     follow(old.url, new.url, lambda: old.play("DEL ended foreign | SET changed 2"))
     assert new.call("MGET", "ended", "changed", "foreign", "own") == [None, b"2", b"1", b"1"]
+
+
+@pytest.mark.parametrize("ending", ["/db3", "/3x", "/3&wait=5"])
+def test_a_mistyped_database_does_not_stand_for_all_of_them(old, new, ending):
+    old.play("SELECT 3 | SET a 1")
+    new.play("SET own 1")
+    assert copy(old.url + ending, new.url, "--delete") == 2
+    assert copy(new.url, old.url + ending, "--delete") == 2
+    assert copy(f"{old.url}/3/", new.url, "--delete") == 0
+    assert copy(f"{old.url}/", new.url) == 0
+    assert new.call("GET", "own") == new.client(3).get("a") == b"1"
+
+
+def test_a_pattern_that_matches_nothing_in_the_source_still_deletes(old, new):
+    """move-from-redis.md warns of this."""
+    old.play("SET other 1")
+    new.play("SET user:1 ada | SET own 1")
+    assert copy(old.url, new.url, "--delete", "--keys", "user:*") == 0
+    assert new.call("KEYS", "*") == [b"own"]
+
+
+def test_counting_a_hyperloglog_makes_no_difference(old, new):
+    old.play("PFADD seen a b")
+    assert copy(old.url, new.url) == 0
+    old.play("PFCOUNT seen")
+    assert old.call("GET", "seen") != new.call("GET", "seen")
+    assert copy(old.url, new.url, "--check") == copy(old.url, new.url) == 0
+    old.play("PFADD seen c | PFCOUNT seen")
+    assert copy(old.url, new.url, "--check") == 1
+
+
+def test_counting_a_hyperloglog_in_a_target_of_redis_is_a_write(old, new, follow):
+    """move-from-redis.md states this limit."""
+    new.play("PFADD seen a b")
+
+    def count_and_add():
+        old.play("PFCOUNT seen")
+        new.play("PFADD seen c")
+
+    tally, _ = follow(new.url, old.url, count_and_add)
+    assert tally.conflicts == 1

@@ -79,6 +79,13 @@ class Store:
                 f"the {role} is not the address of a store; write file:DIRECTORY or "
                 "redis://[USER:PASSWORD@]HOST:PORT, with %2F for a / in the password"
             )
+        has_path = place.kind == places.NODES and re.match("[^/]*//[^/?#]*/+[^/?#]", url)
+        if has_path and "db" not in place.options:
+            # redis-py ignores such a path, so --delete and --replace would apply to all databases.
+            raise Unsuitable(
+                f"the database in the {role}'s address is not a number; nothing was copied. Write it as "
+                "in redis://HOST:PORT/2, or leave it out to copy all databases"
+            )
         self._url, self.role = url, role
         self._options: dict[str, Any] = {"protocol": 2, "socket_timeout": _ANSWER_S}
         if password and place.kind == places.NODES:

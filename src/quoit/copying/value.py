@@ -8,6 +8,7 @@ import msgspec
 __all__ = ["DIGEST_BYTES", "Group", "Stream", "Value", "agree", "descends", "digest", "fingerprint"]
 
 DIGEST_BYTES = 16
+_HYPERLOGLOG_HEADERS = (b"HYLL\0\0\0\0", b"HYLL\1\0\0\0")
 _SOON_MS = 1000
 """The clocks of two stores may differ by this much more than we have measured."""
 
@@ -122,6 +123,18 @@ def _lasting(value: Value | None, horizon_ms: int) -> Value | None:
     return None if is_ending else value
 
 
+def _differ_in_cached_count(one: Value, other: Value) -> bool:
+    """Whether two values of one type are the same HyperLogLog. In Redis, PFCOUNT stores its result in bytes
+    8 to 15, whose highest bit is set while that count is out of date."""
+    return (
+        one.type == b"string"
+        and len(one.data) == len(other.data) > 16
+        and one.data.startswith(_HYPERLOGLOG_HEADERS)
+        and max(one.data[15], other.data[15]) >= 0x80
+        and (one.data[:8], one.data[16:]) == (other.data[:8], other.data[16:])
+    )
+
+
 def agree(one: Value | None, other: Value | None, now_ms: int, slack_ms: int) -> bool:
     """Whether two values are the same, and expire within `slack_ms` of each other. What expires about
     `now_ms` does not count, because the two were read at different times."""
@@ -132,6 +145,6 @@ def agree(one: Value | None, other: Value | None, now_ms: int, slack_ms: int) ->
     return (
         one.type == other.type
         and abs(one.expires_ms - other.expires_ms) <= slack_ms
-        and _content(one) == _content(other)
+        and (_content(one) == _content(other) or _differ_in_cached_count(one, other))
         and _expiring_fields(one, horizon_ms) == _expiring_fields(other, horizon_ms)
     )
