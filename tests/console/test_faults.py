@@ -5,7 +5,7 @@ import signal
 import pytest
 
 from tests.real.console import Browser
-from tests.real.nodes import Cluster, client_at, port_of, sure
+from tests.real.nodes import Cluster, client_at, port_of, sure, until
 
 pytestmark = [pytest.mark.long, pytest.mark.real]
 
@@ -124,6 +124,37 @@ def test_replicas_move_and_the_job_is_cancelled_and_one_is_moved_by_hand(window,
         window.says(r"quoit shard move \d n2 n4", "dialog")
         window.button("Do it").click()
         window.says("n4(follower|leader)", "tr")
+
+
+def test_a_drained_node_is_decommissioned_and_goes_on_after_a_cancelled_job(window, tmp_path):
+    with Cluster(tmp_path).started(4, shards=4) as cluster:
+        n1 = cluster.nodes[0]
+        with client_at(port_of(n1)) as db:
+            for number in range(400):
+                sure(lambda number=number: db.set(f"k{number}", bytes(range(256)) * 400))
+        api = Browser(n1["admin"])
+
+        def decommission():
+            action = {"action": "decommission", "node": "n3"}
+            until(
+                lambda: (
+                    "moves from n3"
+                    in " ".join(api.sure("POST", "/v1/preview", action)["sentences"])
+                )
+            )
+            window.open(n1, "node/n3")
+            window.button("Decommission n3").click()
+            window.button("Do it").click()
+            window.says("accepted: quoit node decommission", ".note")
+
+        api.sure("POST", "/v1/settings", {"rebalance_bytes_per_s": 65536, "rebalance_moves": 1})
+        api.sure("POST", "/v1/nodes/n3/drain", {})
+        decommission()
+        job = until(lambda: [one for one in api.get("/v1/jobs") if one["node"] == "n3"])[0]
+        api.sure("POST", f"/v1/jobs/{job['id']}/cancel", {})
+        api.sure("POST", "/v1/settings", {"rebalance_bytes_per_s": 33554432})
+        decommission()
+        window.says("The cluster has no node n3")
 
 
 def test_the_banner_of_a_silent_node_gives_the_time_at_which_the_queues_were_read(window, tmp_path):

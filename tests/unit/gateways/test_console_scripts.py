@@ -534,6 +534,8 @@ def test_maintenance_does_not_wait_for_a_silent_observer(tab, down, text):
     frame = large_frame(4, 1, down)
     frame.nodes[3].seen = "unreachable"
     frame.nodes[0].may_stop = frame.nodes[1].may_stop = False  # n3 is down or behind.
+    for place in frame.shards[0].members:
+        place.behind = place.node == 3
     advice, _ = tab(OBSERVED, frame)
     assert text in advice and "n4" not in advice
 
@@ -821,3 +823,37 @@ def test_the_ring_says_for_which_database_it_finds_a_key(tab):
     await draw(RingView);
     """
     assert "In database 0, a is in slot 15495" in tab(script, frame_at(60))[0]
+
+
+@pytest.mark.parametrize(
+    ("state", "buttons"),
+    [
+        ("live", ["Drain", "Decommission"]),
+        ("draining", ["Decommission", "Recommission"]),
+        ("decommissioning", ["Decommission", "Recommission"]),
+    ],
+)
+def test_a_node_can_be_decommissioned_after_a_drain_or_a_cancelled_job(tab, state, buttons):
+    script = """
+    answers['/v1/session'].may.operate = true;
+    await connect();
+    Object.assign(ui, { live: prepare(given), id: 'n3' });
+    await draw(NodeView);
+    """
+    frame = large_frame(4, 1)
+    frame.nodes[2].state = state
+    (page,) = tab(script, frame)
+    assert [
+        one for one in ("Drain", "Decommission", "Recommission") if f"{one}…" in page
+    ] == buttons
+
+
+@pytest.mark.parametrize("is_behind", [False, True])
+def test_the_advice_is_to_wait_only_if_a_replica_is_behind(tab, is_behind):
+    """A node is also needed if it has the only copy of the cluster's record."""
+    frame = msgspec.to_builtins(large_frame(4, 2))
+    frame["nodes"][0]["may_stop"] = False
+    frame["shards"][0]["members"][1]["behind"] = is_behind
+    (truth,) = tab("say(prepare(given).truth);", frame)
+    assert truth["level"] == "warn"
+    assert ("Wait" in truth["advice"]) == ("catching up" in truth["brief"]) == is_behind

@@ -193,7 +193,8 @@ class _Planner:
             yield from self._drain(after, node)
         elif verb == "decommission":
             yield f"The replicas of {node.name} move away. Then it is removed, and its process stops."
-            yield from self._moves(after)
+            resumes = node.state == DECOMMISSIONING
+            yield from self._resumed_moves(after) if resumes else self._moves(after)
         else:
             state = (after.node(node.id) or node).state
             yield f"{node.name} is {state} again, and may keep replicas and lead shards while it runs."
@@ -223,7 +224,7 @@ class _Planner:
         if fingerprint(after) == fingerprint(self._state):
             return
         if not (after.settings.rebalance or any(n.state == DECOMMISSIONING for n in after.nodes)):
-            yield "No replica moves by itself, because the setting rebalance is off."
+            yield "No keys move by themselves, because the setting rebalance is off."
             if job := after.running():
                 yield f"Moves that job {job.id} has begun can still finish, however."
             return
@@ -235,7 +236,7 @@ class _Planner:
             yield "No job begins, because rebalance is off and no node that leaves has a shard."
 
     def _resumed_moves(self, after: ClusterState) -> Iterator[str]:
-        """What the rebalancer would catch up on once `rebalance` or `split` is on again."""
+        """What the rebalancer would catch up on once `rebalance`, `split` or a decommission resumes."""
         seen = observed(self._member)
         # The rebalancer restores a missing replica only after a quiet time.
         later = msgspec.structs.replace(seen, quiet_us=_DAY_S * 1_000_000)
@@ -258,6 +259,8 @@ class _Planner:
             else:
                 steps.append(f"Shard {step.shard} loses its replica on {remove}.")
         yield from _some(steps, "steps follow")
+        if seen.under_way():
+            yield _sentence("moves that are under way can still finish, so the steps can differ")
         if stay := kept(after, plan.after):
             yield _sentence(stay)
 
@@ -279,6 +282,8 @@ class _Planner:
             yield _sentence(
                 f"the cluster will rebuild a lost node's replicas only after {days:,} days"
             )
+        if name == "replication_factor" and not after.settings.rebalance:
+            yield "Copies of the cluster's record are added or dropped at once, even while rebalance is off."
         resumes = name in ("rebalance", "split") and value
         yield from self._resumed_moves(after) if resumes else self._moves(after)
 

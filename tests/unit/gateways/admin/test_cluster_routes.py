@@ -15,6 +15,7 @@ from quoit.cli.admin_client import AdminError, ask
 from quoit.cli.cluster_client import ask_cluster
 from quoit.cli.main import dispatch
 from quoit.cluster.changes import SetState
+from quoit.cluster.messages import OperationRequest
 from quoit.gateways.admin.routes import add_routes
 from quoit.gateways.admin.server import all_routes
 from tests.unit.cli.served import Driver, Served
@@ -306,3 +307,27 @@ def test_a_preview_says_that_moves_under_way_go_on(served: Served) -> None:
     served.sleep(5)
     assert 3 not in served.voters(0)
     assert "Moves that job 1 has begun can still finish" in text
+
+
+def test_a_preview_says_that_the_record_loses_copies_although_rebalance_is_off(
+    served: Served,
+) -> None:
+    text = previewed(served, action="set", name="replication_factor", value=1)
+    ask(served.admins[1], "/v1/settings", {"replication_factor": 1}, 10.0)
+    served.sleep(10)
+    assert len(served.voters(META_SHARD)) == 1
+    assert "the cluster's record" in text and "No replica moves" not in text
+
+
+def test_a_preview_says_that_its_plan_ignores_moves_under_way(
+    served: Served, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    assert "under way" not in previewed(served, action="decommission", node="n2")
+    rebalancer = served.cluster.members[served.leader(META_SHARD)].rebalancer
+    move = OperationRequest(kind="move", shard=0, node=4, source=3)
+    with served.lock:
+        seen = msgspec.structs.replace(
+            rebalancer.observed(served.cluster.clock.us), asked={0: move}
+        )
+    monkeypatch.setattr("quoit.gateways.admin.preview.observed", lambda member: seen)
+    assert "under way" in previewed(served, action="decommission", node="n2")

@@ -179,14 +179,14 @@ function truth(f) {
         : single ? 'No replica can be spared.' : 'No node can be spared.';
   const usual = f.shards.map((s) => s.ops).sort((a, b) => a - b)[f.shards.length >> 1];
   f.hot = f.shards.find((s) => s.ops > Math.max(500, 3.5 * usual));
-  const risk = safe.length < voters.length && !single;
+  const risk = safe.length < voters.length && !single, late = f.shards.some((s) => s.voters.some((m) => m.behind));
   const removed = f.shards.some((s) => s.gone.some(isRemoved)) ? ' Replicas of a removed node have not been replaced yet.' : '';
   return {
     level: away || risk || tight || removed || !f.record ? 'warn' : 'ok', say,
-    brief: away.trim() || record.trim() || tight.trim() || removed.trim() || 'A replica is catching up.',
+    brief: away.trim() || record.trim() || tight.trim() || removed.trim() || (late ? 'A replica is catching up.' : may),
     rest: live + may + record + tight + removed + (f.hot ? ` Shard ${f.hot.id} does far more work than the others.` : ''),
     advice: risk && f.silent.some((n) => !n.observer) ? aboutSilent(f, safe.length ? '' : ' before you stop another node')
-      : tight ? `Free some disk space on ${names(full)}.` : removed ? 'quoit status says more.' : risk ? 'Wait until all replicas have caught up.'
+      : tight ? `Free some disk space on ${names(full)}.` : removed || risk && !late ? 'quoit status says more.' : risk ? 'Wait until all replicas have caught up.'
         : !single || f.all ? '' : voters.length < 3 ? 'With three nodes, the cluster goes on when one fails.'
           : 'For three copies of the data, rebalance must be on and replication_factor 3.',
   };
