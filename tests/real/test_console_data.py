@@ -258,3 +258,13 @@ def test_all_keys_of_another_database_have_its_home_slot(node, db, root):
     with client_at(port_of(node), password="root", db=1) as other:
         other.mset({"a": 1, "b": 2})
     assert {root.get(f"{path_of(key)}?db=1")["slot"] for key in (b"a", b"b")} == {home_slot(1)}
+
+
+def test_a_read_that_a_pause_holds_does_not_blame_a_shard(db, root):
+    db.client_pause(600_000)
+    try:
+        status, answer = root.send("GET", "/v1/keys")
+    finally:
+        db.client_unpause()
+    assert status == 503
+    assert "CLIENT UNPAUSE" in answer["error"]["message"]

@@ -148,6 +148,10 @@ class DataClient:
                 await asyncio.wait_for(transport.news.wait(), _PATIENCE_S)
             except TimeoutError:
                 text = "a shard with these keys does not answer; it may have no leader now"
+                if self._connection.is_paused:
+                    text = (
+                        "CLIENT PAUSE holds this node's reads; wait, or send CLIENT UNPAUSE to it"
+                    )
                 raise Wrong(error(503, "NO_LEADER", text)) from None
         return replies
 
