@@ -6,13 +6,19 @@ the node could refuse them.
 """
 
 import contextlib
+import fcntl
 import resource
 import select
+import socket
+import sys
+import termios
 
 __all__ = [
     "BACKLOG_MAX",
     "clients_possible",
     "hung_up",
+    "peek",
+    "unread_bytes",
     "others_possible",
     "raise_limit",
     "shortened",
@@ -65,3 +71,17 @@ def hung_up(descriptors: list[int]) -> set[int]:
             poll.register(descriptor, select.POLLRDHUP)
     gone = select.POLLRDHUP | select.POLLHUP | select.POLLERR
     return {descriptor for descriptor, events in poll.poll(0) if events & gone}
+
+
+def unread_bytes(descriptor: int) -> int:
+    """How many bytes wait in a socket. Raises OSError."""
+    return int.from_bytes(fcntl.ioctl(descriptor, termios.FIONREAD, bytes(4)), sys.byteorder)
+
+
+def peek(descriptor: int, size: int) -> bytes:
+    """Up to `size` of the bytes that wait in a socket, where they stay. Raises OSError."""
+    same = socket.socket(fileno=descriptor)
+    try:
+        return same.recv(size, socket.MSG_PEEK | socket.MSG_DONTWAIT)
+    finally:
+        same.detach()

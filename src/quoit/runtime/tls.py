@@ -8,6 +8,8 @@ A connection without TLS is handed over to its protocol, so it costs nothing aft
 """
 
 import asyncio
+import os
+import re
 import socket
 import ssl
 from collections.abc import Callable
@@ -15,7 +17,7 @@ from contextlib import AbstractContextManager, suppress
 from typing import Any, cast
 from urllib.parse import unquote
 
-from quoit.runtime.descriptors import hung_up
+from quoit.runtime.descriptors import hung_up, peek, unread_bytes
 
 __all__ = ["ANY_NODE", "NEEDS_TLS", "Entrance", "SharedTls", "Tls"]
 
@@ -29,6 +31,11 @@ _HANDSHAKE = 22
 _RECORD_BYTES = 16 * 1024
 _SLICE_BYTES = 32 * 1024
 """A MemoryBIO never shrinks, so large reads and writes go through it in slices."""
+_AHEAD_BYTES_MAX = 256 * 1024
+"""How much a connection may read ahead of its inner protocol to find the end of the input."""
+_LAST_ALERT = re.compile(rb"(\x17\x03\x03\x00\x13.{19}|\x15\x03\x03\x00.{19,97})\Z", re.DOTALL)
+"""A last record that may be an alert of TLS 1.3 or 1.2. In TLS 1.3, two bytes of data look the same."""
+_ALERT_BYTES_MAX = 101
 _PATIENCE_S = 10.0
 """How long a new connection may take for its first bytes and its handshake."""
 _NOBODY = asyncio.Protocol()
@@ -40,16 +47,18 @@ class Tls(asyncio.Protocol, asyncio.Transport):
 
     `get_extra_info` also answers "ssl_object", and "quoit_user" with the name in a verified certificate of a
     user, or None. If the node has both an authority and a company's certificate, "quoit_host" is the server
-    name that the client has asked for, or None.
+    name that the client has asked for, or None. "quoit_ended" is the result of `has_ended`.
 
     failure  why the handshake failed; "" if it has not, or if the other side merely hung up
+    _ahead   what `has_ended` has decrypted, until the inner protocol gets it
+    _peeked  how many unread bytes `has_ended` has examined in vain; None while a read is being decrypted
     _ended   whether the other side has said that it sends no more
     _stays   the inner protocol's answer to that, or None if it was not told yet
     """
 
     __slots__ = (
-        "_ended", "_incoming", "_inner", "_make", "_outgoing", "_paused", "_stays", "_tls",
-        "_transport", "failure",
+        "_ahead", "_ended", "_incoming", "_inner", "_make", "_outgoing", "_paused", "_peeked",
+        "_stays", "_tls", "_transport", "failure",
     )  # fmt: skip
 
     def __init__(self, make: Callable[[], Any], context: ssl.SSLContext, *, server: bool) -> None:
@@ -58,6 +67,8 @@ class Tls(asyncio.Protocol, asyncio.Transport):
         self._incoming, self._outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
         self._tls = context.wrap_bio(self._incoming, self._outgoing, server_side=server)
         self._ended = self._paused = False
+        self._ahead = b""
+        self._peeked: int | None = None
         self._stays: bool | None = None
         self.failure = ""
 
@@ -71,6 +82,26 @@ class Tls(asyncio.Protocol, asyncio.Transport):
                     return unquote(parts[4], errors="surrogateescape")
         return None
 
+    def has_ended(self) -> bool:
+        """Whether the other side has said that it sends no more, even if the transport has not read that.
+        asyncio says so only with an alert, and keeps its socket open for another 30 seconds."""
+        if self._ended or self._peeked is None or self.is_closing():
+            return self._ended
+        descriptor = self._transport.get_extra_info("socket").fileno()
+        with suppress(OSError):
+            size = unread_bytes(descriptor)
+            if size != self._peeked and size + len(self._ahead) <= _AHEAD_BYTES_MAX:
+                self._peeked = size
+                if _LAST_ALERT.search(peek(descriptor, size)[-_ALERT_BYTES_MAX:]):
+                    self._ahead = self._content(os.read(descriptor, size))
+                    asyncio.get_running_loop().call_soon(self._catch_up)
+        return self._ended
+
+    def _catch_up(self) -> None:
+        """Give the inner protocol the data and the end that it has not heard of."""
+        if not self._paused and not self.is_closing():
+            self.data_received(b"")
+
     # The transport's side
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
@@ -80,17 +111,23 @@ class Tls(asyncio.Protocol, asyncio.Transport):
 
     def data_received(self, data: bytes) -> None:
         # The inner protocol gets one call for each read, because it may pause reading in that call.
-        parts: list[bytes] = []
+        if content := self._content(data):
+            self._inner.data_received(content)
+        if self._ended:
+            self._report_end()
+
+    def _content(self, data: bytes) -> bytes:
+        """Take what was read ahead, followed by the decrypted `data`. Empty if the connection is closing."""
+        parts = [self._ahead] if self._ahead else []
+        self._ahead, self._peeked = b"", None
         for at in range(0, len(data), _SLICE_BYTES):
             self._incoming.write(data[at : at + _SLICE_BYTES])
             if self._make is None or self._shake():
                 self._decrypt(parts)
             if self._transport.is_closing():
-                return
-        if parts:
-            self._inner.data_received(b"".join(parts))
-        if self._ended:
-            self._report_end()
+                return b""
+        self._peeked = 0
+        return b"".join(parts)
 
     def _decrypt(self, parts: list[bytes]) -> None:
         """Add the content of the complete records to `parts`. A damaged one ends the connection."""
@@ -133,10 +170,14 @@ class Tls(asyncio.Protocol, asyncio.Transport):
             self._transport.write(self._outgoing.read())
 
     def _report_end(self) -> None:
+        if self._ahead:
+            return  # `_catch_up` will do it.
         if not self._paused and not self.is_closing() and not self.eof_received():
             self.close()
 
     def eof_received(self) -> bool:
+        if self._ahead:
+            self._inner.data_received(self._content(b""))
         if self._stays is None:
             self._stays = bool(self._inner.eof_received())
         return self._stays
@@ -144,6 +185,7 @@ class Tls(asyncio.Protocol, asyncio.Transport):
     def connection_lost(self, exc: Exception | None) -> None:
         # The two refer to each other, and the garbage collector hardly ever runs.
         inner, self._inner, self._make = self._inner, _NOBODY, None
+        self._ahead = b""
         inner.connection_lost(exc)
 
     def pause_writing(self) -> None:
@@ -209,8 +251,8 @@ class Tls(asyncio.Protocol, asyncio.Transport):
     def resume_reading(self) -> None:
         self._paused = False
         self._transport.resume_reading()
-        if self._ended:
-            asyncio.get_running_loop().call_soon(self._report_end)
+        if self._ended or self._ahead:
+            asyncio.get_running_loop().call_soon(self._catch_up)
 
     def get_extra_info(self, name: str, default: Any = None) -> Any:
         if name == "ssl_object":
@@ -219,6 +261,8 @@ class Tls(asyncio.Protocol, asyncio.Transport):
             return self._tls.context
         if name == "quoit_user":
             return self.certified("user")
+        if name == "quoit_ended":
+            return self.has_ended()
         if name == "quoit_host":
             return getattr(self._tls, "quoit_host", None)
         return self._transport.get_extra_info(name, default)

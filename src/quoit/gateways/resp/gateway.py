@@ -383,7 +383,7 @@ class RespGateway:
         """Run no more commands of those among these clients that have hung up."""
         gone = hung_up([client.descriptor() for client in clients])
         for client in clients:
-            if client.descriptor() in gone or client.is_reset:
+            if client.descriptor() in gone or client.is_reset or client.has_ended_tls():
                 client.session.given_up = True
                 client.leave()
 
@@ -408,7 +408,7 @@ class RespGateway:
         self.drop_gone(held)
         gone = hung_up([client.descriptor() for client in blocked])
         for client in blocked:
-            if client.descriptor() in gone:
+            if client.descriptor() in gone or client.has_ended_tls():
                 client.stop_blocking()
 
     def run_id(self, status: NodeStatus) -> str:

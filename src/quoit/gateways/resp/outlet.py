@@ -328,6 +328,10 @@ class Outlet:
         named: str | None = self._transport.get_extra_info("quoit_host")
         return named is not None and named.lower() == host.lower()
 
+    def has_ended_tls(self) -> bool:
+        """Whether the client has hung up within TLS. Its socket may still be open."""
+        return bool(self._transport.get_extra_info("quoit_ended"))
+
     def socket(self) -> Any:
         """The socket, or None if there is none."""
         return self._transport.get_extra_info("socket")
