@@ -32,7 +32,11 @@ class Read(Protocol):
     """What the queue needs from a read."""
 
     def is_wanted(self) -> bool:
-        """Whether its client is still connected."""
+        """Whether its client may still wait for the reply."""
+        ...
+
+    def has_hung_up(self) -> bool:
+        """Whether its client sends nothing more. It has probably timed out, but it may still read."""
         ...
 
     def resume(self) -> None:
@@ -104,7 +108,8 @@ class Copies:
 
     def _advance(self) -> None:
         self._is_due = False
-        for read, size in list(self.waiting.items()):
+        # Clients that time out and try again would otherwise wait behind their own earlier attempts.
+        for read, size in sorted(self.waiting.items(), key=lambda pair: pair[0].has_hung_up()):
             if self._eldest is None:
                 self._eldest = read
             if read is self._eldest or self._fits(size) or not read.is_wanted():

@@ -39,6 +39,8 @@ Request = tuple[int, int, list[bytes]]
 """(shard, database, internal command with its arguments)."""
 
 _ATTEMPTS_MAX = 3
+_HUNG_UP_US_MAX = 5_000_000
+"""How long a read may wait for room to copy if its client has hung up."""
 _FIRST_PIPELINE = 1 << 38
 """Ids of clients' sessions are smaller."""
 
@@ -288,7 +290,14 @@ class _Read:
 
     def is_wanted(self) -> bool:
         """See copies.Read."""
-        return not self.item.origin.owner.closed
+        if self.item.origin.closed:
+            return False
+        until_us = self.asked_us + _HUNG_UP_US_MAX
+        return not self.has_hung_up() or self.dispatcher.clock.now_us() < until_us
+
+    def has_hung_up(self) -> bool:
+        """See copies.Read."""
+        return bool(self.item.origin.ended)
 
     def resume(self) -> None:
         """See copies.Read."""

@@ -143,3 +143,28 @@ def test_a_read_that_locks_its_keys_gives_its_room_back(cluster, keys):
     cluster.pass_s(2)
     assert [reader.replies[1] for reader in readers] == [b":2\r\n"] * 20
     assert is_empty(readers[0])
+
+
+def hang_up(readers):
+    """An ordinary `close` only tells the node that the client sends nothing more."""
+    for reader in readers:
+        reader.cluster.members[reader.number].waiting.end_input(reader.session)
+
+
+def test_reads_of_clients_that_have_hung_up_come_last_but_get_their_replies(cluster, keys, runs):
+    readers = start_crowd(cluster, keys, 30)
+    cluster.run()
+    hang_up(readers[:-1])
+    cluster.pass_ms(500)
+    assert runs.index(readers[-1].session) <= AT_ONCE
+    assert [reader.replies[1] for reader in readers] == [b":2\r\n"] * 30
+
+
+def test_reads_of_clients_that_have_hung_up_do_not_wait_for_ever(cluster, keys):
+    readers = start_crowd(cluster, keys, 240)
+    cluster.run()
+    hang_up(readers[:-1])
+    cluster.pass_ms(5100, tick_ms=100)
+    assert readers[-2].replies[1] == b"-ERR the client has disconnected\r\n"
+    assert readers[-1].replies[1] == b":2\r\n"
+    assert is_empty(readers[0])
