@@ -15,17 +15,19 @@ from quoit.shard.intents import Key
 
 __all__ = ["Copies", "collections_of"]
 
-_GROUPS = frozenset(("geo", "hash", "list", "set", "sorted-set", "stream"))
+_STRING_GROUPS = frozenset(("bitmap", "hyperloglog", "string"))
 
 
 def collections_of(transaction: Transaction) -> set[Key]:
-    """The keys that the commands use as collections."""
-    return {
-        (db, key)
-        for db, spec, args in transaction.commands
-        if spec.group in _GROUPS
-        for key in keys_of(spec, args)
-    }
+    """The keys that may be collections, because no command reads them as strings."""
+    keys = set(transaction.watched)
+    for db, spec, args in transaction.commands:
+        if spec.group not in _STRING_GROUPS:
+            keys.update((db, key) for key in keys_of(spec, args))
+    for db, spec, args in transaction.commands if keys else ():
+        if spec.group in _STRING_GROUPS:
+            keys.difference_update((db, key) for key in keys_of(spec, args))
+    return keys
 
 
 class Read(Protocol):

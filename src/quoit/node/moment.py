@@ -219,7 +219,7 @@ class _Read:
         for db, key in dict.fromkeys(keys):
             self.parts.setdefault((router.shard(db, key), db), []).append(key)
         self.unsized: set[tuple[int, int]] = set()
-        if self.is_limited and (collections := collections_of(transaction)):
+        if self.is_limited and not self.heads and (collections := collections_of(transaction)):
             whole = {
                 (shard, db)
                 for (shard, db), some in self.parts.items()

@@ -168,3 +168,33 @@ def test_reads_of_clients_that_have_hung_up_do_not_wait_for_ever(cluster, keys):
     assert readers[-2].replies[1] == b"-ERR the client has disconnected\r\n"
     assert readers[-1].replies[1] == b":2\r\n"
     assert is_empty(readers[0])
+
+
+def count_first_copies(cluster, keys, lines):
+    """How many of 20 transactions copy at once. All get the reply that one gets alone."""
+    lines = [f"GET {{{keys[0]}}}text", *(line.format(keys[1]) for line in lines)]
+    reply = Client(cluster, cluster.leader()).transact(*lines)
+    held = HeldReads(cluster, b"SHOW")
+    copies = count_requests(cluster, b"SHOW")
+    readers = [Client(cluster, cluster.leader()) for _ in range(20)]
+    for reader in readers:
+        reader.send_exec(*lines)
+    cluster.pass_ms(100)
+    count = len(copies)
+    held.release()
+    cluster.pass_ms(300)
+    assert [reader.replies[1] for reader in readers] == [reply] * 20
+    assert is_empty(readers[0])
+    return count
+
+
+@pytest.mark.parametrize(
+    "line", ["SORT_RO {} ALPHA LIMIT 0 1", "MEMORY USAGE {}", "OBJECT ENCODING {}", "TTL {}"]
+)
+def test_commands_for_any_type_take_turns(cluster, keys, line):
+    assert count_first_copies(cluster, keys, [line, "GET {{{}}}text"]) == AT_ONCE
+
+
+def test_keys_that_are_read_as_strings_take_no_turns(cluster, keys):
+    """This is a documented limit. Reads of strings should not pay for the queue."""
+    assert count_first_copies(cluster, keys, ["MGET {}", "TTL {}"]) == 20
