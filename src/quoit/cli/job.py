@@ -246,6 +246,7 @@ def _follow_until_idle(admin: str, as_json: bool) -> None:
     nodes and nothing is left to do. Exit with code 1 unless the last job is done."""
     others = entries(ask_cluster(admin, "/v1/nodes", as_json=as_json))
     job: dict[str, Any] | None = None
+    shards: list[int] = []
     deadline = time.monotonic() + _BEGIN_S
     waiting = Waiting(as_json)
     while True:
@@ -256,6 +257,9 @@ def _follow_until_idle(admin: str, as_json: bool) -> None:
             waiting.progress()
         elif not plan["undecided"]:
             break
+        elif (latest := _shard_ids(admin, as_json, others)) != shards:
+            # Many splits can come before the job, and each one is progress.
+            shards, deadline = latest, time.monotonic() + _BEGIN_S
         elif time.monotonic() > deadline:
             fail(FAILED, "STILL_WAITING", f"no job has begun: {plan['undecided']}", "quoit node ls",
                  as_json=as_json)  # fmt: skip
@@ -271,6 +275,11 @@ def _follow_until_idle(admin: str, as_json: bool) -> None:
         print("no job is running; `quoit ring plan` shows what could be moved")
     else:
         print(_idle_text(ask_cluster(admin, "/v1/nodes?all", as_json=as_json, others=others)))
+
+
+def _shard_ids(admin: str, as_json: bool, others: list[str]) -> list[int]:
+    ring = ask_cluster(admin, "/v1/ring", as_json=as_json, others=others)
+    return [shard["id"] for shard in ring["shards"]]
 
 
 def _idle_text(nodes: list[dict[str, Any]]) -> str:

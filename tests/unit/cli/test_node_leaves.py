@@ -116,6 +116,7 @@ def test_waiting_follows_the_job_that_is_about_to_begin(
     answers = [
         ("/v1/nodes", []),
         ("/v1/ring/plan", {"job": 0, "undecided": "n4 joined, but never connected"}),
+        ("/v1/ring", {"shards": [{"id": 0}]}),
         ("/v1/ring/plan", {"job": 6, "undecided": ""}),
         ("/v1/jobs/6?live", {**job, "id": 6, "state": "cancelled", "reason": "superseded"}),
         ("/v1/ring/plan", {"job": 7, "undecided": ""}),

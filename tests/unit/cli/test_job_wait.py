@@ -1,0 +1,42 @@
+"""`quoit job wait` waits for the splits that come before a job."""
+
+import pytest
+
+from quoit.cli import job
+from quoit.cli.main import dispatch
+from tests.unit.cli.served import Served
+from tests.unit.cli.test_ring_plan import Quoit, quoit, served
+
+__all__ = ["quoit", "served"]
+
+pytestmark = pytest.mark.slow
+
+
+def test_waiting_goes_on_while_one_split_follows_another(
+    served: Served, quoit: Quoit, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(job, "_BEGIN_S", 6.0)
+
+    def sleep_with_slow_flushes(seconds: float) -> None:
+        # Each of the three splits waits three seconds for this node.
+        are_few = len(served.cluster.members[1].cluster.state.shards) < 5
+        served.cluster.still = {slow} if are_few else set()
+        served.sleep(seconds)
+
+    slow = min({1, 2, 3} - {served.leader(0), served.leader(1)})
+    served.cluster.still = {slow}
+    monkeypatch.setattr(job.time, "sleep", sleep_with_slow_flushes)
+    assert "n5" in quoit("settings rebalance on", "job wait", "ring show").partition("5 shards")[2]
+
+
+def test_waiting_ends_if_a_single_split_takes_too_long(
+    served: Served,
+    quoit: Quoit,
+    monkeypatch: pytest.MonkeyPatch,
+    capsys: pytest.CaptureFixture[str],
+) -> None:
+    monkeypatch.setattr(job, "_BEGIN_S", 2.0)
+    served.cluster.still = {1, 2, 3}
+    quoit("settings rebalance on")
+    assert dispatch(["job", "wait", "--admin", served.admins[1]]) == 1
+    assert "no job has begun" in capsys.readouterr().err
