@@ -21,7 +21,7 @@ POLICY = (
 """The Content-Security-Policy. The page loads only from its node, runs no inline script or style, cannot
 turn a string into markup, and cannot be shown inside another page."""
 
-_COMMENT = re.compile(rb"(?m)^ *(// .*|/\*\* [^*\n]*\*/$)")
+_UNNEEDED = re.compile(rb"(?m)^ *(// .*|/\*\* [^*\n]*\*/$)?")
 _TYPES = {
     ".html": "text/html",
     ".css": "text/css",
@@ -32,10 +32,10 @@ _TYPES = {
 
 @cache
 def compressed_files() -> dict[str, bytes]:
-    """The name of each file -> its content in gzip's format. Lines with only a comment are emptied."""
+    """The name of each file -> its content in gzip's format, without indentation and whole-line comments."""
     folder = resources.files("quoit.gateways.admin") / "console"
     return {
-        file.name: gzip.compress(_COMMENT.sub(b"", file.read_bytes()), mtime=0)
+        file.name: gzip.compress(_UNNEEDED.sub(b"", file.read_bytes()), mtime=0)
         for file in folder.iterdir()
         if PurePath(file.name).suffix in _TYPES
     }
