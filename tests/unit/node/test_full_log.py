@@ -2,6 +2,7 @@
 
 import pytest
 
+from quoit.base import limits
 from quoit.gateways.admin.health import losses
 from quoit.node.dispatcher import UNKNOWN
 from quoit.node.services.participant import run_step
@@ -298,3 +299,25 @@ def test_two_full_followers_stop_writes_only_until_one_has_room(monkeypatch):
     cluster.pass_s(5)
     assert client.ask("LLEN", "list") == b":%d\r\n" % (acknowledged + 1)
     assert client.ask("DEL", "kept") == b":1\r\n"
+
+
+@pytest.mark.parametrize("remedy", ["room", "restart"])
+def test_renewed_expiry_times_can_use_up_the_reserve_for_deletions(monkeypatch, remedy):
+    """This is a documented limit. If the log took the engine's room, they would use that up, too."""
+    monkeypatch.setattr(Log, "scarce_bytes", 1 << 15)
+    cluster = Cluster(size=1, segment_bytes=1 << 16)
+    client = Client(cluster, 1)
+    client.ask("SET", "session", "x" * 300)
+    cluster.disks[1].free_bytes = lambda: limits.DISK_RESERVE_BYTES - 1
+    cluster.pass_ms(50)
+    assert any(client.ask("EXPIRE", "session", str(s)) != b":1\r\n" for s in range(1_000, 3_000))
+    cluster.pass_s(5)
+    assert client.ask("DEL", "session").startswith(b"-DISKFULL")
+    assert client.ask("FLUSHALL").startswith(b"-DISKFULL")
+    if remedy == "room":
+        del cluster.disks[1].free_bytes
+    else:
+        cluster.stop(1)
+        cluster.start(1)
+    cluster.pass_s(3)
+    assert Client(cluster, 1).ask("DEL", "session") == b":1\r\n"
