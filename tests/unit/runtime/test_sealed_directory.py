@@ -239,3 +239,28 @@ def test_a_directory_that_cannot_be_examined_is_not_called_a_plain_copy(
     monkeypatch.setattr(fcntl, "ioctl", refuse)
     with pytest.raises(BadRequest, match=os.strerror(code) if key else "give its key"):
         unseal(sealed, key)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "command",
+    ["kv get a --url file:{}", "backup create backups --url file:{}", "copy file:{} file:target"],
+)
+def test_commands_that_take_an_encrypted_store_for_missing_leave_it_alone(
+    sealed, tmp_path_factory, command
+):
+    """The wrong message is a documented limit."""
+    (sealed / "sealed" / "log").mkdir()
+    (sealed / "sealed" / "node.json").touch()
+    keys = (sealed / "key.json").read_bytes()
+    ended = subprocess.run(
+        [sys.executable, "-m", "quoit", *(word.format(sealed) for word in command.split())],
+        cwd=tmp_path_factory.mktemp("work"),
+        capture_output=True,
+        text=True,
+    )
+    assert ended.returncode
+    assert "there is no store" in ended.stderr
+    assert not (sealed / "log").exists()
+    assert (sealed / "key.json").read_bytes() == keys
+    assert sorted(os.listdir(sealed / "sealed")) == ["log", "node.json"]
