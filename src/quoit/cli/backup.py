@@ -313,10 +313,10 @@ def _connect(url: str, as_json: bool) -> redis.Redis | AnyNode:
     except ValueError as error:
         fail(shared.USAGE, "USAGE", str(error), as_json=as_json)
     if is_missing:
+        from quoit.runtime.sealed_directory import why_no_store
+
         # A client would create an empty store there, and its backups would look fine.
-        fail(
-            shared.NOT_FOUND, "NO_SUCH_STORE", f"there is no store in {store.name}", as_json=as_json
-        )
+        fail(shared.NOT_FOUND, "NO_SUCH_STORE", why_no_store(store.name), as_json=as_json)
     if store.kind == NODES:
         return AnyNode(url)
     return quoit.connect(for_commands(url), socket_timeout=_ANSWER_S)

@@ -183,9 +183,10 @@ def _store(url: str, role: str, as_json: bool, *, must_exist: bool) -> Store:
     password = os.environ.get(f"QUOIT_{role.upper()}_PASSWORD", "")
     store = Store(url, role, password=password, ca=os.environ.get("QUOIT_CA", ""))
     if must_exist and store.directory and not Path(store.directory, "node.json").exists():
+        from quoit.runtime.sealed_directory import why_no_store
+
         # A client would create an empty store there, and --delete would then empty the target.
-        message = f"there is no store in {store.directory}"
-        fail(shared.NOT_FOUND, "NO_SUCH_STORE", message, as_json=as_json)
+        fail(shared.NOT_FOUND, "NO_SUCH_STORE", why_no_store(store.directory), as_json=as_json)
     return store
 
 

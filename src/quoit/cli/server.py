@@ -93,8 +93,10 @@ class Server:
         if self.url.startswith("file:"):
             directory = parse(self.url).name
             if not os.path.isdir(os.path.join(directory, "log")):
+                from quoit.runtime.sealed_directory import why_hidden
+
                 text = f"there is no store in {directory}; creating an empty one"
-                print(f"quoit: warning: {text}", file=sys.stderr)
+                print(f"quoit: warning: {why_hidden(Path(directory)) or text}", file=sys.stderr)
 
     def write(self, *words: Any) -> Any:
         """The reply to a command that changes something, and so may take effect without a reply."""

@@ -35,7 +35,9 @@ __all__ = [
     "master_key",
     "rotate",
     "unseal",
+    "why_hidden",
     "why_no_node",
+    "why_no_store",
     "wrapped",
     "wrapping_key",
 ]
@@ -164,6 +166,16 @@ def rotate(directory: Path, old: bytes, new: bytes, *, keep_old: bool = False) -
 
 def why_no_node(directory: Path) -> str:
     """The error message for a directory in which a command has found no node."""
+    return why_hidden(directory) or f"{directory} is not the data directory of a node"
+
+
+def why_no_store(directory: str) -> str:
+    """The same for the directory of a `file:` address."""
+    return why_hidden(Path(directory)) or f"there is no store in {directory}"
+
+
+def why_hidden(directory: Path) -> str:
+    """Why a node's files cannot be seen in a directory, or "" if they are just missing."""
     outer = directory.parent if directory.name == _SEALED else directory
     try:
         os.stat(outer / _SEALED / "node.json")
@@ -174,7 +186,7 @@ def why_no_node(directory: Path) -> str:
         return f"{outer} is encrypted; start its node once with the key, which opens it"
     if is_sealed(directory):
         return f"the files of this node are in {directory / _SEALED}; use that path"
-    return f"{directory} is not the data directory of a node"
+    return ""
 
 
 def _shows_data(sealed: Path) -> bool:

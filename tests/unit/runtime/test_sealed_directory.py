@@ -246,10 +246,7 @@ def test_a_directory_that_cannot_be_examined_is_not_called_a_plain_copy(
     "command",
     ["kv get a --url file:{}", "backup create backups --url file:{}", "copy file:{} file:target"],
 )
-def test_commands_that_take_an_encrypted_store_for_missing_leave_it_alone(
-    sealed, tmp_path_factory, command
-):
-    """The wrong message is a documented limit."""
+def test_commands_do_not_take_an_encrypted_store_for_missing(sealed, tmp_path_factory, command):
     (sealed / "sealed" / "log").mkdir()
     (sealed / "sealed" / "node.json").touch()
     keys = (sealed / "key.json").read_bytes()
@@ -260,7 +257,8 @@ def test_commands_that_take_an_encrypted_store_for_missing_leave_it_alone(
         text=True,
     )
     assert ended.returncode
-    assert "there is no store" in ended.stderr
+    assert "there is no store" not in ended.stderr
+    assert "use that path" in ended.stderr
     assert not (sealed / "log").exists()
     assert (sealed / "key.json").read_bytes() == keys
     assert sorted(os.listdir(sealed / "sealed")) == ["log", "node.json"]
