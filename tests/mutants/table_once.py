@@ -611,7 +611,7 @@ ONCE_MUTANTS = [
     Mutant(
         id="xTXF1",
         what="a full disk refuses an element that goes back",
-        module="quoit.node.dispatcher",
+        module="quoit.node.full_disk",
         function="deletes",
         old="item.once.gives_back",
         new="False",

@@ -133,6 +133,7 @@ class Leadership(Service):
         self.disk.look_for_room(self.shards.replicas, now_us)
         has_room = self.disk.has_room
         self.commands.can_delete = self.disk.can_delete
+        self.commands.can_renew = self.disk.can_renew
         if has_room != self.commands.has_room:
             self.commands.has_room = has_room
             self.trace("disk_has_room" if has_room else "disk_full")

@@ -47,6 +47,7 @@ class Disk:
     _removes     whether a write is wanted even without updates, because it removes old segments
     has_room     whether the disk has room for new writes
     can_delete   whether it has at least room for commands that only delete
+    can_renew    whether changes of expiry times would leave enough of that room
     is_ample     whether the log certainly has room for everything that one log write can contain
     _compact_us  when the engine may be flushed again only because much was deleted
     _owes_members  whether a shard has lost its other voters, and no flush was asked for since
@@ -79,6 +80,7 @@ class Disk:
         "_waiting",
         "after",
         "can_delete",
+        "can_renew",
         "clock",
         "compaction",
         "counters",
@@ -120,7 +122,7 @@ class Disk:
         self.write_after: list[Message] = []
         self.stuck: list[int] = []
         self.ends_segment = self._removes = self.is_withheld = False
-        self.has_room = self.can_delete = self.is_ample = True
+        self.has_room = self.can_delete = self.can_renew = self.is_ample = True
         self._started_us = self._submitted_us = 0
         self._slowest_us = 0
         self._ask_for_room_us = 0
@@ -262,6 +264,7 @@ class Disk:
             self._spare = max(0, free + self.log.old.bytes_used - 2 * keep)
         self.has_room = self.log.has_room and free >= needed
         self.can_delete = self.has_room or not self.log.is_scarce
+        self.can_renew = self.has_room or self.log.left_bytes >= 3 * self.log.scarce_bytes
         self._growth = max(0, free - keep) if self.has_room else 0
         self.is_ample = self.has_room and (
             self._growth >= limits.LOG_SEGMENT_BYTES or self._left >= limits.LOG_SEGMENT_BYTES

@@ -301,23 +301,27 @@ def test_two_full_followers_stop_writes_only_until_one_has_room(monkeypatch):
     assert client.ask("DEL", "kept") == b":1\r\n"
 
 
-@pytest.mark.parametrize("remedy", ["room", "restart"])
-def test_renewed_expiry_times_can_use_up_the_reserve_for_deletions(monkeypatch, remedy):
-    """This is a documented limit. If the log took the engine's room, they would use that up, too."""
-    monkeypatch.setattr(Log, "scarce_bytes", 1 << 15)
+@pytest.mark.parametrize(
+    "renew",
+    [
+        lambda client, seconds: client.ask("EXPIRE", "session", seconds),
+        lambda client, seconds: client.ask("GETEX", "session", "EX", seconds),
+        lambda client, seconds: client.transact("GET session", f"EXPIRE session {seconds}"),
+    ],
+)
+def test_renewed_expiry_times_leave_room_for_deletions(monkeypatch, renew):
+    monkeypatch.setattr(Log, "scarce_bytes", 1 << 13)
     cluster = Cluster(size=1, segment_bytes=1 << 16)
     client = Client(cluster, 1)
     client.ask("SET", "session", "x" * 300)
     cluster.disks[1].free_bytes = lambda: limits.DISK_RESERVE_BYTES - 1
-    cluster.pass_ms(50)
-    assert any(client.ask("EXPIRE", "session", str(s)) != b":1\r\n" for s in range(1_000, 3_000))
-    cluster.pass_s(5)
-    assert client.ask("DEL", "session").startswith(b"-DISKFULL")
-    assert client.ask("FLUSHALL").startswith(b"-DISKFULL")
-    if remedy == "room":
-        del cluster.disks[1].free_bytes
-    else:
-        cluster.stop(1)
-        cluster.start(1)
+    refused = []
+    for seconds in range(1_000, 1_500):
+        cluster.pass_ms(10)
+        refused.append(renew(client, str(seconds)).startswith(b"-DISKFULL"))
+    assert not refused[5]
+    assert refused[-1]
+    assert client.ask("DEL", "session") == b":1\r\n"
+    del cluster.disks[1].free_bytes
     cluster.pass_s(3)
-    assert Client(cluster, 1).ask("DEL", "session") == b":1\r\n"
+    assert not renew(client, "10").startswith(b"-")
