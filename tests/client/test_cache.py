@@ -8,12 +8,14 @@ import sys
 import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
 from functools import partial
 from pathlib import Path
 from typing import Any
 
 import pytest
 import redis
+from redis._parsers import _RESP3Parser
 from redis.backoff import NoBackoff
 from redis.retry import Retry
 
@@ -22,7 +24,7 @@ from quoit.client import memory, numbers
 from quoit.client.simulated import SimulatedCluster
 from quoit.client.store import Pipe, store_named
 from tests.client import disturbed
-from tests.client.fake import SILENCE, FakeNode
+from tests.client.fake import HANG_UP, SILENCE, FakeNode, shorten_time_out
 from tests.real.nodes import PATIENCE_S, readable, until
 from tests.unit.gateways.harness import encode
 
@@ -907,3 +909,36 @@ def test_the_cache_works_again_after_a_select_with_bytes(is_pipeline: bool) -> N
     else:
         db.select(b"0")
     assert (db.get("a"), db.get("a"), db.get_cache().size) == (b"1", b"1", 1)
+
+
+def _with_python_parser(node: FakeNode) -> Any:
+    """Before redis-py 6.2, a client with a cache can log in only with this parser."""
+    node.once = b":1\r\n"
+    options = {"cache_config": cache.CacheConfig(), "parser_class": _RESP3Parser}
+    return quoit.connect(f"redis://{node.address}", protocol=3, **options)
+
+
+@pytest.mark.parametrize("way", ["command", "pipeline", "watch"])
+def test_a_client_with_a_cache_goes_on_after_a_broken_connection(way: str) -> None:
+    """redis-py 5.1 to 5.3 ask the cache's proxy whether to try again."""
+    node = FakeNode(HANG_UP, greeting=_GREETING)
+    with closing(node), _with_python_parser(node) as db, db.pipeline(transaction=False) as pipe:
+        if way == "command":
+            assert db.set("a", 1)
+        elif way == "pipeline":
+            assert pipe.set("a", 1).execute() == [True]
+        else:
+            assert pipe.watch("a")
+        assert node.asked[0] == node.asked[1]
+        assert any(b"AGAIN" in words for words in node.greetings) == (way != "watch")
+
+
+@pytest.mark.skipif(redis.VERSION >= (6, 2), reason="only older releases have this limit")
+def test_before_redis_py_6_2_a_change_costs_a_time_out() -> None:
+    """connect-redis-clients.md states this limit. The parser waits for a reply behind the message."""
+    node = FakeNode(b"$1\r\n1\r\n" + _CHANGED, greeting=_GREETING)
+    with closing(node), _with_python_parser(node) as pooled, pooled.client() as db:
+        assert db.get("a") == b"1"
+        shorten_time_out(db.connection._conn)
+        with pytest.raises(redis.TimeoutError):
+            db.connection.send_command("GET", "a", keys=["a"])

@@ -121,6 +121,7 @@ class Caching(CacheProxyConnection):
         proxy._cache = _View(proxy._cache, proxy._conn)
         proxy._cached_db = proxy._conn.db
         proxy.encoder = proxy._conn.encoder  # A monitor needs it.
+        proxy.retry_on_error = proxy._conn.retry_on_error  # redis-py 5 reads it after a failure.
         proxy._conn.serve_cache(lock)
 
     @property
