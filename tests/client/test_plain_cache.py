@@ -23,8 +23,22 @@ def plain(server: Any, kind: type[redis.Redis] = redis.Redis, **options: Any) ->
     return kind.from_url(server.url, protocol=3, cache_config=cache.CacheConfig(), **options)
 
 
-def test_a_consumer_commits_each_change_once(quoit_server: Any, start: str) -> None:
-    with plain(quoit_server) as db:
+class Wrapper:
+    """Passes everything on to a client, as the lazy objects of web frameworks do."""
+
+    def __init__(self, client: Any) -> None:
+        self.client = client
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self.client, name)
+
+
+@pytest.mark.parametrize("is_wrapped", [False, True])
+def test_a_consumer_commits_each_change_once(
+    quoit_server: Any, start: str, is_wrapped: bool
+) -> None:
+    with plain(quoit_server) as client:
+        db: Any = Wrapper(client) if is_wrapped else client
         for done in (0, 4, 8):
             db.mset({f"orders:{done + number}": 1 for number in range(4)})
             for change in islice(
@@ -69,3 +83,17 @@ def test_a_subclass_gets_the_usual_names_of_commands(quoit_server: Any, start: s
         db.set("b", 1)
         next(quoit.changes(db, "b", name="b", start=start))
     assert set(names) == {"SET", "GET", "XREAD"}
+
+
+def test_a_wrapper_that_replaces_a_read_is_still_asked(quoit_server: Any, start: str) -> None:
+    keys = []
+
+    class Noting(Wrapper):
+        def get(self, key: bytes) -> Any:
+            keys.append(key)
+            return self.client.get(key)
+
+    with plain(quoit_server) as client:
+        db: Any = Noting(client)
+        list(quoit.changes(db, "c", name="c", start=start, block=False))
+    assert keys == [b"changes:c"]

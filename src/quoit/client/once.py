@@ -183,10 +183,14 @@ def has_plain_cache(db: Any) -> bool:
     """Whether reads have to bypass a cache of plain redis-py, which they do with a name in lower case. Older
     releases would keep a key that is named in bytes, and the stream of changes, for ever.
 
-    This is False for a subclass, which may need the usual names to rename keys."""
-    if type(db) is not redis.Redis or isinstance(db.connection_pool, Pool):
+    This is False for a subclass, and for a wrapper that replaces one of the methods in use. These may need
+    the usual names to rename keys."""
+    pool = getattr(db, "connection_pool", None)
+    if isinstance(pool, Pool) or getattr(pool, "cache", None) is None:
         return False
-    return getattr(db.connection_pool, "cache", None) is not None
+    methods = (getattr(db, name, None) for name in ("execute_command", "get", "pipeline", "xread"))
+    owners = {type(getattr(method, "__self__", None)) for method in methods}
+    return type(db) is redis.Redis or owners == {redis.Redis}
 
 
 def get_current(db: Any, key: bytes, tx: Any = None) -> Any:
