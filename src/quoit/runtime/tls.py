@@ -120,13 +120,21 @@ class Tls(asyncio.Protocol, asyncio.Transport):
         """Take what was read ahead, followed by the decrypted `data`. Empty if the connection is closing."""
         parts = [self._ahead] if self._ahead else []
         self._ahead, self._peeked = b"", None
+        is_open = self._make is None
         for at in range(0, len(data), _SLICE_BYTES):
             self._incoming.write(data[at : at + _SLICE_BYTES])
-            if self._make is None or self._shake():
+            if is_open := is_open or self._shake():
                 self._decrypt(parts)
             if self._transport.is_closing():
                 return b""
         self._peeked = 0
+        if is_open and self._make is not None:
+            # This comes last, because the new protocol may ask at once whether the input has ended.
+            make, self._make = self._make, None
+            self._inner = make()
+            self._inner.connection_made(self)
+            if self._transport.is_closing():
+                return b""
         return b"".join(parts)
 
     def _decrypt(self, parts: list[bytes]) -> None:
@@ -159,10 +167,6 @@ class Tls(asyncio.Protocol, asyncio.Transport):
             self._transport.close()
             return False
         self._flush()
-        make, self._make = self._make, None
-        if make is not None:
-            self._inner = make()
-            self._inner.connection_made(self)
         return not self._transport.is_closing()
 
     def _flush(self) -> None:

@@ -4,6 +4,7 @@ import asyncio
 import contextlib
 import select
 import ssl
+from unittest.mock import Mock
 
 import pytest
 
@@ -120,3 +121,33 @@ async def test_an_alert_behind_too_much_input_goes_unnoticed(tmp_path, monkeypat
         await run(b"CLIENT UNPAUSE")
         await until(lambda: client.session.closed)
         assert await run(b"INCR count") == b":2"
+
+
+class Dialed(asyncio.Protocol):
+    """A client that sends `data` and the alert together with the end of its handshake."""
+
+    def __init__(self, data):
+        self.data = data
+
+    def connection_made(self, transport):
+        transport.write(self.data)
+        transport._say_goodbye()
+
+
+@in_loop
+async def test_the_write_of_a_client_that_left_a_busy_node_in_its_handshake_never_runs(tmp_path):
+    async with connected(tmp_path) as (client, _, writer, run):
+        context = trusting(tmp_path / "ca1.pem")
+        context.check_hostname = False
+        replies, raw = await asyncio.open_connection(*writer.get_extra_info("peername"))
+        sent = []
+        dialed = tls.Tls(lambda: Dialed(b"INCR count\r\n"), context, server=False)
+        dialed.connection_made(Mock(write=sent.append, is_closing=lambda: False))
+        raw.write(sent.pop())
+        while dialed.get_extra_info("ssl_object").version() is None:
+            dialed.data_received(await replies.read(65536))
+        client.gateway.doubts += 1
+        raw.write(b"".join(sent))
+        await replies.read()
+        raw.close()
+        assert await run(b"INCR count") == b":1"
