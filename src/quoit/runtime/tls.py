@@ -122,6 +122,8 @@ class Tls(asyncio.Protocol, asyncio.Transport):
         self._ahead, self._peeked = b"", None
         is_open = self._make is None
         for at in range(0, len(data), _SLICE_BYTES):
+            if self._ended:
+                break  # OpenSSL reads nothing after the alert, so further input would pile up.
             self._incoming.write(data[at : at + _SLICE_BYTES])
             if is_open := is_open or self._shake():
                 self._decrypt(parts)

@@ -151,3 +151,17 @@ async def test_the_write_of_a_client_that_left_a_busy_node_in_its_handshake_neve
         await replies.read()
         raw.close()
         assert await run(b"INCR count") == b":1"
+
+
+@versions
+@in_loop
+async def test_input_after_the_alert_is_not_kept(tmp_path, version):
+    async with connected(tmp_path, version) as (client, _, writer, run):
+        await run(b"CLIENT PAUSE 600000 WRITE")
+        writer.write(b"INCR count\r\n")
+        await until(lambda: client.is_paused)
+        writer.close()
+        await_input(client)
+        assert client.has_ended_tls()
+        client._transport.data_received(bytes(100_000))
+        assert client._transport._incoming.pending == 0
