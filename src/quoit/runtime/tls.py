@@ -33,6 +33,8 @@ _SLICE_BYTES = 32 * 1024
 """A MemoryBIO never shrinks, so large reads and writes go through it in slices."""
 _AHEAD_BYTES_MAX = 256 * 1024
 """How much a connection may read ahead of its inner protocol to find the end of the input."""
+_FAR_AHEAD_MAX = 64
+"""How many connections of a port may hold more than one record's size that they have read ahead in vain."""
 _LAST_ALERT = re.compile(rb"(\x17\x03\x03\x00\x13.{19}|\x15\x03\x03\x00.{19,97})\Z", re.DOTALL)
 """A last record that may be an alert of TLS 1.3 or 1.2. In TLS 1.3, two bytes of data look the same."""
 _ALERT_BYTES_MAX = 101
@@ -51,23 +53,32 @@ class Tls(asyncio.Protocol, asyncio.Transport):
 
     failure  why the handshake failed; "" if it has not, or if the other side merely hung up
     _ahead   what `has_ended` has decrypted, until the inner protocol gets it
+    _far_ahead  the connections of this one's port that count towards _FAR_AHEAD_MAX
     _peeked  how many unread bytes `has_ended` has examined in vain; None while a read is being decrypted
     _ended   whether the other side has said that it sends no more
     _stays   the inner protocol's answer to that, or None if it was not told yet
     """
 
     __slots__ = (
-        "_ahead", "_ended", "_incoming", "_inner", "_make", "_outgoing", "_paused", "_peeked",
-        "_stays", "_tls", "_transport", "failure",
+        "_ahead", "_ended", "_far_ahead", "_incoming", "_inner", "_make", "_outgoing", "_paused",
+        "_peeked", "_stays", "_tls", "_transport", "failure",
     )  # fmt: skip
 
-    def __init__(self, make: Callable[[], Any], context: ssl.SSLContext, *, server: bool) -> None:
+    def __init__(
+        self,
+        make: Callable[[], Any],
+        context: ssl.SSLContext,
+        *,
+        server: bool,
+        far_ahead: "set[Tls] | None" = None,
+    ) -> None:
         self._make: Callable[[], Any] | None = make
         self._inner = _NOBODY
         self._incoming, self._outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
         self._tls = context.wrap_bio(self._incoming, self._outgoing, server_side=server)
         self._ended = self._paused = False
         self._ahead = b""
+        self._far_ahead = set() if far_ahead is None else far_ahead
         self._peeked: int | None = None
         self._stays: bool | None = None
         self.failure = ""
@@ -90,12 +101,23 @@ class Tls(asyncio.Protocol, asyncio.Transport):
         descriptor = self._transport.get_extra_info("socket").fileno()
         with suppress(OSError):
             size = unread_bytes(descriptor)
-            if size != self._peeked and size + len(self._ahead) <= _AHEAD_BYTES_MAX:
+            if size != self._peeked and size + len(self._ahead) <= self._ahead_max():
                 self._peeked = size
                 if _LAST_ALERT.search(peek(descriptor, size)[-_ALERT_BYTES_MAX:]):
                     self._ahead = self._content(os.read(descriptor, size))
+                    if len(self._ahead) > _RECORD_BYTES and not self._ended:
+                        self._far_ahead.add(self)
                     asyncio.get_running_loop().call_soon(self._catch_up)
         return self._ended
+
+    def _ahead_max(self) -> int:
+        has_place = self in self._far_ahead or len(self._far_ahead) < _FAR_AHEAD_MAX
+        return _AHEAD_BYTES_MAX if has_place else _RECORD_BYTES
+
+    def _take_ahead(self) -> bytes:
+        self._far_ahead.discard(self)
+        ahead, self._ahead = self._ahead, b""
+        return ahead
 
     def _catch_up(self) -> None:
         """Give the inner protocol the data and the end that it has not heard of."""
@@ -118,8 +140,8 @@ class Tls(asyncio.Protocol, asyncio.Transport):
 
     def _content(self, data: bytes) -> bytes:
         """Take what was read ahead, followed by the decrypted `data`. Empty if the connection is closing."""
-        parts = [self._ahead] if self._ahead else []
-        self._ahead, self._peeked = b"", None
+        parts = [self._take_ahead()] if self._ahead else []
+        self._peeked = None
         is_open = self._make is None
         for at in range(0, len(data), _SLICE_BYTES):
             if self._ended:
@@ -191,7 +213,7 @@ class Tls(asyncio.Protocol, asyncio.Transport):
     def connection_lost(self, exc: Exception | None) -> None:
         # The two refer to each other, and the garbage collector hardly ever runs.
         inner, self._inner, self._make = self._inner, _NOBODY, None
-        self._ahead = b""
+        self._take_ahead()
         inner.connection_lost(exc)
 
     def pause_writing(self) -> None:
@@ -339,6 +361,7 @@ class Entrance:
     refusal      what a connection without TLS is told if it is not allowed
     waiting_max  how many connections may be silent or in their handshake; the oldest one makes room
     _waiting     those connections, the oldest first
+    far_ahead    see Tls
     _plain       the connections without TLS, and some that have ended
     """
 
@@ -356,6 +379,7 @@ class Entrance:
         self._waiting: dict[_Door, asyncio.TimerHandle] = {}
         self._plain: list[asyncio.Transport] = []
         self._prune_at = 0
+        self.far_ahead: set[Tls] = set()
 
     def door(self, make: Callable[[], Any]) -> asyncio.Protocol:
         """The first protocol of a new connection. `make` creates the one that serves it."""
@@ -433,7 +457,8 @@ class _Door(asyncio.Protocol):
                 # clients behind them would give up and begin again, too, and it would never catch up.
                 self.transport.abort()
                 return
-            self._tls = Tls(self._secured, self._entrance.context(), server=True)
+            context, far_ahead = self._entrance.context(), self._entrance.far_ahead
+            self._tls = Tls(self._secured, context, server=True, far_ahead=far_ahead)
             self._tls.connection_made(self.transport)
         self._tls.data_received(data)
 

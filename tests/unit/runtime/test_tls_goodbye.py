@@ -10,6 +10,7 @@ import pytest
 
 from quoit.gateways.resp.gateway import RespGateway, RespSettings
 from quoit.runtime import tls
+from quoit.runtime.descriptors import unread_bytes
 from tests.unit.runtime.test_tls import PATIENCE_S, ping, running, secured, trusting, until
 from tests.unit.runtime.test_transport import in_loop
 
@@ -165,3 +166,42 @@ async def test_input_after_the_alert_is_not_kept(tmp_path, version):
         assert client.has_ended_tls()
         client._transport.data_received(bytes(100_000))
         assert client._transport._incoming.pending == 0
+
+
+@pytest.mark.parametrize("ending", [b"CLIENT UNPAUSE", b"CLIENT KILL TYPE normal"])
+@in_loop
+async def test_clients_share_a_limit_for_what_was_read_ahead_in_vain(tmp_path, monkeypatch, ending):
+    monkeypatch.setattr(tls, "_FAR_AHEAD_MAX", 1)
+    async with connected(tmp_path) as (client, _, writer, run):
+        port, clients = writer.get_extra_info("peername")[1], client.gateway.clients
+
+        async def held():
+            _, _, commands = await ping(port, trusting(tmp_path / "ca1.pem"))
+            newest = clients[max(clients)]
+            commands.write(b"INCR count\r\n")
+            await until(lambda: newest.is_paused)
+            return newest, commands
+
+        for _ in range(2):
+            await run(b"CLIENT PAUSE 600000 WRITE")
+            *staying, (gone, last) = [await held() for _ in range(4)]
+            for one, commands in staying:
+                # redis-py sends a large value in this way.
+                commands.write(b"SET a " + b"x" * 20_000)
+                commands.write(b"\r\n")
+                await until(lambda one=one: has_examined(one, 20_006 + 2 + 3 * 22))
+            assert [bool(one._transport._ahead) for one, _ in staying] == [True, False, False]
+            last.write(b"PING\r\n" * 1000)
+            last.close()
+            await until(lambda gone=gone: gone.session.closed)
+            await run(ending)
+            await until(lambda first=staying[0][0]: not first._transport._ahead)
+            for _, commands in staying:
+                commands.transport.abort()
+
+
+def has_examined(client, size):
+    """Whether so many bytes have arrived, and the node has looked for an alert behind them."""
+    has_all = unread_bytes(client.descriptor()) == size
+    assert not client.has_ended_tls()
+    return has_all or bool(client._transport._ahead)
