@@ -175,7 +175,8 @@ Where it deviates from Redis 7.2, on purpose:
   - In a script, `pairs(_G)` and `next` miss globals that the script has not used yet, and `next` finds
     nothing in a library such as `redis`. `table.insert` refuses positions below -10,000.
   - If a Lua pattern could take long on a string, a slower search runs that the time limit can stop. So
-    `(.*),(.*);` needs about a second to find no match in 3,000 bytes with 1,500 commas.
+    `(.*),(.*);` needs about a second to find no match in 3,000 bytes with 1,500 commas. Unless a pattern
+    begins with plain text that is rare in the string, a few megabytes can exceed the time limit.
   - A zero byte does not end a script's error or status, a JSON text, or a pattern in the slower search.
     In that search, `gsub` keeps a single `%` at the end of a replacement, where Redis writes a zero byte,
     and an exhausted iterator of `gmatch` may return nil instead of no value.

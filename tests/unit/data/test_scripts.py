@@ -618,6 +618,8 @@ def test_our_pattern_matching_is_that_of_lua():
     pieces = words.split(" ")
     for _ in range(4000):
         subject = "".join(rng.choice("aabbc() ") for _ in range(rng.randrange(9))).encode()
+        if rng.random() < 0.1:
+            subject = b"%^" * 100 + subject  # Only long subjects are searched for plain text first.
         pattern = "".join(rng.choice(pieces) for _ in range(rng.randrange(1, 7))).encode()
         replacement = rng.choice(["", "x", "%0%0", "%1", "[%%]"]).encode()
         assert differ(subject, pattern, replacement) is None, (subject, pattern, replacement)

@@ -265,9 +265,38 @@ local function captures(capture, first, last)
   end
 end
 
+local PREFIX_MAX = 8 -- A plain search may compare this many bytes at each position.
+local SHORT = 200 -- In so few bytes, a plain search saves less than `prefix_of` costs.
+
+-- Plain text with which each match begins. It may be empty.
+local function prefix_of(items)
+  local prefix = ''
+  for _, item in ipairs(items) do
+    if item[1] ~= '(' and item[1] ~= 'position' then
+      local plain = item[1] == 'one' and (match(item[2].text, '^[^.%z]$') or match(item[2].text, '^%%(%p)$'))
+      if not plain or #prefix == PREFIX_MAX then
+        break
+      end
+      prefix = prefix .. plain
+    end
+  end
+  return prefix
+end
+
 -- The first match at or after `from`. Returns its start and the results of `match_at`.
 local function search(subject, items, from, anchored)
+  items.prefix = items.prefix or (anchored or #subject < SHORT) and '' or prefix_of(items)
   repeat
+    if items.prefix ~= '' then
+      local start = find(subject, items.prefix, from, true)
+      if (start or #subject) - from > MANY then
+        check()
+      end
+      if not start then
+        return nil
+      end
+      from = start
+    end
     local stop, capture, count = match_at(subject, items, from)
     if stop then
       return from, stop, capture, count

@@ -1,0 +1,50 @@
+"""Lua patterns in long strings. The clock stands still, so the time limit counts instructions."""
+
+import itertools
+
+import pytest
+from tests.unit.data.conftest import Shard
+
+from quoit.base import limits
+
+TEXT = """local s = ('{"name":"needs"},'):rep(1e5) .. '"id":7,a.needle' """
+
+
+@pytest.fixture
+def shard() -> Shard:
+    shard = Shard()
+    shard.scripts.run_us_max = 1000
+    return shard
+
+
+@pytest.mark.parametrize(
+    ("search", "result"),
+    [
+        ("#s - #s:gsub('needle', 'x')", 5),
+        ("#s - #s:gsub('haystack', 'x')", 0),
+        ("""s:match('"id":(%d+),')""", 7),
+        ("""s:gmatch('"id":(%d+),a')()""", 7),
+        ("#s - s:find('(a%.need)x?le')", 7),
+        ("#s - s:match('()needles*')", 5),
+    ],
+)
+def test_a_pattern_that_begins_with_plain_text_is_quick_in_a_long_string(shard, search, result):
+    assert shard.run("EVAL", f"{TEXT} return 0 + {search}", 0) == b":%d\r\n" % result
+
+
+def test_a_pattern_that_begins_with_a_class_can_exceed_the_time_limit(shard):
+    """This is a documented limit."""
+    assert b"ran for too long" in shard.run("EVAL", TEXT + "return s:match('%d+,')", 0)
+
+
+def test_each_long_search_for_plain_text_looks_at_the_clock(shard):
+    shard.scripts.now_us = itertools.count(step=1000).__next__
+    shard.scripts.run_us_max = 100_000
+    source = "return #(('a'):rep(2e4) .. 'needle'):rep(100):gsub('needle', {})"
+    assert b"ran for too long" in shard.run("EVAL", source, 0)
+
+
+def test_only_a_plain_find_takes_a_pattern_above_the_limit(shard):
+    text = "a" * (limits.PATTERN_BYTES_MAX + 1)
+    assert b"pattern is too long" in shard.run("EVAL", "return ARGV[1]:gsub(ARGV[1], '')", 0, text)
+    assert shard.run("EVAL", "return ARGV[1]:find(ARGV[1], 1, true)", 0, text) == b":1\r\n"
