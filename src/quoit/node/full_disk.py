@@ -1,20 +1,22 @@
 """Decides which writes may run on a full disk. disk.py knows how full it is."""
 
+from quoit.data.commands.parse import integer_or_none
 from quoit.data.table import Spec
 from quoit.shard.batch import Transaction
 from quoit.shard.items import Item
 
 __all__ = ["deletes", "only_renews"]
 
-_RENEWING = frozenset(("EXPIRE", "EXPIREAT", "GETEX", "PERSIST", "PEXPIRE", "PEXPIREAT"))
+_GETTING = ("GETEX", "HGETEX")
+_OPTIONS = {"EXPIRE": b"EX", "EXPIREAT": b"EXAT", "PEXPIRE": b"PX", "PEXPIREAT": b"PXAT"}
+"""The option of GETEX that does the same as each command."""
 
 
-def _writes(item: Item) -> list[Spec]:
+def _writes(item: Item) -> list[tuple[Spec, list[bytes]]]:
     if type(item.args) is Transaction:
-        specs = [] if item.args.reply else [spec for _, spec, _ in item.args.commands]
-    else:
-        specs = [item.spec]
-    return [spec for spec in specs if spec.write]
+        commands = [] if item.args.reply else item.args.commands
+        return [(spec, args) for _, spec, args in commands if spec.write]
+    return [(item.spec, item.args)] if item.spec.write else []
 
 
 def deletes(item: Item) -> bool:
@@ -23,10 +25,28 @@ def deletes(item: Item) -> bool:
     runs without free memory, except scripts."""
     if item.once is not None and item.once.gives_back:
         return True
-    return not any("denyoom" in spec.flags or spec.group == "scripting" for spec in _writes(item))
+    return not any(
+        "denyoom" in spec.flags or spec.group == "scripting" for spec, _ in _writes(item)
+    )
 
 
-def only_renews(item: Item) -> bool:
-    """Whether a write only changes the expiry times of keys. That writes their values to the log again."""
-    writes = _writes(item)
-    return bool(writes) and all(spec.name in _RENEWING for spec in writes)
+def only_renews(item: Item, now_ms: int) -> bool:
+    """Whether a write only changes the expiry times of keys or fields that stay. That writes their values to
+    the log again."""
+    writes = [(spec.name, args) for spec, args in _writes(item) if not _only_gets(spec.name, args)]
+    return bool(writes) and all(_renews(name, args, now_ms) for name, args in writes)
+
+
+def _only_gets(name: str, args: list[bytes]) -> bool:
+    return name in _GETTING and (len(args) < 3 or args[2].upper() == b"FIELDS")
+
+
+def _renews(name: str, args: list[bytes], now_ms: int) -> bool:
+    if name in _OPTIONS:
+        option, rest = _OPTIONS[name], args[2:]
+    elif name in _GETTING:
+        option, rest = args[2].upper(), args[3:]
+    else:
+        return name in ("PERSIST", "HPERSIST")
+    time = integer_or_none(rest[0]) if rest else None
+    return time is None or time > {b"EXAT": now_ms // 1000, b"PXAT": now_ms}.get(option, 0)

@@ -325,3 +325,55 @@ def test_renewed_expiry_times_leave_room_for_deletions(monkeypatch, renew):
     del cluster.disks[1].free_bytes
     cluster.pass_s(3)
     assert not renew(client, "10").startswith(b"-")
+
+
+def renew_until_refused(monkeypatch, command: str) -> Client:
+    """A client of a full node that has repeated the command, with a new time for `{}`, until DISKFULL."""
+    monkeypatch.setattr(Log, "scarce_bytes", 1 << 13)
+    cluster = Cluster(size=1, segment_bytes=1 << 16)
+    client = Client(cluster, 1)
+    client.ask("SET", "session", "x" * 300)
+    client.ask("HSET", "hash", "field", "x" * 300)
+    cluster.disks[1].free_bytes = lambda: limits.DISK_RESERVE_BYTES - 1
+    for seconds in range(1_000, 1_500):
+        cluster.pass_ms(10)
+        if client.ask(*command.format(seconds).split()).startswith(b"-DISKFULL"):
+            return client
+    raise AssertionError("the command was never refused")
+
+
+def test_renewed_fields_leave_room_for_deletions(monkeypatch):
+    client = renew_until_refused(monkeypatch, "HGETEX hash EX {} FIELDS 1 field")
+    assert client.ask("DEL", "hash") == b":1\r\n"
+
+
+@pytest.mark.parametrize(
+    "command",
+    [
+        "EXPIRE session 0",
+        "PEXPIRE session -1 LT",
+        "EXPIREAT session 1",
+        "PEXPIREAT session 1",
+        "GETEX session pxat 1",
+        "HGETEX hash EX 0 FIELDS 1 field",
+    ],
+)
+def test_a_time_in_the_past_deletes_although_renewals_are_refused(monkeypatch, command):
+    client = renew_until_refused(monkeypatch, "EXPIRE session {}")
+    assert not client.ask(*command.split()).startswith(b"-")
+    assert client.ask("EXISTS", "session", "hash") == b":1\r\n"
+
+
+def test_getex_without_a_time_reads_although_renewals_are_refused(monkeypatch):
+    client = renew_until_refused(monkeypatch, "EXPIRE session {}")
+    assert client.ask("GETEX", "session").startswith(b"$300")
+    assert client.ask("HGETEX", "hash", "fields", "1", "field").startswith(b"*1\r\n$300")
+    assert client.transact("GETEX session", "EXPIRE session 9").startswith(b"-DISKFULL")
+    for command in (
+        "EXPIREAT session 9000000000",
+        "EXPIRE session soon",
+        "GETEX session EX",
+        "GETEX session PERSIST",
+        "PERSIST session",
+    ):
+        assert client.ask(*command.split()).startswith(b"-DISKFULL")
