@@ -857,3 +857,51 @@ def test_the_advice_is_to_wait_only_if_a_replica_is_behind(tab, is_behind):
     (truth,) = tab("say(prepare(given).truth);", frame)
     assert truth["level"] == "warn"
     assert ("Wait" in truth["advice"]) == ("catching up" in truth["brief"]) == is_behind
+
+
+@pytest.mark.parametrize("is_kept", [True, False])
+def test_a_log_in_says_if_the_browser_has_not_kept_its_cookie(tab, is_kept):
+    script = """
+    const session = answers['/v1/session'];
+    answers['/v1/session'] = () => (given || asked.length === 1 ? session : { status: 401 });
+    ui.session = null;
+    await logIn({});
+    await answered();
+    say(ui.form.error ?? '');
+    """
+    (error,) = tab(script, is_kept)
+    assert ("cookie" in error) != is_kept
+
+
+@pytest.mark.parametrize(
+    ("protocol", "status", "hints"),
+    [("http:", 426, ["https://"]), ("https:", 0, ["certificate"]), ("http:", 0, [])],
+)
+def test_the_banner_says_if_tls_may_hide_a_running_node(tab, tmp_path, protocol, status, hints):
+    app = tmp_path / "app.js"
+    app.write_text(app.read_text().partition("let arrived")[0] + "export { App };")
+    script = """
+    const { App } = await import('./app.js'), [live, protocol, status] = given;
+    await connect();
+    await visit('#/history');
+    ui.live = prepare(live);
+    location.protocol = protocol;
+    answers['/v1/session'] = status ? { status } : () => { throw new TypeError('Failed to fetch'); };
+    await connect();
+    await draw(App);
+    """
+    (text,) = tab(script, [frame_at(60), protocol, status])
+    assert [hint for hint in ("https://", "certificate") if hint in text] == hints
+
+
+def test_the_console_starts_in_a_browser_that_blocks_site_data(tab):
+    script = """
+    Object.defineProperty(globalThis, 'localStorage', { get() { throw new Error('Access is denied'); } });
+    globalThis.addEventListener = () => {};
+    document.documentElement = { dataset: {} };
+    location.hash = '';
+    await import('./app.js');
+    await answered();
+    say(ui.session.user);
+    """
+    assert tab(script) == ["ada"]

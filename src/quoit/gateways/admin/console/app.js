@@ -19,9 +19,18 @@ const open = (kind) => () => change({ dialog: { kind, text: '', on: 0 } });
 const close = () => document.querySelector('dialog')?.close();
 const root = document.documentElement;
 
+/** A browser that blocks cookies denies its storage, too. */
+function storage() {
+  try {
+    return localStorage ?? {};
+  } catch {
+    return {};
+  }
+}
+
 function switchTheme() {
   const dark = root.dataset.theme ? root.dataset.theme === 'dark' : matchMedia('(prefers-color-scheme: dark)').matches;
-  root.dataset.theme = localStorage.theme = dark ? 'light' : 'dark';
+  root.dataset.theme = storage().theme = dark ? 'light' : 'dark';
 }
 
 function Tape(f) {
@@ -119,6 +128,10 @@ function Door() {
       : ui.session?.may.read === false && [say(`${ui.session.user} may not see the cluster.`, 'The console needs a user with the rule +quoit|read.'), Button('Log out', logOut)]}</main>`;
 }
 
+/** A page cannot tell a refused certificate from a node that is down. */
+const aboutTls = () => (ui.needsTls ? ' The node now needs https:// in the address.'
+  : location.protocol === 'https:' && ' If you know that the node runs, reload: your browser may refuse its certificate.');
+
 function App(f) {
   const view = allowed(ui.view) ? ui.view : 'overview', { truth } = f, me = f.node(f.asked).name, d = ui.dialog, others = ui.silent && Others(ui.live);
   const skip = (e) => { e.preventDefault(); document.querySelector('h1').focus(); };
@@ -131,7 +144,7 @@ function App(f) {
       <button class="plain wide" onclick=${open('help')}>Keys</button>${ui.session.user ? Button(`Log out ${ui.session.user}`, logOut) : !ui.session.may.keys && Button('Log in', leave)}</header>
     <main id="main" key=${view} class=${ui.silent ? 'stale' : null}>
       ${ui.silent && html`<p class="banner" role="alert"><b>${Glyph('bad')} ${me}, which serves this page, does not answer.</b> What you see is from ${dated(readAt())}.
-        The page keeps trying.${others.length > 0 && html` Other nodes have a console, too:${others}`}</p>`}
+        The page keeps trying.${aboutTls()}${others.length > 0 && html` Other nodes have a console, too:${others}`}</p>`}
       <p class="note" role="status">${ui.note}</p>${VIEWS[view][0](f)}<p class="hidden" role="status">${ui.live.truth.say}</p></main>${Tape(f)}
     ${d && html`<dialog key=${d} class=${d.kind} aria-label=${d.title ?? title(d.kind)} onclose=${() => { if (ui.dialog === d) change({ dialog: null }); }}>
       ${{ find: Find, help: Help, act: Action }[d.kind](d, f)}</dialog>`}`;
@@ -179,5 +192,5 @@ addEventListener('hashchange', () => {
   arrived = view !== 'data' || ui.view !== 'data'; // The list of keys keeps the focus.
   if (arrived) scrollTo(0, 0);
 });
-if (localStorage.theme) root.dataset.theme = localStorage.theme;
+if (storage().theme) root.dataset.theme = storage().theme;
 if (!arrive()) connect();

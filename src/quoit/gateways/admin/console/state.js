@@ -7,6 +7,7 @@ export const ui = {
   past: null, // the frame of `at`
   at: null, // the moment that is shown; null: now
   silent: false, // the node that served the page does not answer
+  needsTls: false, // it is silent because its port has begun to refuse http://
   range: 3600, // the most seconds that the time bar covers
   view: '', id: '',
   form: {}, // what was typed or chosen in this view
@@ -82,7 +83,7 @@ function lost(error) {
   if (error?.status === 401) return;
   hangUp();
   heard = 0;
-  change({ silent: true });
+  change({ silent: true, needsTls: error?.status === 426 });
   timer = setTimeout(connect, 1000);
 }
 
@@ -133,11 +134,13 @@ export async function logIn(proof) {
   try {
     await call('/v1/session', 'POST', proof);
     change({ form: {} });
+    await connect();
+    // A page without TLS cannot replace the cookie of a log-in with TLS.
+    if (!ui.session && !ui.silent) edit({ error: 'The log-in was accepted, but its cookie was not. Allow cookies, and use https:// if you did before.' });
   } catch (error) {
     edit({ error: error.message });
-    if (!proof.link) return;
+    if (proof.link) connect();
   }
-  connect();
 }
 export const logOut = () => call('/v1/session', 'DELETE').then(leave, (error) => {
   if (error.status !== 401) change({ note: 'The log-out has failed, so you may still be logged in. Try again.' });
