@@ -1,5 +1,6 @@
 """The order of the work: check both sides, copy everything, follow the changes, and compare."""
 
+import re
 import secrets
 import time
 from collections.abc import Callable, Iterator
@@ -17,12 +18,15 @@ from quoit.copying.notifications import SETTING, Notifications, restore_setting
 from quoit.copying.replication import Replication
 from quoit.copying.store import Store
 from quoit.copying.writing import scratch_prefix
+from quoit.data.glob import Glob
 
 __all__ = ["Operator", "move"]
 
 _SKEW_MS = 10_000
 _ROUND_S = 0.05
 _LIBRARIES_S = 1.0
+_GLOB_TOKEN = re.compile(rb"\[\^?(?:\\.|[^]]-.|[^]])*]?|\\?.", re.DOTALL)
+"""A class, an escaped byte or any other byte of a pattern."""
 
 
 class Operator(Protocol):
@@ -58,7 +62,7 @@ def move(
         if store.find_port():
             operator.say(f"the {store.role} is {store.name}")
         # A wrong address fails at once, but an election is waited for.
-        store.info("server")
+        store.connect()
         patiently(store.greet)
     patiently(partial(_check, source, target))
     patiently(partial(_check_rights, source, options.pattern))
@@ -155,16 +159,30 @@ def _check(source: Store, target: Store) -> None:
 
 def _check_rights(source: Store, pattern: bytes | None) -> None:
     """Refuse a user from whom SCAN hides keys, because the comparison would not miss them either."""
-    if not source.is_quoit or any(byte in b"?[\\" for byte in pattern or b""):
+    if not source.is_quoit:
         return
-    sample = (b"*" if pattern is None else pattern).replace(b"*", secrets.token_hex(8).encode())
+    reads = [("EXISTS", name) for name in _samples(b"*" if pattern is None else pattern)]
     try:
-        source.run(0, [("EXISTS", sample)])
+        # The source logs each refusal, and the first name usually decides.
+        source.run(0, reads[:1])
+        source.run(0, reads[1:])
     except Denied:
         raise Denied(
             f"the user of {source.name} may not read all keys that are to be copied; use another one, "
             "or name this user's keys with --keys"
         ) from None
+
+
+def _samples(pattern: bytes) -> list[bytes]:
+    """At most 256 names that match. Each byte that a class or a `?` allows is in one of them."""
+    every_byte = [bytes([byte]) for byte in range(256)]
+    filler = secrets.token_hex(8).encode()
+    choices = [
+        [filler] if token == b"*" else list(filter(Glob(token).matches, every_byte))
+        for token in _GLOB_TOKEN.findall(pattern)
+    ]
+    count = max(map(len, choices), default=1) if all(choices) else 0
+    return [b"".join(one[n % len(one)] for one in choices) for n in range(count)]
 
 
 def _check_direction(source: Store, target: Store, copier: Copier) -> None:

@@ -126,6 +126,17 @@ class Store:
         self.name = f"{name}:{ports[0]}"
         return True
 
+    def connect(self) -> None:
+        """Send a first command. Raises Unsuitable for a wrong option, which redis-py notices only now."""
+        try:
+            self.info("server")
+        except (TypeError, ValueError):
+            # What looks like an option may be a part of a password.
+            raise Unsuitable(
+                f"the {self.role}'s address cannot be used; nothing was copied. Check its options: "
+                "those for TLS need rediss://"
+            ) from None
+
     def greet(self) -> None:
         """Connect, and find out what the store is and what it can do."""
         info = self.info()

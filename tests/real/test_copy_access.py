@@ -1,0 +1,62 @@
+"""`quoit copy` with addresses, users and pauses that keep it from a store."""
+
+import contextlib
+from concurrent.futures import ThreadPoolExecutor, wait
+
+import pytest
+
+from tests.real.test_command import Serving
+from tests.real.test_copy import Side, copy, new, old, servers, state  # noqa: F401  (fixtures)
+
+# ruff: noqa: F811  (Tests name the fixtures that are imported.)
+
+pytestmark = pytest.mark.slow
+
+
+@pytest.fixture(scope="module")
+def node(tmp_path_factory):
+    with (
+        Serving(tmp_path_factory.mktemp("node")) as serving,
+        contextlib.closing(Side(f"redis://127.0.0.1:{serving.resp}")) as side,
+    ):
+        side.play("MSET user:1 a user:2 b")
+        yield side
+
+
+def address_with(node, rules):
+    node.call("ACL", "SETUSER", "shop", "reset", "on", ">sesame", "+@all", *rules.split())
+    return node.url.replace("//", "//shop:sesame@")
+
+
+@pytest.mark.parametrize("pattern", ["user:?", "user:[12]", "user:[1-9]*", r"user\:*", "user:[^x"])
+def test_no_kind_of_pattern_lets_a_copy_miss_hidden_keys(node, old, pattern):
+    assert copy(address_with(node, "~user:1*"), old.url, "--keys", pattern) == 7
+    assert copy(address_with(node, f"~{pattern}"), old.url, "--keys", pattern) == 0
+    assert old.call("DBSIZE") == 2
+
+
+def test_rules_that_exclude_only_some_names_hide_them_from_a_copy(node, old):
+    """A documented limit."""
+    assert copy(address_with(node, "~[^u]*"), old.url) == 0
+    assert old.call("DBSIZE") == 0
+
+
+def test_a_pause_of_writes_holds_a_copy_from_quoit_unless_it_has_a_pattern(node, old):
+    """A documented limit."""
+    with ThreadPoolExecutor() as threads:
+        node.play("CLIENT PAUSE 3600000 WRITE")
+        try:
+            # Every copy without a pattern sends this.
+            libraries = threads.submit(node.call, "FUNCTION", "LIST", "WITHCODE")
+            assert copy(node.url, old.url, "--keys", "*") == 0
+            assert not wait([libraries], 0.1).done
+        finally:
+            node.play("CLIENT UNPAUSE")
+
+
+@pytest.mark.parametrize("option", ["ssl_ca_certs=ca.pem", "sesame=1", "wait=sesame"])
+def test_a_wrong_option_in_an_address_is_refused_without_quoting_it(old, new, option, capsys):
+    for words in ((f"{old.url}?{option}", new.url), (new.url, f"{old.url}?{option}")):
+        assert copy(*words) == 2
+        said = capsys.readouterr().err
+        assert "option" in said and "sesame" not in said
