@@ -305,6 +305,8 @@ def undecided(state: ClusterState, seen: Observed) -> str:
         return f"shard {state.merges[0]} is being merged with the one below"
     if (change := needed_change(state, seen)) is not None:
         return f"shard {change.shard} will be split or merged"
+    if is_due(state, msgspec.structs.replace(seen, quiet_us=_QUIET_US)):
+        return "a shard has too few replicas; a job will begin after a few seconds without other changes"
     return ""
 
 

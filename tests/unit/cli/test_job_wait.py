@@ -40,3 +40,22 @@ def test_waiting_ends_if_a_single_split_takes_too_long(
     quoit("settings rebalance on")
     assert dispatch(["job", "wait", "--admin", served.admins[1]]) == 1
     assert "no job has begun" in capsys.readouterr().err
+
+
+def test_waiting_includes_the_job_that_restores_a_removed_replica(
+    served: Served, quoit: Quoit
+) -> None:
+    quoit("settings split off", "settings rebalance on", "job wait")
+    quoit(f"shard remove-replica 0 {min(served.voters(0) - {served.leader(0)})}")
+    served.sleep(1)
+    quoit("job wait")
+    assert len(served.voters(0)) == 3
+
+
+def test_waiting_ends_if_no_job_will_restore_a_removed_replica(
+    served: Served, quoit: Quoit
+) -> None:
+    quoit("ring apply")
+    quoit(f"shard remove-replica 0 {min(served.voters(0) - {served.leader(0)})}")
+    served.sleep(1)
+    assert "no job is running" in quoit("job wait")
