@@ -1,5 +1,7 @@
 """`quoit job wait` waits for the splits that come before a job."""
 
+import re
+
 import pytest
 
 from quoit.cli import job
@@ -59,3 +61,16 @@ def test_waiting_ends_if_no_job_will_restore_a_removed_replica(
     quoit(f"shard remove-replica 0 {min(served.voters(0) - {served.leader(0)})}")
     served.sleep(1)
     assert "no job is running" in quoit("job wait")
+
+
+def test_waiting_does_not_include_a_move_of_a_cancelled_job(served: Served, quoit: Quoit) -> None:
+    """This limit is documented."""
+    served.cluster.still = {4, 5}
+    quoit("ring apply --no-wait")
+    served.sleep(1)
+    assert "no job is running" in quoit("job cancel", "job wait")
+    assert re.search(r"(?m) n[45]$", quoit("shard ls")), "a learner shows the move"
+    assert served.voters(0) | served.voters(1) == {1, 2, 3}
+    served.cluster.still = set()
+    served.sleep(5)
+    assert served.voters(0) | served.voters(1) > {1, 2, 3}
