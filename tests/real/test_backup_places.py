@@ -164,6 +164,34 @@ def test_a_place_has_one_key_or_none(tmp_path, backup):
     assert files(tmp_path) == before
 
 
+def flip(path, offset):
+    data = bytearray(path.read_bytes())
+    data[offset] ^= 1
+    path.write_bytes(data)
+
+
+@pytest.mark.parametrize("key", [(), ("--key-command", f"echo {KEY}")])
+def test_verify_finds_the_damage_that_stops_new_backups(tmp_path, backup, key):
+    backup("create", tmp_path, *key)
+    flip(tmp_path / "store", -1)
+    found = backup("verify", tmp_path, *key)
+    assert found["problems"] == [backup("create", tmp_path, *key)["message"]]
+    assert found["restores"]
+    (tmp_path / "store").unlink()
+    assert not backup("verify", tmp_path, *key)["problems"]
+    assert not backup("create", tmp_path, *key)["full"]
+
+
+def test_a_damaged_name_of_the_key_is_not_taken_for_another_key(tmp_path, backup):
+    right, wrong = ("--key-command", f"echo {KEY}"), ("--key-command", f"echo other{KEY}")
+    backup("create", tmp_path, *right)
+    flip(tmp_path / "store", (tmp_path / "store").read_bytes().index(b'": "') - 1)
+    assert backup("create", tmp_path, *right)["code"] == "DAMAGED"
+    assert "'store' is damaged" in backup("verify", tmp_path, *right)["problems"][0]
+    for key in (wrong, ()):
+        assert backup("create", tmp_path, *key)["code"] == "WRONG_KEY"
+
+
 def test_no_change_of_a_sealed_object_goes_unnoticed():
     size, key = 256 * 1024, KEY.encode()
     plain = bytes(3 * size)

@@ -139,14 +139,33 @@ class Archive:
         if not self.place.has(_STORE):
             self.place.create(_STORE, self._packed(_STORE, msgspec.msgpack.encode(origin)))
         data = self._read(_STORE)
-        try:
-            found = _decoded(_STORE, self._opened(_STORE, data), int)
-        except Damaged:
-            raise Damaged(f"the object '{_STORE}' is damaged; delete it, and try again") from None
+        found = self._origin_in(data)
         if found != origin:
             raise Conflict(OTHER_STORE)
         if self.place.create(_STORE, data):
             raise Refused("this place overwrites objects; backups need one with conditional writes")
+
+    def check_claim(self) -> None:
+        """Raise Damaged if `claim` would. Its object may be missing, because the next run writes it again."""
+        with suppress(Missing, WrongKey):
+            self._origin_in(self._read(_STORE))
+
+    def _origin_in(self, data: bytes) -> int:
+        try:
+            with suppress(Damaged):
+                return _decoded(_STORE, self._opened(_STORE, data), int)
+        except WrongKey:
+            # The object names its key, and damage can change that name.
+            if self._key is None or not self._opens_newest():
+                raise
+        raise Damaged(f"the object '{_STORE}' is damaged; delete it, and try again")
+
+    def _opens_newest(self) -> bool:
+        for moment in self.moments()[-1:]:
+            with suppress(Damaged, WrongKey):
+                self.backup(moment)
+                return True
+        return False
 
     # Objects
 

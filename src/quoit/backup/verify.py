@@ -63,4 +63,13 @@ def survey(
         for first, last in backup.restores
     )
     texts = dict.fromkeys(text for moment, text in problems if moment in left)
-    return Survey(backups, restores, list(texts))
+    return Survey(backups, restores, [*texts, *(_claim_problems(archive) if reads_all else ())])
+
+
+def _claim_problems(archive: Archive) -> list[str]:
+    """Damage that costs no restore, but stops new backups."""
+    try:
+        archive.check_claim()
+    except Damaged as error:
+        return [str(error)]
+    return []
