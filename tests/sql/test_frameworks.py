@@ -56,6 +56,19 @@ def test_a_store_takes_the_password_from_where_sqlalchemy_hides_it(
     assert Dialect().create_connect_args(make_url(address))[0] == [store, "shop"]
 
 
+@pytest.mark.parametrize(
+    ("address", "store"),
+    [
+        ("quoit://ada@/shop?store=redis://a", "redis://a"),
+        ("quoit://ada:@/shop?store=redis://a", "redis://a"),
+        ("quoit:///shop?store=redis://ada@a", "redis://ada@a"),
+    ],
+)
+def test_a_user_without_a_password_counts_only_inside_store(address: str, store: str) -> None:
+    """docs/how-to/sql.md states this limit."""
+    assert Dialect().create_connect_args(make_url(address))[0] == [store, "shop"]
+
+
 @pytest.mark.parametrize("address", ["quoit://a", "quoit:///shop", "quoit://a/shop?store=memory:"])
 def test_a_wrong_url_gets_the_right_forms(address: str) -> None:
     with pytest.raises(exc.ArgumentError, match="write quoit://"):
