@@ -275,6 +275,7 @@ class Dialer:
                         f"TLS failed ({protocol.tls.failure}); does the peer have the cluster's secret and "
                         "cluster_id?",
                     )
+            self.names.note_handshake(succeeded=self.current is protocol)
             if self.current is protocol:
                 backoff = _BACKOFF_FIRST_S
                 self._reset()

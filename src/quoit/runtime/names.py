@@ -22,6 +22,8 @@ Resolver = Callable[[str], list[str]]
 _FIRST_S = 3.0
 _AGAIN_S = 0.05
 _OWN_NAMES_MAX = 100
+_FAILURES_MAX = 3
+"""After so many failed handshakes in a row, an address comes last. A peer without TLS needs two attempts."""
 
 
 def look_up(host: str) -> list[str]:
@@ -49,6 +51,7 @@ class Names:
     _host     the name that was looked up last
     _known    its addresses, the one that worked last first
     _running  the end of the lookup that is under way, if any
+    _failures  how many handshakes have failed in a row at the first address
     """
 
     def __init__(self, resolve: Resolver) -> None:
@@ -56,6 +59,7 @@ class Names:
         self._host = ""
         self._known: list[str] = []
         self._running: asyncio.Future[None] | None = None
+        self._failures = 0
 
     async def find(self, host: str) -> list[str]:
         """The addresses of `host`. If a lookup takes long, these are the last known ones, if any."""
@@ -71,7 +75,16 @@ class Names:
 
     def worked(self, address: str) -> None:
         """`address` has answered, so it comes first the next time."""
+        if self._known[:1] != [address]:
+            self._failures = 0
         self._known.sort(key=lambda one: one != address)
+
+    def note_handshake(self, *, succeeded: bool) -> None:
+        """Give the other addresses a turn if the first one accepts connections, but its handshakes keep
+        failing. Another node or program may listen there."""
+        self._failures = 0 if succeeded else self._failures + 1
+        if self._failures >= _FAILURES_MAX:
+            self._known, self._failures = self._known[1:] + self._known[:1], 0
 
     def _begin(self, host: str) -> None:
         loop = asyncio.get_running_loop()
@@ -93,8 +106,8 @@ class Names:
         if running is self._running:
             self._running = None
             if found:
-                first = self._known[:1]
-                self._known = sorted(found, key=lambda one: one not in first)
+                places = {one: place for place, one in enumerate(self._known)}
+                self._known = sorted(found, key=lambda one: places.get(one, len(places)))
         if not running.done():
             running.set_result(None)
 

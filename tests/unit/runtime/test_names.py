@@ -4,6 +4,7 @@ import asyncio
 import socket
 import threading
 from collections.abc import Callable, Coroutine
+from functools import partial
 from typing import Any
 
 import msgspec
@@ -112,3 +113,30 @@ def test_a_dead_first_address_keeps_nobody_apart(monkeypatch: pytest.MonkeyPatch
             server.close()
 
         run(test)
+
+
+def test_addresses_at_which_another_node_answers_keep_nobody_apart(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """A name may also have an old address, or one that every machine has, such as that of Docker's bridge."""
+    monkeypatch.setattr("quoit.runtime.dialer._BACKOFF_MAX_S", 0.001)
+    port = free_port()
+    nodes = {"127.0.0.8": Events(2), "127.0.0.9": Events(3), "127.0.0.1": Events(1)}
+
+    async def test() -> None:
+        listen = asyncio.get_running_loop().create_server
+        servers = [
+            await listen(partial(Acceptor, events, Accepted()), host, port)
+            for host, events in nodes.items()
+        ]
+        sender = Events(2)
+        peer = msgspec.structs.replace(address(1, port), host="a.test")
+        dialer = Dialer(sender, peer, lambda host: list(nodes))
+        dialer.start()
+        await until(lambda: sender.links or len(nodes["127.0.0.8"].rejected) > 50)
+        await dialer.stop()
+        for server in servers:
+            server.close()
+        assert sender.links == [(1, True)]
+
+    run(test)
