@@ -132,3 +132,67 @@ def test_a_time_limit_during_a_login_raises_the_exception_of_the_program(
     finally:
         signal.signal(signal.SIGUSR1, handler)
     assert db.incr("n") == 1
+
+
+def _fail_before_the_reply(name: str, patch: pytest.MonkeyPatch, method: str) -> None:
+    """Push a job, and raise an exception when the waiting pop has taken it."""
+    (session,) = store_named(name).member.waiting.of
+    popper = session.sink
+    usual = getattr(type(popper), method)
+
+    def fail(connection: Any, *args: Any) -> None:
+        if connection is popper:
+            patch.undo()
+            raise MemoryError
+        usual(connection, *args)
+
+    patch.setattr(type(popper), method, fail)
+    with quoit.connect(f"memory:{name}") as db, pytest.raises(MemoryError):
+        db.rpush("jobs", "a")
+
+
+@pytest.mark.parametrize("method", ["fill", "_send"])
+@pytest.mark.parametrize("is_async", [False, True])
+def test_a_pop_that_the_exception_of_another_client_ends_may_have_been_applied(
+    name: str, monkeypatch: pytest.MonkeyPatch, is_async: bool, method: str
+) -> None:
+    db: Any = quoit.connect(f"memory:{name}")
+
+    async def main() -> None:
+        async with quoit.connect_async(f"memory:{name}") as worker:
+            pop: Any = worker.blpop(["jobs"]) if is_async else asyncio.to_thread(db.blpop, ["jobs"])
+            popping = asyncio.create_task(pop)
+            while not db.info()["blocked_clients"]:
+                await asyncio.sleep(0.001)
+            _fail_before_the_reply(name, monkeypatch, method)
+            assert db.llen("jobs") == 0
+            with pytest.raises(quoit.OutcomeUnknown):
+                await popping
+
+    asyncio.run(main())
+
+
+def test_such_a_pop_ends_even_if_nobody_else_uses_the_store(
+    name: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    db: Any = quoit.connect(f"memory:{name}", single_connection_client=True)
+    connection = db.connection
+    connection.send_command("BLPOP", "jobs", 600)
+    _fail_before_the_reply(name, monkeypatch, "fill")
+    channel = connection._sock
+    # A thread that has slept until the pop's time-out goes on like this.
+    assert channel.store.wait(channel.served, channel.pipe, 0)
+    with pytest.raises(quoit.OutcomeUnknown):
+        connection.read_response()
+
+
+def test_a_write_that_comes_after_the_exception_is_known_not_to_have_run(name: str) -> None:
+    async def main() -> None:
+        async with quoit.connect_async(f"memory:{name}", single_connection_client=True) as db:
+            store_named(name).crash(RecursionError())
+            with pytest.raises(redis.ConnectionError) as caught:
+                await db.incr("n")
+            assert not isinstance(caught.value, quoit.OutcomeUnknown)
+            assert await db.incr("n") == 1
+
+    asyncio.run(main())

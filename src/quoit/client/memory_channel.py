@@ -101,6 +101,8 @@ class Channel:
         self.is_cut = True
         has_run = self.store.feed(self.served, data)
         self.is_cut = self.pipe.closed
+        if not has_run:
+            self.pipe.in_doubt = False
         return has_run or not self.ready or self.in_transaction()
 
     def lasting_db(self) -> int:
@@ -182,10 +184,13 @@ class Channel:
             return served.is_waiting
 
     def _no_reply(self) -> redis.ConnectionError:
+        if not self.pipe.closed:
+            # A signal handler may have used the same connection between a command and its reply.
+            return redis.ConnectionError(f"{_MAYBE}: there is no reply")
         closed = f"the store closed the connection{self.reason}"
-        # A signal handler may have used the same connection between a command and its reply.
-        missing = f"{_MAYBE}: there is no reply"
-        return redis.ConnectionError(closed if self.pipe.closed else missing)
+        if self.pipe.in_doubt and not (self.is_subscriber() or self.is_monitor()):
+            closed = f"{_MAYBE}: {closed}, because an exception ended a command"
+        return redis.ConnectionError(closed)
 
     def is_used(self, reader: Any) -> bool:
         """Whether the pool must not hand out this connection: there are unread replies, or it is spoiled."""

@@ -66,11 +66,13 @@ class Pipe:
     """The transport of a RespConnection. It keeps what the node writes until the client reads it.
 
     notify  called when there is something new, if somebody waits for it
+    in_doubt  whether an exception has stopped the node since the latest command. That command may have been
+            applied even if it has no reply
     """
 
     def __init__(self) -> None:
         self.replies: list[bytes] = []
-        self.closed = False
+        self.closed = self.in_doubt = False
         self.notify: Callable[[], object] | None = None
 
     def write(self, data: bytes) -> None:
@@ -212,6 +214,7 @@ class Store:
     def _restart(self) -> None:
         """Start the node again after an exception. If another exception ends this, the next caller repeats
         it."""
+        self._doubt_pipes()
         for connection, pipe in self.pipes.items():
             pipe.close()
             # The next node will not know this cache. The exception may have come before this one did.
@@ -240,6 +243,12 @@ class Store:
         self.error = None
         self.damaged = False
 
+    def _doubt_pipes(self) -> None:
+        """The command that an exception has ended may have served the blocking commands of other clients."""
+        for pipe in self.pipes.values():
+            if not pipe.closed:
+                pipe.in_doubt = True
+
     # For the connections, as in gateways.resp.gateway.Host
 
     def kick(self) -> None:
@@ -250,6 +259,7 @@ class Store:
         """Remember an exception that may have left the node in an inconsistent state."""
         self.damaged = True
         self.error = error
+        self._doubt_pipes()
 
     # For the clients
 
@@ -351,7 +361,8 @@ class Store:
         messages for a cache, and a consumer because its stream may be among them. Returns the seconds until
         the next call."""
         self.check_process()
-        if connection.subscriptions and self.member.notices.chosen.flags:
+        # A damaged node may have forgotten the blocking command, so `feed` has to start it again.
+        if self.damaged or (connection.subscriptions and self.member.notices.chosen.flags):
             uninterrupted(lambda: self.feed(connection, b""))
             return _EXPIRY_S
         wait = self.member.waiting.of.get(connection.session)
