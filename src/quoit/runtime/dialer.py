@@ -275,7 +275,8 @@ class Dialer:
                         f"TLS failed ({protocol.tls.failure}); does the peer have the cluster's secret and "
                         "cluster_id?",
                     )
-            self.names.note_handshake(succeeded=self.current is protocol)
+            if self.names.note_handshake(succeeded=self.current is protocol):
+                self._plain_next = False  # Whoever has hung up may not have been the peer.
             if self.current is protocol:
                 backoff = _BACKOFF_FIRST_S
                 self._reset()

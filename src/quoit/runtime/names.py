@@ -79,12 +79,14 @@ class Names:
             self._failures = 0
         self._known.sort(key=lambda one: one != address)
 
-    def note_handshake(self, *, succeeded: bool) -> None:
+    def note_handshake(self, *, succeeded: bool) -> bool:
         """Give the other addresses a turn if the first one accepts connections, but its handshakes keep
-        failing. Another node or program may listen there."""
+        failing. Another node or program may listen there. Returns whether another address is first now."""
         self._failures = 0 if succeeded else self._failures + 1
-        if self._failures >= _FAILURES_MAX:
-            self._known, self._failures = self._known[1:] + self._known[:1], 0
+        if self._failures < _FAILURES_MAX or len(self._known) < 2:
+            return False
+        self._known, self._failures = self._known[1:] + self._known[:1], 0
+        return True
 
     def _begin(self, host: str) -> None:
         loop = asyncio.get_running_loop()
