@@ -5,6 +5,7 @@ import re
 import pytest
 
 from quoit.cli import job
+from quoit.cli.admin_client import ask
 from quoit.cli.main import dispatch
 from tests.unit.cli.served import Served
 from tests.unit.cli.test_ring_plan import Quoit, quoit, served
@@ -74,3 +75,16 @@ def test_waiting_does_not_include_a_move_of_a_cancelled_job(served: Served, quoi
     served.cluster.still = set()
     served.sleep(5)
     assert served.voters(0) | served.voters(1) > {1, 2, 3}
+
+
+def test_waiting_gives_up_if_a_removed_replica_is_slowly_replaced_by_hand(
+    served: Served, quoit: Quoit, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    quoit("settings split off", "settings rebalance on", "job wait")
+    new = min(set(served.admins) - served.voters(0))
+    quoit(f"shard remove-replica 0 {min(served.voters(0) - {served.leader(0)})}")
+    served.cluster.still = {new}
+    request = {"kind": "add-replica", "node": new}
+    ask(served.admins[served.leader(0)], "/v1/shards/0/operations", request)
+    monkeypatch.setattr(job, "_BEGIN_S", 8.0)
+    assert dispatch(["job", "wait", "--admin", served.admins[1]]) == 1
