@@ -3,6 +3,7 @@
 import asyncio
 import secrets
 import signal
+import threading
 from collections.abc import Callable
 from typing import Any
 
@@ -196,3 +197,41 @@ def test_a_write_that_comes_after_the_exception_is_known_not_to_have_run(name: s
             assert await db.incr("n") == 1
 
     asyncio.run(main())
+
+
+@pytest.mark.parametrize("push_fails", [False, True])
+@pytest.mark.parametrize("is_async", [False, True])
+def test_a_pop_that_is_closed_during_a_push_may_have_been_applied(
+    name: str, monkeypatch: pytest.MonkeyPatch, is_async: bool, push_fails: bool
+) -> None:
+    db: Any = quoit.connect(f"memory:{name}")
+    store = store_named(name)
+    is_pushing, may_go_on = threading.Event(), threading.Event()
+
+    def write_slowly(groups: Any) -> None:
+        monkeypatch.undo()
+        is_pushing.set()
+        may_go_on.wait()
+        store.engine.write(groups)
+
+    async def main() -> None:
+        worker: Any = (quoit.connect_async if is_async else quoit.connect)(f"memory:{name}")
+        pop = worker.blpop(["jobs"]) if is_async else asyncio.to_thread(worker.blpop, ["jobs"])
+        popping = asyncio.create_task(pop)
+        while not any(pipe.notify for pipe in store.pipes.copy().values()):
+            await asyncio.sleep(0.001)
+        if push_fails:
+            _fail_before_the_reply(name, monkeypatch, "fill")
+        else:
+            monkeypatch.setattr(store.engine, "write", write_slowly)
+            asyncio.get_running_loop().run_in_executor(None, db.rpush, "jobs", "a")
+            is_pushing.wait()
+        try:
+            await (worker.aclose() if is_async else asyncio.to_thread(worker.close))
+            with pytest.raises(quoit.OutcomeUnknown):
+                await popping
+        finally:
+            may_go_on.set()
+
+    asyncio.run(main())
+    assert db.llen("jobs") == 0

@@ -174,7 +174,8 @@ class AsyncMemoryConnection(Common, AsyncConnectionBase, AsyncAbstractConnection
             if self._writer is not channel:
                 # Another task has closed the connection, and may be using a new one.
                 if timeout in (None, math.inf):
-                    is_lost = channel.pipe.replies and not channel.is_subscriber()
+                    has_reply = channel.pipe.replies and not channel.is_subscriber()
+                    is_lost = has_reply or channel.is_in_doubt()
                     raise redis.ConnectionError(LOST if is_lost else "the connection was closed")
                 return None
         return channel.next_reply(self._replies, decode)

@@ -188,9 +188,11 @@ class Channel:
             # A signal handler may have used the same connection between a command and its reply.
             return redis.ConnectionError(f"{_MAYBE}: there is no reply")
         closed = f"the store closed the connection{self.reason}"
-        if self.pipe.in_doubt and not (self.is_subscriber() or self.is_monitor()):
-            closed = f"{_MAYBE}: {closed}, because an exception ended a command"
-        return redis.ConnectionError(closed)
+        return redis.ConnectionError(LOST if self.is_in_doubt() else closed)
+
+    def is_in_doubt(self) -> bool:
+        """Whether the latest command may have been applied, even if it has no reply."""
+        return self.pipe.in_doubt and not (self.is_subscriber() or self.is_monitor())
 
     def is_used(self, reader: Any) -> bool:
         """Whether the pool must not hand out this connection: there are unread replies, or it is spoiled."""
@@ -219,6 +221,9 @@ class Channel:
 
     def close(self) -> None:
         self.store.hang_up(self.served)
+        # A push that has begun can still serve a blocking command. Later ones see that the client is gone.
+        if (self.store.user or self.store.damaged) and not self.pipe.closed:
+            self.pipe.in_doubt = True
         # Another thread or task may wait for a reply.
         self.pipe.close()
 

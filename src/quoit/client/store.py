@@ -66,8 +66,8 @@ class Pipe:
     """The transport of a RespConnection. It keeps what the node writes until the client reads it.
 
     notify  called when there is something new, if somebody waits for it
-    in_doubt  whether an exception has stopped the node since the latest command. That command may have been
-            applied even if it has no reply
+    in_doubt  whether an exception has stopped the node since the latest command, or the client has hung up
+            while the node worked. That command may have been applied even if it has no reply
     """
 
     def __init__(self) -> None:
