@@ -284,6 +284,7 @@ class _Read:
                 self._fail(errors[0])
             else:
                 size = known + sum(map(int, replies)) * len(keys) // len(replies)
+                self.item.origin.waits_to_copy = True
                 self.moments.copies.queue(self, size)
 
         self.moments.ask(requests, sized)
@@ -297,10 +298,11 @@ class _Read:
 
     def has_hung_up(self) -> bool:
         """See copies.Read."""
-        return bool(self.item.origin.ended)
+        return bool(self.item.origin.ended or self.item.origin.has_hung_up)
 
     def resume(self) -> None:
         """See copies.Read."""
+        self.item.origin.waits_to_copy = False
         if self.is_wanted():
             self.ask(SHOW)
         else:

@@ -144,14 +144,16 @@ class Session(Pipeline):
               writes in that batch, and later reads must not see an older state
     joined    the tickets of these reads
     ended     the client sends nothing more. It has probably gone, so its commands do not wait for elements
+    waits_to_copy  whether one of its reads waits for its turn to copy collections (copies.py)
+    has_hung_up  whether the client has hung up during such a wait, while the node was not reading from it
     watched   the versions that the next EXEC checks. EXEC and UNWATCH replace the dict, so a late reply to a
               WATCH fills the dict that it was meant for
     watched_bytes  the lengths of the keys in `watched`, unless that is empty
     """
 
     __slots__ = (
-        "answered_us", "caches", "db", "ended", "joined", "led_only", "max_age_ms", "proto", "readonly",
-        "rights", "seen_us", "sink", "unanswered", "watched", "watched_bytes",
+        "answered_us", "caches", "db", "ended", "has_hung_up", "joined", "led_only", "max_age_ms", "proto",
+        "readonly", "rights", "seen_us", "sink", "unanswered", "waits_to_copy", "watched", "watched_bytes",
     )  # fmt: skip
     direct = True
 
@@ -165,7 +167,7 @@ class Session(Pipeline):
         self.max_age_ms = 0
         self.seen_us = self.answered_us = -1 << 62
         self.led_only = False
-        self.ended = False
+        self.ended = self.waits_to_copy = self.has_hung_up = False
         self.unanswered: dict[int, int] = {}
         self.joined: set[int] = set()
         self.watched: Watched = {}

@@ -389,24 +389,30 @@ class RespGateway:
 
     def watch_unheard(self, client: RespConnection) -> None:
         """The node has stopped reading from this client. If a blocking command is the reason, that may last
-        for ever, and the command would take an element for a client that has long gone."""
+        for ever, and the command would take an element for a client that has long gone. Likewise, a read
+        would keep its turn to copy collections."""
         if self._unheard or self.events.later(_UNHEARD_S, self._look_at_unheard) is not None:
             self._unheard[client.session.id] = None
 
     def _look_at_unheard(self) -> None:
         numbers, self._unheard = self._unheard, {}
-        blocked, held = [], []
+        blocked, copying, held = [], [], []
         for number in numbers:
             client = self.clients.get(number)
             if client is not None and client.is_unheard:
                 self.watch_unheard(client)
                 if client.session in client.host.member.waiting.of:
                     blocked.append(client)
+                elif client.session.waits_to_copy:
+                    copying.append(client)
                 elif self.pause.until_s and client.is_paused and not client.buffered()[1]:
                     held.append(client)
         # Clients that time out and try again would fill `maxclients`, and keep out CLIENT UNPAUSE.
         self.drop_gone(held)
-        gone = hung_up([client.descriptor() for client in blocked])
+        gone = hung_up([client.descriptor() for client in blocked + copying])
+        for client in copying:
+            if client.descriptor() in gone or client.has_ended_tls():
+                client.session.has_hung_up = True
         for client in blocked:
             if client.descriptor() in gone or client.has_ended_tls():
                 client.stop_blocking()
