@@ -145,7 +145,13 @@ class DirectoryLock:
     def _say_yields(self) -> None:
         """Write that this process yields. On a full disk, nobody is told if the file does not say so yet."""
         try:
-            os.pwrite(self._fd, _YIELDS, 0)
+            try:
+                os.pwrite(self._fd, _YIELDS, 0)
+            except OSError as error:
+                if error.errno != errno.EIO:
+                    raise
+                os.ftruncate(self._fd, 0)  # The kernel cannot write a part of an unreadable block.
+                os.pwrite(self._fd, _YIELDS, 0)
             os.ftruncate(self._fd, len(_YIELDS))
         except OSError as error:
             if error.errno not in (errno.ENOSPC, errno.EDQUOT):

@@ -23,6 +23,7 @@ from quoit.base.checksum import crc32c
 from quoit.base.errors import DiskFault
 from quoit.base.ids import Index, NodeId, ShardId, Term
 from quoit.base.seams import Disk, File
+from quoit.storage.log_format import PAGE
 
 __all__ = ["SLOT_BYTES", "Mark", "MarkBuilder", "MarkFile"]
 
@@ -69,10 +70,12 @@ class MarkBuilder:
         _shard.pack_into(self._body, place, shard, vote, term, last)
 
     def encode(self, sequence: int) -> bytes:
-        """The bytes of a slot."""
+        """The bytes of a slot, with zeros up to the end of a page. The kernel would have to read a page
+        to write only a part of it, so one unreadable sector would stop the node at every start."""
         _sequence.pack_into(self._body, 0, sequence)
         body = bytes(self._body)
-        return _head.pack(len(body), crc32c(body)) + body
+        slot = _head.pack(len(body), crc32c(body)) + body
+        return slot + bytes(-len(slot) % PAGE)
 
 
 class MarkFile:

@@ -49,6 +49,10 @@ def note_unheard(disk: Disk, segment: int, known: int) -> None:
     with suppress(DiskFull):
         is_new = _NAME not in disk.list()
         with closing(disk.open(_NAME, create=True)) as file:
+            try:
+                file.pread(0, 1)
+            except DiskFault:
+                file.truncate(0)  # The kernel cannot write a part of an unreadable block.
             file.pwrite(0, body + _crc.pack(crc32c(body)))
             file.sync()
         if is_new:

@@ -72,7 +72,7 @@ def test_a_mark_is_whole_or_not_there() -> None:
     builder = MarkBuilder()
     builder.put(1, 2, 3, 4)
     file.write(builder.encode(5), sync=True)
-    encoded = builder.encode(5)
+    encoded = builder.encode(5).rstrip(b"\0")
     for at in range(len(encoded)):
         twin = new_disk()
         twin.restore(disk.image())
