@@ -14,6 +14,8 @@ Where it deviates from Redis 7.2, on purpose:
   - OBJECT ENCODING follows from the value alone, with the limits of Redis 7.2. So APPEND does not turn a
     string into `raw`, and a collection that has shrunk is a `listpack` again.
   - MEMORY USAGE estimates the size of a value that has more than about 1 MiB, also with SAMPLES 0.
+    If the samples miss the few large elements of a list or stream, the result is far too low, or the node
+    reads the whole value while other clients wait.
   - DUMP and FUNCTION DUMP have a format of their own, so RESTORE does not accept what Redis dumped.
   - EXPIRE, PERSIST, GETEX and their relatives write a string from SET again when they change its expiry time.
     That costs as much as the SET did, and counts toward the 52 MiB that a transaction may change.
@@ -28,7 +30,7 @@ Where it deviates from Redis 7.2, on purpose:
   - Sets have no order, and a hash keeps the order of insertion only until it exceeds about 1 KiB. Redis
     promises no order either, but keeps it in any `listpack`, and sorts an `intset`.
   - HSCAN, SSCAN and ZSCAN can need several calls once a collection has exceeded about 1 KiB. Redis returns a
-    whole `listpack` or `intset` at once. Always continue until the cursor is 0.
+    whole `listpack` or `intset` at once. Always continue until the cursor is 0, even after an empty reply.
   - With `~`, XADD and XTRIM may keep another number of surplus entries than Redis does.
   - The counters of a stream, such as `entries-added`, stop at 2^63 - 1 instead of becoming negative.
   - XADD removes no more than 500,000 old entries per call. The next calls go on until the limit is reached.

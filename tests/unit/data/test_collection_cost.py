@@ -177,3 +177,27 @@ def test_a_new_expiry_time_writes_a_whole_string_again(command):
     shard.view.begin_batch(shard.now_ms, shard.seq, shard.counts)
     shard.handle(command.encode().split())
     assert shard.view.size > 100_000
+
+
+def test_a_scan_passes_few_pages_that_an_earlier_scan_has_emptied(monkeypatch):
+    """Deleting what a scan returns empties the first pages, and the next scan begins there."""
+    monkeypatch.setattr("quoit.data.collections.buckets._EMPTY_PAGES_MAX", 20, raising=False)
+    shard = CountingShard()
+    names = sorted([b"name%d" % number for number in range(3000)], key=crc32)
+    shard.run("SADD", "set", *names)
+    shard.run("SREM", "set", *names[:2000])
+    cursor, found = b"", []
+    while cursor != b"0":
+        shard.engine.read = 0
+        _, _, cursor, _, *members = shard.run("SSCAN", "set", cursor or 0).split()
+        found += members[1::2]
+        assert shard.engine.read < 40
+    assert sorted(found) == sorted(names[2000:])
+
+
+def test_memory_usage_reads_a_whole_list_if_the_samples_miss_its_large_elements():
+    """docs/reference/commands.md states this limit."""
+    shard = CountingShard()
+    shard.run("RPUSH", "list", *["small"] * 1000, *[bytes(1 << 20)] * 3)
+    counted = sum(len(key) + len(page) for key, page in shard.engine.items())
+    assert abs(int(shard.run("MEMORY", "USAGE", "list")[1:]) - counted) < 100

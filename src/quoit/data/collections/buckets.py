@@ -19,6 +19,9 @@ PLACES = 1 << 32
 _HEADS_BYTES = 4
 """What the encoding of a name and its value takes besides them."""
 _NAMES_PER_PAGE = 12
+_EMPTY_PAGES_MAX = 10_000
+"""One call of `scan` passes at most this many empty pages. A client that deletes names in the order of a scan
+can leave millions in a row."""
 
 _ATTEMPTS_MIN = 2_000
 _ATTEMPTS_PER_NAME = 100
@@ -134,12 +137,15 @@ class LinearHash(Generic[_Value]):
     def scan(self, place: int, count: int) -> tuple[int, dict[bytes, _Value]]:
         """(next place, or 0 at the end; about `count` names with values), starting at `place`. A whole
         iteration returns every name that exists all the time, even if the table grows or shrinks between
-        calls."""
+        calls. A call may return no names although more follow."""
         found: dict[bytes, _Value] = {}
-        while place < PLACES and len(found) < count:
+        empty = 0
+        while place < PLACES and len(found) < count and empty < _EMPTY_PAGES_MAX:
             # Fetching several pages at once is not faster here (benchmarks/prefetch.py).
             number, covers = self._cover(place)
-            found |= self._load(number)
+            page = self._load(number)
+            found |= page
+            empty += not page
             place = number + covers
         return place % PLACES, found
 
