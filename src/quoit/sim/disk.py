@@ -122,6 +122,10 @@ class SimFile:
         self._disk.on_step("pwrite", self.name)
         inode = self._inode
         end = offset + len(data)
+        for edge in (offset, end) if inode.bad else ():
+            if edge % PAGE_BYTES:
+                # Linux reads a page before it writes a part of it.
+                self.pread(edge - edge % PAGE_BYTES, 1)
         if self._disk.is_full and end > inode.room:
             self._write(offset, data[: max(0, inode.room - offset)])
             self._disk.on_fault("full")

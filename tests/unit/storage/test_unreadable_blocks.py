@@ -7,26 +7,12 @@ from pathlib import Path
 import pytest
 
 from quoit.runtime.directory import DirectoryLock
-from quoit.sim.disk import PAGE_BYTES, SimFile
+from quoit.sim.disk import PAGE_BYTES
 from quoit.storage.mark import SLOT_BYTES
 from quoit.storage.unheard import known_sequence
 from tests.unit.storage.helpers import entries, new_disk, open_log, restart, update, write
 
 
-@pytest.fixture
-def like_linux(monkeypatch: pytest.MonkeyPatch) -> None:
-    pwrite = SimFile.pwrite
-
-    def reading_first(file: SimFile, offset: int, data: bytes) -> None:
-        for edge in (offset, offset + len(data)):
-            if edge % PAGE_BYTES:
-                file.pread(edge - edge % PAGE_BYTES, PAGE_BYTES)
-        pwrite(file, offset, data)
-
-    monkeypatch.setattr(SimFile, "pwrite", reading_first)
-
-
-@pytest.mark.usefixtures("like_linux")
 @pytest.mark.parametrize("slot", range(4))
 @pytest.mark.parametrize(("shards", "page"), [(1, 0), (200, 1)])
 def test_the_log_goes_on_with_an_unreadable_block_in_the_mark(
@@ -45,7 +31,6 @@ def test_the_log_goes_on_with_an_unreadable_block_in_the_mark(
     assert recovery.shards[0].entries == entries(1, 5)
 
 
-@pytest.mark.usefixtures("like_linux")
 def test_a_start_replaces_the_file_unheard_if_it_is_unreadable() -> None:
     disk = new_disk()
     open_log(disk)
