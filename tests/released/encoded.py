@@ -179,7 +179,8 @@ def _log() -> Iterator[tuple[str, str]]:
     yield "log file", log_format.segment_name(26)
     mark = MarkBuilder()
     mark.put(1, 2, 3, 4)
-    yield "log mark", mark.encode(5).hex()
+    # Every release reads only as far as the slot's length says, so the padding is no part of the format.
+    yield "log mark", mark.encode(5).rstrip(b"\0").hex()
     with suppress(ImportError):  # 6bffdb3 has no such file.
         from quoit.sim.disk import SimDisk
         from quoit.storage.small_file import read_file
