@@ -235,3 +235,35 @@ def test_a_pop_that_is_closed_during_a_push_may_have_been_applied(
 
     asyncio.run(main())
     assert db.llen("jobs") == 0
+
+
+def test_a_pop_that_is_closed_during_an_unrelated_command_is_in_doubt_too(
+    name: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A documented limit: closing must not wait to see what the other command does."""
+    db: Any = quoit.connect(f"memory:{name}")
+    store = store_named(name)
+    is_writing, may_go_on = threading.Event(), threading.Event()
+
+    def write_slowly(groups: Any) -> None:
+        monkeypatch.undo()
+        is_writing.set()
+        may_go_on.wait()
+        store.engine.write(groups)
+
+    async def main() -> None:
+        worker: Any = quoit.connect_async(f"memory:{name}")
+        popping = asyncio.create_task(worker.blpop(["jobs"]))
+        while not any(pipe.notify for pipe in store.pipes.values()):
+            await asyncio.sleep(0.001)
+        monkeypatch.setattr(store.engine, "write", write_slowly)
+        asyncio.get_running_loop().run_in_executor(None, db.rpush, "other", "a")
+        is_writing.wait()
+        try:
+            await worker.aclose()
+            with pytest.raises(quoit.OutcomeUnknown):
+                await popping
+        finally:
+            may_go_on.set()
+
+    asyncio.run(main())

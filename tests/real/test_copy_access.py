@@ -60,3 +60,10 @@ def test_a_wrong_option_in_an_address_is_refused_without_quoting_it(old, new, op
         assert copy(*words) == 2
         said = capsys.readouterr().err
         assert "option" in said and "sesame" not in said
+
+
+def test_a_pattern_beyond_the_rights_is_refused_even_if_no_key_is_hidden(node, old):
+    """A documented limit."""
+    address = address_with(node, "~user:[0-9]")
+    assert copy(address, old.url, "--keys", "user:?") == 7
+    assert copy(address, old.url, "--keys", "user:[0-9]") == 0
