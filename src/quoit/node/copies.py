@@ -1,8 +1,8 @@
 """Limits how many bytes of whole collections a node's reads on several shards copy at once (node/moment.py).
 
-A short command with a short reply, such as ZINTERCARD, can need copies of many megabytes. A few such reads
-copy at once. Further ones first ask for excerpts, which are enough for small collections. For large ones,
-they ask for the sizes and wait here.
+A short command with a short reply, such as ZINTERCARD, can need copies of many megabytes. The first few such
+reads copy without waiting. The others ask for excerpts, which contain small collections whole. If a
+collection is large, they ask for its size and wait here until there is room.
 """
 
 from collections.abc import Callable
@@ -80,7 +80,7 @@ class Copies:
             self._advance_soon()
 
     def leave(self, read: Read) -> None:
-        """The read needs its copies no longer."""
+        """The read no longer needs its copies."""
         if read in self.running:
             self._bytes -= self.running.pop(read)
             if read is self._eldest:

@@ -20,7 +20,7 @@ __all__ = ["SIZES_MAX", "Fetching"]
 _Requests = list[tuple[int, int, list[bytes]]]
 
 SIZES_MAX = 256
-"""A transaction with more excerpts does not ask for their sizes."""
+"""The most collections whose sizes one transaction or read asks for."""
 _COPIES_FOR_SEARCH_MAX = 4
 """More collections of unknown size are not copied together, because each may have LENT_BYTES_MAX."""
 _PATIENCE = 3
