@@ -28,6 +28,7 @@ __all__ = [
     "KEYS_BYTES_MAX",
     "KEY_BYTES_MAX",
     "LENT_BYTES_MAX",
+    "COPY_ROOM_DIVISOR",
     "UNSIZED_COPIES_MAX",
     "WHOLE_BYTES_MAX",
     "FETCH_ROUNDS_MAX",
@@ -129,6 +130,8 @@ HELD_ENTRIES_MAX = 1000
 LENT_BYTES_MAX = 32 * 1024 * 1024
 # How many reads of a node may copy whole collections without asking for their sizes (node/copies.py).
 UNSIZED_COPIES_MAX = 4
+# Each further read may use the free room divided by this, so that small copies can pass a queue of large ones.
+COPY_ROOM_DIVISOR = 2
 # Of a larger collection a shard may lend an excerpt. Commands that need more round trips, pages or time to
 # complete their excerpts begin again with whole values (shard/excerpts.py). For very large collections, only
 # the time counts (node/fetching.py).

@@ -95,8 +95,7 @@ class Copies:
             read.resume()
 
     def _fits(self, size: int) -> bool:
-        """A copy takes at most half of the free room, so that smaller ones can pass a queue of large ones."""
-        return self._bytes + 2 * size <= limits.LENT_BYTES_MAX
+        return self._bytes + limits.COPY_ROOM_DIVISOR * size <= limits.LENT_BYTES_MAX
 
     def _start(self, read: Read, size: int) -> None:
         self.running[read] = size

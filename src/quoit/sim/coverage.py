@@ -45,7 +45,7 @@ LOAD = (
     "replies_forked", "pipelines_repeated", "cached", "caches_emptied", "waiters_served", "waiters_left",
     "waits_repeated", "cached_flushed", "messages_received", "notices_received", "subscribers_disconnected",
     "old_reads", "pages_committed", "pages_pulled", "commits_refused", "commits_repeated",
-    "attempts_abandoned", "pops_abandoned", "transactions_paged",
+    "attempts_abandoned", "pops_abandoned", "transactions_paged", "copies_waited",
     *(f"commands_{family}" for family in FAMILIES),
 )  # fmt: skip
 """Events that depend on the clients.
@@ -59,6 +59,7 @@ snapshots_with_pages      A snapshot contained pages of collections.
 transactions_spanning     A client sent a transaction whose keys are in several shards.
 transactions_scripted     A client sent a transaction as a script that does not name its keys in KEYS.
 transactions_paged        A client sent a transaction on lists that have a page for each element.
+copies_waited             Such a transaction reached a node where a read waited for room to copy lists.
 commands_spanning         A client sent a random command or transaction whose keys are in several shards.
                           `commands_lists` and so on: it got the reply to a command of this family.
 replies_repeated          A single store gave the same reply to a random command.

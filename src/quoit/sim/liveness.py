@@ -44,6 +44,9 @@ def settle(world: World) -> None:
         _read_everything(world)
     if world.failure is None:
         _demand_deliveries(world)
+    if world.failure is None:
+        if not world.run_until(world.now_us + LIVE_US, lambda: not _copying_nodes(world)):
+            _fail_liveness(world, f"reads keep their room for copies on {_copying_nodes(world)}")
     if world.failure is None and world.far_sites.observers:
         _demand_following(world)
     if world.failure is None:
@@ -194,6 +197,17 @@ def _demand_deliveries(world: World) -> None:
         world.after(1, jobs.reader.act)
         if not world.run_until(world.now_us + LIVE_US, lambda: jobs.reader.done):
             jobs.fail(jobs.problem())
+
+
+def _copying_nodes(world: World) -> list[int]:
+    """The nodes on which a read has room to copy collections, or waits for it."""
+    found = []
+    for number, machine in world.machines.items():
+        if machine.node is not None:
+            moments = machine.node.commands.moments
+            if moments.crowd or moments.copies.running or moments.copies.waiting:
+                found.append(number)
+    return found
 
 
 def _are_equal(world: World) -> bool:

@@ -16,6 +16,10 @@ _SCALED = (
     "LENT_BYTES_MAX", "LOG_CACHE_BYTES_MAX",
 )  # fmt: skip
 _COMMANDS = ("BATCH_COMMANDS_MAX", "RELEASED_COMMANDS_MAX", "TURN_COMMANDS_MAX")
+_FOR_COLLECTIONS = {
+    "WHOLE_BYTES_MAX": 0, "COPIED_BYTES_PER_US": 1, "UNSIZED_COPIES_MAX": 0, "COPY_ROOM_DIVISOR": 8192,
+}  # fmt: skip
+"""Without these, hardly any simulated collection would get an excerpt, or wait for room to be copied."""
 _QUEUE_DIVISOR_MAX = 1024
 """The queue to a peer has a smaller divisor. It contains many small messages, whose headers have a fixed
 size, and forwarded reads, which no other limit bounds."""
@@ -31,10 +35,9 @@ def scaled_limits(divisor: int, commands_divisor: int = 1) -> Iterator[None]:
         by = divisor if name in _SCALED else min(divisor, _QUEUE_DIVISOR_MAX)
         by = commands_divisor if name in _COMMANDS else by
         setattr(limits, name, value // by)
-    # Hardly any simulated collection would be large enough for an excerpt.
-    normal["WHOLE_BYTES_MAX"], limits.WHOLE_BYTES_MAX = limits.WHOLE_BYTES_MAX, 0
-    normal["COPIED_BYTES_PER_US"], limits.COPIED_BYTES_PER_US = limits.COPIED_BYTES_PER_US, 1
-    normal["UNSIZED_COPIES_MAX"], limits.UNSIZED_COPIES_MAX = limits.UNSIZED_COPIES_MAX, 0
+    for name, value in _FOR_COLLECTIONS.items():
+        normal[name] = getattr(limits, name)
+        setattr(limits, name, value)
     try:
         yield
     finally:

@@ -300,7 +300,12 @@ class ListTransactor(Transactor):
         lines += [
             [b"LMOVE", key, key, *ends] for _, key, new in self.queue if new for ends in turns
         ]
+        if self.deed.invoked % 3 == 0:
+            # This needs the whole list, so reads take turns (node/copies.py).
+            lines.append([b"LPOS", self.queue[0][1], b""])
         self.place.saw("transactions_paged")
+        if node.commands.moments.copies.waiting:
+            self.place.saw("copies_waited")
         queued = [(0, COMMANDS[words[0]], words) for words in lines]
         reply = node.commands.submit_transaction(session, self.ticket, queued)
         if reply is not None:
