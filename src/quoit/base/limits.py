@@ -130,7 +130,7 @@ HELD_ENTRIES_MAX = 1000
 LENT_BYTES_MAX = 32 * 1024 * 1024
 # How many reads of a node may copy whole collections without asking for their sizes (node/copies.py).
 UNSIZED_COPIES_MAX = 4
-# Each further read may use the free room divided by this, so that small copies can pass a queue of large ones.
+# Each further read may use the free room divided by this, so that small copies can pass large ones.
 COPY_ROOM_DIVISOR = 2
 # Of a larger collection a shard may lend an excerpt. Commands that need more round trips, pages or time to
 # complete their excerpts begin again with whole values (shard/excerpts.py). For very large collections, only

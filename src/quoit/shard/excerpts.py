@@ -7,6 +7,7 @@ lent version belong together. If the commands need many pages, they begin again 
 """
 
 from collections.abc import Iterable
+from itertools import chain
 from typing import NamedTuple
 
 import msgspec
@@ -27,7 +28,7 @@ _Records = list[tuple[bytes, bytes]]
 _NEED_NO_PAGES = frozenset((
     "DEL", "EXISTS", "EXPIRE", "EXPIREAT", "EXPIRETIME", "PERSIST", "PEXPIRE", "PEXPIREAT", "PEXPIRETIME",
     "PTTL", "TOUCH", "TTL", "TYPE", "UNLINK", "HLEN", "LLEN", "SCARD", "XLEN", "ZCARD", "LPUSH", "LPUSHX",
-    "RPUSH", "RPUSHX",
+    "RPUSH", "RPUSHX", "MGET",
 ))  # fmt: skip
 """The excerpt is enough for any number of these commands."""
 _NEED_FEW_PAGES = frozenset((
@@ -68,8 +69,8 @@ def keys_for_excerpts(transaction: Transaction) -> set[tuple[int, bytes]]:
             return set()
         if spec.name in _NEED_NO_PAGES or spec.name in _NEED_FEW_PAGES:
             keys = keys_of(spec, args)
+            more = len(args) // len(keys) if keys and spec.name in _NEED_FEW_PAGES else 0
             for key in keys:
-                more = len(args) // len(keys) if spec.name in _NEED_FEW_PAGES else 0
                 words[db, key] = words.get((db, key), 0) + more
         else:
             others.append((db, spec, args))
@@ -100,12 +101,13 @@ class Lender:
         """What `View.lend` returns, but only the record of a large collection; and whether it is one."""
         records: _Records = []
         room = limits.WHOLE_BYTES_MAX
-        for physical, raw in view.lend(db, key):
+        pairs = view.lend(db, key)
+        for physical, raw in pairs:
             if records:
                 room -= len(physical) + len(raw)
                 self._left -= len(physical) + len(raw)
             elif raw[0] & TYPE == STRING:
-                return view.lend(db, key), False
+                return chain(((physical, raw),), pairs), False
             elif raw[0] & TYPE == LIST:
                 room //= _LIST_PART
             records.append((physical, raw))

@@ -31,6 +31,8 @@ from quoit.data.errors import TOO_MUCH, TOO_MUCH_LENT, BatchFull, CommandError
 from quoit.data.glob import Glob
 from quoit.data.keys import MAIN, PAGE, generation_prefix, physical_key
 from quoit.data.record import (
+    EXPIRES,
+    FIELDS_EXPIRE,
     LOST_RECORD,
     PAGED,
     expiry_of,
@@ -292,7 +294,7 @@ def _lent(
         if is_excerpt:
             incomplete.append(len(records))
         for physical, raw in pairs:
-            if physical[:1] == MAIN:
+            if physical[:1] == MAIN and raw[0] & (EXPIRES | FIELDS_EXPIRE):
                 times = [expiry_of(raw), field_expiry_of(raw)]
                 if any(times):
                     due[db, key] = min(filter(None, times))

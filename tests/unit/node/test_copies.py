@@ -197,4 +197,4 @@ def test_commands_for_any_type_take_turns(cluster, keys, line):
 
 def test_keys_that_are_read_as_strings_take_no_turns(cluster, keys):
     """This is a documented limit. Reads of strings should not pay for the queue."""
-    assert count_first_copies(cluster, keys, ["MGET {}", "TTL {}"]) == 20
+    assert count_first_copies(cluster, keys, ["GET {}", "TTL {}"]) == 20

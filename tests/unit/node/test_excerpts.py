@@ -332,3 +332,14 @@ def test_a_pop_beside_a_script_needs_pages_of_a_queue_that_it_does_not_reach(clu
     assert reply.startswith(TOO_MUCH)
     assert [client.ask("LLEN", key) for key in keys] == [b":30\r\n", b":0\r\n"]
     assert client.transact(f"RPUSH {urgent} now", pop).endswith(b"*1\r\n$3\r\nnow\r\n")
+
+
+@pytest.mark.usefixtures("little_room")
+@pytest.mark.parametrize("kind", ["RPUSH", "SADD", "HSET"])
+def test_mget_returns_nil_for_a_collection_of_any_size(cluster, keys, kind):
+    client = Client(cluster, cluster.follower())
+    client.ask("SET", keys[0], "a")
+    client.ask(kind, keys[1], *JOBS)
+    values = b"*2\r\n$1\r\na\r\n$-1\r\n"
+    assert client.ask("MGET", *keys) == values
+    assert client.transact("MGET {} {}".format(*keys), "INCR n") == b"*2\r\n%b:1\r\n" % values
