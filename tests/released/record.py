@@ -35,7 +35,8 @@ def record(commit: str) -> None:
     if into.exists():
         sys.exit(f"{commit} is recorded already, and what users have does not change either")
     into.mkdir()
-    with tempfile.TemporaryDirectory() as name:
+    # The last server may still be writing its files.
+    with tempfile.TemporaryDirectory(ignore_cleanup_errors=True) as name:
         code = Path(name, "code")
         code.mkdir()
         archive = ["git", "archive", commit, "src", "scripts", "tests"]
