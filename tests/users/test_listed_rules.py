@@ -3,6 +3,7 @@
 import pytest
 from redis.utils import str_if_bytes
 
+from quoit.base import limits
 from quoit.data.users import RuleError, User, changed, described, modifiers_of
 
 
@@ -33,3 +34,20 @@ def test_a_selector_whose_pattern_ends_with_a_parenthesis_cannot_be_copied():
 
 def test_a_pattern_that_is_not_utf8_is_copied_with_other_bytes():
     assert copied(changed(User(), ["~\xff*"])).selectors[0].keys == ("~\xef\xbf\xbd*",)
+
+
+@pytest.fixture(scope="module")
+def full_user():
+    user = changed(User(), ["+@all", *(f"~{one}:*" for one in range(limits.USER_RULES_MAX))])
+    with pytest.raises(RuleError, match="at most"):
+        changed(user, ["~more:*"])
+    return user
+
+
+def test_a_user_at_the_limit_of_rules_can_be_copied(full_user):
+    assert copied(full_user) == full_user
+
+
+def test_a_user_at_the_limit_of_rules_can_lose_rights(full_user):
+    assert changed(full_user, ["resetkeys", "~a"]).selectors[0].keys == ("~a",)
+    assert changed(full_user, ["-@all"]).selectors[0].commands == ("-@all",)

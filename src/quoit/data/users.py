@@ -178,8 +178,15 @@ def _check_size(user: User) -> None:
 def _with_rule(selector: Selector, rule: str) -> Selector:
     if len(rule) > limits.PATTERN_BYTES_MAX:
         raise RuleError(f"a rule can have at most {limits.PATTERN_BYTES_MAX} bytes")
-    if len(selector.commands) + len(selector.keys) + len(selector.channels) > limits.USER_RULES_MAX:
+    new = _applied(selector, rule)
+    # Check the result, so that a full selector accepts rules such as `resetkeys`. Every selector begins with
+    # `+@all` or `-@all`, which does not count.
+    if len(new.commands) - 1 + len(new.keys) + len(new.channels) > limits.USER_RULES_MAX:
         raise RuleError(f"a selector can have at most {limits.USER_RULES_MAX} rules")
+    return new
+
+
+def _applied(selector: Selector, rule: str) -> Selector:
     rule = _ALIASES.get(rule.lower(), rule)
     # The other characters stand for bytes, which are usually parts of UTF-8.
     low = "".join(one.lower() if one.isascii() else one for one in rule)
