@@ -23,7 +23,7 @@ from quoit.cli.config import WORKER, ServeConfig
 from quoit.cli.join import find_others, say_if_spare, warn_of_one_copy
 from quoit.cli.logs import configure_logging
 from quoit.cli.ready import remove_ready_file, say_ready, say_stopping
-from quoit.cli.securing import Protection
+from quoit.cli.securing import Protection, has_weak_password
 from quoit.cli.shared import FAILED, OK
 from quoit.cli.stop_wait import wait_while_needed
 from quoit.cluster.record import WAS_REMOVED
@@ -208,6 +208,12 @@ class _Process:
                 "password_ignored",
                 meaning="the user default was changed; the password of this node's settings no longer works",
                 help="a forgotten one is replaced with: quoit user password default --data-dir DIR",
+            )
+        elif has_weak_password(settings):
+            logger.warning(
+                "password_weak",
+                meaning="the password was made from only the first word of the secret, so it may be guessed",
+                help="replace it with: quoit user password default; then repeat that with --drop-old",
             )
         return await serve_admin(
             self.driver, settings.admin_host, settings.admin_port, settings.password,

@@ -40,7 +40,14 @@ from quoit.runtime.record_file import read_record
 from quoit.storage.small_file import replace_file
 from quoit.wire.handshake import STRONG_SECRET_BYTES
 
-__all__ = ["Protection", "needs_password", "plain_is_off", "protect", "stored_record"]
+__all__ = [
+    "Protection",
+    "has_weak_password",
+    "needs_password",
+    "plain_is_off",
+    "protect",
+    "stored_record",
+]
 
 _NAMES = ("secret", "password")
 _EVERYWHERE = ("0.0.0.0", "::")
@@ -212,9 +219,20 @@ def _made(
     has_password = config.password or "password" in stored
     if not has_password and len(secret) >= STRONG_SECRET_BYTES and (alone or founds):
         # Founders that share a secret get the same password.
-        key = secret.split()[0].encode("utf-8", "surrogateescape")
-        new["password"] = hmac.new(key, b"quoit password 1", "sha256").hexdigest()[:32]
+        new["password"] = _password_from(secret.split()[0])
     return new
+
+
+def _password_from(word: str) -> str:
+    key = word.encode("utf-8", "surrogateescape")
+    return hmac.new(key, b"quoit password 1", "sha256").hexdigest()[:32]
+
+
+def has_weak_password(config: ServeConfig) -> bool:
+    """Whether the password was made from a short word of the secret. Nodes cannot use the whole secret
+    instead, because one with a new disk must make the same password as the founders did."""
+    short = (word for word in config.secret.split() if len(word) < STRONG_SECRET_BYTES)
+    return config.password in map(_password_from, short)
 
 
 def _open_up(values: dict[str, Any], config: ServeConfig) -> None:

@@ -194,3 +194,24 @@ def test_the_banner_names_the_stored_password_only_if_the_node_uses_it(joining, 
     joining.secrets["password"] = sent
     text = started(tmp_path, host="10.0.0.2", password="exported", **joining.join)[2]
     assert ("password in" in text) == (sent == "exported")
+
+
+@pytest.mark.parametrize("rest", ["a" * 32, "b" * 32])
+def test_only_the_first_word_of_a_secret_makes_the_password(tmp_path, rest):
+    """Nodes of all releases must make the same one."""
+    settings, _, _ = started(tmp_path, host="db1.example.org", secret=f"prod {rest}")
+    assert settings.password == "492ebbae714f60557f7b2e56a2a70403"
+    assert securing.has_weak_password(settings)
+
+
+@pytest.mark.parametrize(
+    "flags",
+    [
+        {},
+        {"password": "own"},
+        {"secret": "a" * 32 + "\n" + "b" * 32},
+        {"secret": "prod " + "a" * 32, "password": "own"},
+    ],
+)
+def test_other_passwords_do_not_count_as_weak(tmp_path, flags):
+    assert not securing.has_weak_password(started(tmp_path, host="db1.example.org", **flags)[0])
