@@ -19,7 +19,8 @@ import redis.asyncio
 from redis.client import NEVER_DECODE
 
 from quoit.client.errors import ChangesGone
-from quoit.client.once import Writes, commit_if, commit_if_async, get_current, has_plain_cache
+from quoit.client.once import Writes, commit_if, commit_if_async
+from quoit.client.plain_cache import uncached
 from quoit.client.versions import AsyncPoolBase, without_decoding
 
 __all__ = ["Change", "Changes", "changes"]
@@ -191,14 +192,14 @@ class Changes:
         while True:
             round, after = self._place()
             if after is None:
-                self._resume(get_current(self._db, self._key))
+                self._resume(self._read_offset())
             elif not self._entries:
                 was_raw = self._is_raw
                 try:
-                    if not self._take((round, after), self._read(after)):
+                    if not self._take((round, after), uncached(self._db, self._read, after)):
                         raise StopIteration
                 except redis.ResponseError as error:
-                    self._failed(error, get_current(self._db, self._key) if self._key else None)
+                    self._failed(error, self._read_offset() if self._key else None)
                 except UnicodeDecodeError:
                     if was_raw:
                         raise
@@ -237,17 +238,18 @@ class Changes:
                 self._stored, self._handed = _text(stored) if stored else None, None
                 self._after = self._start = self._stored or self._start
 
+    def _read_offset(self) -> Any:
+        return uncached(self._db, self._db.get, self._key)
+
     def _read(self, after: str) -> Any:
-        has_cache = has_plain_cache(self._db)
-        if not (self._is_raw or has_cache):
+        if not self._is_raw:
             return self._db.xread({self._stream: after}, count=_COUNT, block=self._block)
         block = () if self._block is None else ("BLOCK", self._block)
-        name = "xread" if has_cache else "XREAD"
-        words = (name, "COUNT", _COUNT, *block, "STREAMS", self._stream, after)
+        words = ("XREAD", "COUNT", _COUNT, *block, "STREAMS", self._stream, after)
         db, pool = self._db, self._db.connection_pool
         if self._is_async and redis.__version__ == "5.0.1" and not isinstance(pool, AsyncPoolBase):
             db = _RawClient(connection_pool=pool)
-        return db.execute_command(*words, **({NEVER_DECODE: True} if self._is_raw else {}))
+        return db.execute_command(*words, **{NEVER_DECODE: True})
 
     def _decoded(self, word: Any) -> Any:
         """`word` as the client would decode it, or as it is if it is no text, such as a bitmap."""

@@ -11,9 +11,9 @@ import redis.asyncio
 
 from quoit.client.once_guards import check_finished, check_key, guarded
 from quoit.client.once_reads import Attempts, Reads, Turns
-from quoit.client.pool import Pool
+from quoit.client.plain_cache import uncached
 
-__all__ = ["Writes", "commit_if", "commit_if_async", "get_current", "has_plain_cache", "once"]
+__all__ = ["Writes", "commit_if", "commit_if_async", "once"]
 
 Writes = Callable[[Any], object]
 """Gets a pipeline and queues commands in it."""
@@ -89,7 +89,7 @@ def commit_if(
                 is_late = old is None and attempts.watches_late(has_watches=bool(watches))
                 tx.watch(*(watches if is_late and watches else (key, *watches)))
                 reads = Reads(tx, attempts)
-                if not _equals(get_current(db, key, tx), old):
+                if not _equals(uncached(tx, tx.get, key), old):
                     return False
                 attempts.begin()
                 before = reads.dump(watches) if attempts.is_last else None
@@ -110,9 +110,7 @@ def commit_if(
                         tx.immediate_execute_command("UNWATCH")
                     if is_late or reads.may_have_unwatched():
                         reads.now("WATCH", key)
-                        get = "get" if has_plain_cache(db) else "GET"
-                        # redis-py's cache refuses a read without `keys`.
-                        if not _equals(reads.now(get, key, keys=[key]), old):
+                        if not _equals(uncached(tx, reads.now, "GET", key, keys=[key]), old):
                             return False
                 if reads.has_new_socket and watches:
                     _check_unchanged(before, before and reads.watch_again(watches))
@@ -177,26 +175,6 @@ async def commit_if_async(
                 attempts.end(error)
                 continue
             return True
-
-
-def has_plain_cache(db: Any) -> bool:
-    """Whether reads have to bypass a cache of plain redis-py, which they do with a name in lower case. Older
-    releases would keep a key that is named in bytes, and the stream of changes, for ever.
-
-    This is False for a subclass, and for a wrapper that replaces one of the methods in use. These may need
-    the usual names to rename keys."""
-    pool = getattr(db, "connection_pool", None)
-    if isinstance(pool, Pool) or getattr(pool, "cache", None) is None:
-        return False
-    methods = (getattr(db, name, None) for name in ("execute_command", "get", "pipeline", "xread"))
-    owners = {type(getattr(method, "__self__", None)) for method in methods}
-    return type(db) is redis.Redis or owners == {redis.Redis}
-
-
-def get_current(db: Any, key: bytes, tx: Any = None) -> Any:
-    """GET through `db` or its pipeline `tx`, past a cache of plain redis-py."""
-    reader = db if tx is None else tx
-    return reader.execute_command("get", key) if has_plain_cache(db) else reader.get(key)
 
 
 def _check_unchanged(before: list[Any] | None, after: list[Any] | None) -> None:

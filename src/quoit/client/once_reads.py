@@ -13,6 +13,7 @@ import redis.asyncio
 from redis.client import NEVER_DECODE
 
 from quoit.client.kinds import name_of
+from quoit.client.plain_cache import uncached
 from quoit.client.rule import Rule
 from quoit.client.versions import without_decoding
 
@@ -130,7 +131,7 @@ class Reads:
         """Run one of the task's reads."""
         self.find_db([(args, options)])
         with self._observing(args):
-            return self._run(*args, **options)
+            return uncached(self._tx, self._run, *args, **options)
 
     def now(self, *args: Any, **options: Any) -> Any:
         """Run a command at once, even after `tx.multi()`. It takes the same way as the first WATCH, because a
