@@ -33,6 +33,8 @@ _FRESH_S = 1.5
 """The figures of a node are older than this only if nobody has watched lately, or the cluster is large."""
 _ANSWERS_S = 0.25
 """After this time, the asked node usually has new figures of the others."""
+_UNLIMITED = 10_000
+"""More columns and lines than a table needs."""
 
 app = new_app()
 
@@ -410,11 +412,12 @@ def _show(status: dict[str, Any], text: str, warnings: list[str]) -> None:
     names = {peer["id"]: peer["name"] for peer in status["peers"]}
     nodes = Table("node", "state", "redis", "admin", box=None)
     for peer in status["peers"]:
-        host = peer["host"]
+        host = f"[{peer['host']}]" if ":" in peer["host"] else peer["host"]
         ports = (f"{host}:{peer['resp_port']}", f"{host}:{peer['admin_port']}")
         role = ", observer" if peer.get("observer") else ""
         nodes.add_row(peer["name"], state_of(peer) + role, *ports)
-    console.print(nodes)
+    # People copy these addresses, so only the terminal may wrap them.
+    Console(markup=False, emoji=False, width=_UNLIMITED, height=_UNLIMITED).print(nodes)
     shards = Table(
         "shard", "slots", "leader", "voters", "learners", "term", "applied", "keys", box=None
     )
@@ -429,6 +432,8 @@ def _show(status: dict[str, Any], text: str, warnings: list[str]) -> None:
             " ".join(names.get(node, str(node)) for node in shard["learners"]) or "-",
             term, applied, keys,
         )  # fmt: skip
+    for column in shards.columns:
+        column.overflow = "fold"
     console.print(shards)
 
 

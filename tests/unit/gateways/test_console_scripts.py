@@ -905,3 +905,13 @@ def test_the_console_starts_in_a_browser_that_blocks_site_data(tab):
     say(ui.session.user);
     """
     assert tab(script) == ["ada"]
+
+
+def test_the_page_of_a_node_puts_its_ipv6_address_in_brackets(tab):
+    script = """
+    Object.assign(given.frame.nodes[0], { host: 'fd00::1', resp_port: 7379 });
+    ui.id = given.frame.nodes[0].name;
+    await draw(NodeView);
+    """
+    (text,) = tab(CHRONICLE + script, {"frame": frame_at(100), "events": []})
+    assert "[fd00::1]:7379" in text

@@ -11,11 +11,12 @@ import { Ring, SECTORS_MAX, TRACKS_MAX, tracksOf } from './ring.js';
 const until = (events) => events.filter((e) => e.text && e.t <= moment()).reverse();
 const Filter = (hint, text) => Field('Filter', text, (filter) => edit({ filter, page: 0 }), hint);
 const urgent = (nodes) => nodes.toSorted((a, b) => a.up - b.up || (a.state === 'live') - (b.state === 'live') || a.may_stop - b.may_stop);
+const host = (n) => (n.host.includes(':') ? `[${n.host}]` : n.host);
 const mayStop = (n) => (n.may_stop ? 'yes' : html`<strong>no</strong>${n.stops > 0 && `, ${count(n.stops, 'shard')} would stop`}`);
 
 /** Links to the consoles of other nodes. */
 export const Others = (f) => f.nodes.filter((n) => n.id !== f.asked && n.admin_port && n.state !== 'dead').sort((a, b) => b.up - a.up).slice(0, 5)
-  .map((n) => html` <a class="id" href="${location.protocol}//${n.host.includes(':') ? `[${n.host}]` : n.host}:${n.admin_port}/${link(ui.view, ui.id)}">${n.name}</a>`);
+  .map((n) => html` <a class="id" href="${location.protocol}//${host(n)}:${n.admin_port}/${link(ui.view, ui.id)}">${n.name}</a>`);
 
 function Strip(f, n) {
   if (f.shards.length > SECTORS_MAX) return `leads ${n.leads ?? 0} of ${n.shards.length}`;
@@ -117,7 +118,7 @@ export function NodeView(f) {
       ${Paged(n.shards, (page) => html`<ul class="chips">${page.map((s) => html`<li class=${s.stuck ? 'bad' : s.leader === n.id ? 'leads' : null}><a href=${link('shard', s.id)}>${s.id}</a></li>`)}</ul>`, 120)}
       <p class="soft">${held ? 'Filled: it leads the shard. Dashed: the shard has stopped.' : 'None.'}</p>
       <h2>What happened to it</h2>${Events(until(time.told).filter((e) => e.node === n.id).slice(0, 20))}</div>
-    <div>${Facts({ state: State(n), address: `${n.host}:${n.resp_port}`, zone: n.zone || '–', version: n.version, data: `${bytes(n.bytes)}, ${bytes(n.free)} free`,
+    <div>${Facts({ state: State(n), address: `${host(n)}:${n.resp_port}`, zone: n.zone || '–', version: n.version, data: `${bytes(n.bytes)}, ${bytes(n.free)} free`,
     memory: bytes(n.memory), 'log sync': ms(n.fsync), clock: offset, 'suspicion (phi)': n.phi?.toFixed(1) ?? '–' })}
       ${isNow() && [
     !n.up && Task('To bring it back', 'Start it with the data directory that it had. It catches up by itself.'),

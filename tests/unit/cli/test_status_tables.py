@@ -1,0 +1,28 @@
+"""People copy names and addresses from the tables of `quoit status`."""
+
+import msgspec
+import pytest
+
+from quoit.cli import status
+from tests.unit.cluster.large import large_member
+
+
+def shown(capsys, **changes):
+    found = msgspec.to_builtins(large_member(3, 2).status())
+    for peer in found["peers"]:
+        peer.update(resp_port=7379, admin_port=7400, **changes)
+    status._show(found, "", [])
+    return capsys.readouterr().out
+
+
+@pytest.mark.parametrize("is_terminal", [False, True])
+def test_long_names_and_addresses_are_not_cut(capsys, monkeypatch, is_terminal):
+    monkeypatch.setenv("COLUMNS", "80")
+    monkeypatch.setattr("rich.console.Console.is_terminal", is_terminal)
+    host = "quoit-0.quoit.default.svc.cluster.local"
+    text = shown(capsys, host=host, name="shop-production-eu-central-1")
+    assert f"{host}:7379  {host}:7400" in text and "…" not in text
+
+
+def test_an_ipv6_address_has_brackets(capsys):
+    assert "[fd00::1]:7379  [fd00::1]:7400" in shown(capsys, host="fd00::1")
