@@ -1,7 +1,9 @@
 """What `/v1/queues` does with odd, many and forbidden keys. tests/compat has the real libraries."""
 
 import pickle
+import zlib
 
+import msgspec
 import pytest
 
 from tests.real.console import Browser
@@ -115,3 +117,21 @@ def test_an_rq_job_that_was_fetched_but_not_begun_is_not_counted(tmp_path):
         db.rpush("rq:queue:mail:intermediate", "a")
         (queue,) = Browser(cluster.nodes[0]["admin"]).get("/v1/queues")["queues"]
         assert {queue[name] for name in ("waiting", "running", "scheduled", "failed")} == {0}
+
+
+def test_failures_of_celery_count_for_their_queue_or_are_unknown_in_any_format(tmp_path):
+    """Celery writes these with `result_extended`, `result_serializer` and `result_compression`."""
+    names = ("celery", "mail", "z" * 40)
+    with Cluster(tmp_path).started(1) as cluster, client_at(port_of(cluster.nodes[0])) as db:
+        browser = Browser(cluster.nodes[0]["admin"])
+
+        def failures(encode):
+            for name, status in zip(names, ("SUCCESS", "FAILURE", "FAILURE"), strict=True):
+                db.sadd("_kombu.binding.celery", f"{name}\x06\x16\x06\x16{name}")
+                db.set(f"celery-task-meta-{name}", encode({"status": status, "queue": name}))
+            found = browser.get("/v1/queues")
+            return [queue["failed"] for queue in found["queues"]], found["complete"]
+
+        for encode in (msgspec.json.encode, pickle.dumps, msgspec.msgpack.encode):
+            assert failures(encode) == ([0, 1, 1], True)
+        assert failures(lambda one: zlib.compress(msgspec.json.encode(one))) == ([None] * 3, False)

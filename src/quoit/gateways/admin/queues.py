@@ -35,8 +35,14 @@ _BINDING, _CELERY_RESULT = b"_kombu.binding.", b"celery-task-meta-"
 _SEPARATOR = b"\x06\x16"
 _PRIORITIES = range(1, 10)
 """Celery's `priority_steps` can give each a list of its own. Priority 0 uses the queue's name."""
-_CELERY_FAILED = re.compile(rb'^\{"status": ?"FAILURE"|^\x80.{0,20}status\x94\x8c\x07FAILURE', re.S)
-_CELERY_QUEUE = re.compile(rb'"queue": ?"([^"\\]*)"')
+_CELERY_STATUS = re.compile(rb'\{"status": ?"|\x80.{0,20}status\x94\x8c|.{1,3}\xa6status', re.S)
+"""How a result begins in JSON, pickle and msgpack."""
+_CELERY_FAILED = re.compile(rb'(?:%b)(?:FAILURE"|[\x07\xa7]FAILURE)' % _CELERY_STATUS.pattern, re.S)
+_CELERY_QUEUE = re.compile(
+    rb'"queue": ?"([^"\\]*)"|(?:\x8c\x05queue\x94\x8c|\xa5queue\xd9)(.)|\xa5queue([\xa0-\xbf])',
+    re.S,
+)
+"""The queue's name in JSON, or the byte with its length. For short names, msgpack adds 0xA0 to that."""
 _ARQ_RUNNING, _ARQ_RESULT, _ARQ_HEALTH = b"arq:in-progress:", b"arq:result:", b":health-check"
 _ARQ_FAILED = b"\x8c\x01s\x94\x89"
 """The key "s" with the value False, in a pickle of protocol 4 or 5."""
@@ -216,11 +222,14 @@ class _Survey:
         if not keys:
             return  # The results may be kept elsewhere, or not at all.
         heads = await self._ends(keys, first=True)
+        is_known = [bool(_CELERY_STATUS.match(head)) for head in heads if head]
+        self.complete &= all(is_known)
+        if not any(is_known):
+            return
         failed = [key for key, head in zip(keys, heads, strict=True) if _CELERY_FAILED.match(head)]
         usual = next(iter(found)) if len(found) == 1 else b"celery"
         counts = Counter(
-            (_CELERY_QUEUE.findall(tail) or [usual])[-1]
-            for tail in await self._ends(failed, first=False)
+            _celery_queue_of(tail) or usual for tail in await self._ends(failed, first=False)
         )
         self.complete &= counts.keys() <= found.keys()
         for name, queue in found.items():
@@ -322,6 +331,16 @@ def _split_binding(binding: bytes) -> tuple[bytes, bytes, bytes] | None:
         routing_key, name = binding.split(b"::")
         return routing_key, b":", name
     return None
+
+
+def _celery_queue_of(tail: bytes) -> bytes | None:
+    """The queue that the end of a result names. The task's arguments come first, and may name others."""
+    if not (found := list(_CELERY_QUEUE.finditer(tail))):
+        return None
+    name, length, short = found[-1].groups()
+    if name is not None:
+        return name
+    return tail[found[-1].end() :][: length[0] if length else short[0] - 0xA0]
 
 
 def _arq_queue_of(tail: bytes) -> bytes | None:
