@@ -388,3 +388,10 @@ def test_counting_a_hyperloglog_in_a_target_of_redis_is_a_write(old, new, follow
 
     tally, _ = follow(new.url, old.url, count_and_add)
     assert tally.conflicts == 1
+
+
+def test_a_number_after_a_directory_is_not_silently_taken_for_a_new_store(old, tmp_path, capsys):
+    old.play("SELECT 2 | SET a 1")
+    for is_new in (True, False):
+        assert copy(f"{old.url}/2", f"file:{tmp_path}/2?idle_s=1") == 0
+        assert ("?db=2" in capsys.readouterr().err) == is_new

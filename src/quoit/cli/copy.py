@@ -15,6 +15,7 @@ import msgspec
 import typer
 
 from quoit.base.errors import QuoitError
+from quoit.base.slots import DATABASES
 from quoit.cli import shared
 from quoit.cli.credentials import certificate_advice
 from quoit.cli.interruption import interruptible
@@ -120,7 +121,9 @@ def _has_pressed_enter() -> bool:
 def copy(
     context: typer.Context,
     source: Annotated[str, typer.Argument(help="redis://HOST[:PORT], rediss://... or file:DIR.")],
-    target: Annotated[str, typer.Argument(help="The same. With /N, only one database is copied.")],
+    target: Annotated[
+        str, typer.Argument(help="The same. HOST/N or DIR?db=N copies only one database.")
+    ],
     keys: Annotated[
         str | None,
         typer.Option(metavar="PATTERN", help="Only the keys that match, and no libraries."),
@@ -164,6 +167,7 @@ def copy(
         closing(_store(source, "source", json, must_exist=True)) as old,
         closing(_store(target, "target", json, must_exist=check)) as new,
     ):
+        _warn_of_numbered_directory(new, operator)
         tally = move(old, new, options, operator, state, follow=follow, only_check=check)
     _report(tally, json, only_check=check)
 
@@ -188,6 +192,17 @@ def _store(url: str, role: str, as_json: bool, *, must_exist: bool) -> Store:
         # A client would create an empty store there, and --delete would then empty the target.
         fail(shared.NOT_FOUND, "NO_SUCH_STORE", why_no_store(store.directory), as_json=as_json)
     return store
+
+
+def _warn_of_numbered_directory(target: Store, operator: _Operator) -> None:
+    """In `file:./data/2`, the number belongs to the path, although it names a database after a host."""
+    path = Path(target.directory)
+    is_number = path.name in map(str, range(DATABASES))
+    if is_number and target.db is None and not os.path.exists(path / "node.json"):
+        operator.say(
+            f"warning: the target is a new store in the directory {path}. If you mean database "
+            f"{path.name}, write 'file:{path.parent}?db={path.name}'"
+        )
 
 
 @contextmanager
