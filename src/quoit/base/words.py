@@ -2,7 +2,7 @@
 
 from quoit.base.slots import META_SHARD
 
-__all__ = ["count", "shard_text"]
+__all__ = ["url_host", "count", "shard_text"]
 
 
 def count(number: int, noun: str, plural: str = "") -> str:
@@ -13,3 +13,8 @@ def count(number: int, noun: str, plural: str = "") -> str:
 def shard_text(shard: int) -> str:
     """The shard's name in messages. No command shows or takes the number of the meta shard."""
     return "the cluster's record" if shard == META_SHARD else f"shard {shard}"
+
+
+def url_host(host: str) -> str:
+    """`host` for a URL, with brackets around an IPv6 address."""
+    return f"[{host}]" if ":" in host else host

@@ -15,6 +15,7 @@ from http import HTTPStatus
 from typing import Any
 from urllib.parse import quote
 
+from quoit.base.words import url_host
 from quoit.cli.credentials import HOW_TO_TRUST, certificate_advice, known, unverified
 from quoit.cli.password import HOW_TO_GIVE, password_from_environment, user_from_environment
 from quoit.gateways.admin.keys import KEY_HEADER
@@ -75,7 +76,7 @@ def download(admin: str, path: str, body: Any = None, timeout_s: float = 2.0) ->
         # A node that refuses plain requests must not cost the user the password's secrecy.
         probe = _Connection(host, port, timeout_s, None)
         if _exchange(probe, admin, "/livez", None, {})[0] == HTTPStatus.UPGRADE_REQUIRED:
-            raise PermissionError(f"{host}:{port} needs TLS; {HOW_TO_TRUST}")
+            raise PermissionError(f"{url_host(host)}:{port} needs TLS; {HOW_TO_TRUST}")
     status, data = _request(admin, path, body, timeout_s, tls=tls)
     # A request that was refused like this has changed nothing.
     if not tls and here and status in _ASKS_FOR_MORE:
@@ -84,7 +85,7 @@ def download(admin: str, path: str, body: Any = None, timeout_s: float = 2.0) ->
         ):
             status, data = _request(admin, path, body, timeout_s, tls=True)
     if status == HTTPStatus.UPGRADE_REQUIRED:
-        raise PermissionError(f"{host}:{port} needs TLS; {HOW_TO_TRUST}")
+        raise PermissionError(f"{url_host(host)}:{port} needs TLS; {HOW_TO_TRUST}")
     if status == HTTPStatus.UNAUTHORIZED:
         raise PermissionError(f"wrong or missing password for {admin}; {HOW_TO_GIVE}")
     if status >= HTTPStatus.BAD_REQUEST:

@@ -26,8 +26,8 @@ from pathlib import Path
 from typing import Any
 
 from quoit.base.errors import BadRequest
+from quoit.base.words import url_host
 from quoit.cli.admin_client import AdminError, ask, download
-from quoit.cli.banner import url_host
 from quoit.cli.config import ServeConfig, parse_peer, typed
 from quoit.cli.credentials import known
 from quoit.cli.join import check_new

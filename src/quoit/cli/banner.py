@@ -6,13 +6,14 @@ from pathlib import Path
 
 from quoit.base import words
 from quoit.base.version import VERSION
+from quoit.base.words import url_host
 from quoit.cli.config import ServeConfig, is_exposed
 from quoit.cli.securing import Protection, needs_password, plain_is_off, stored_record
 from quoit.gateways.admin.access import is_loopback
 from quoit.quorum.members import quorums
 from quoit.runtime.nodes_file import ClusterView
 
-__all__ = ["banner", "human_bytes", "machine_banner", "url_host"]
+__all__ = ["banner", "human_bytes", "machine_banner"]
 
 LINES_MAX = 14
 WORKERS_SHOWN = 8
@@ -172,11 +173,6 @@ def _next(
 def _block(head: str, rows: list[tuple[str, str]]) -> str:
     width = max(len(name) for name, _ in rows)
     return "\n".join([head, *(f"  {name:<{width}}  {text}" for name, text in rows)])
-
-
-def url_host(host: str) -> str:
-    """`host` for a URL, with brackets around an IPv6 address."""
-    return f"[{host}]" if ":" in host else host
 
 
 def human_bytes(count: int) -> str:

@@ -14,6 +14,7 @@ import redis
 from redis.backoff import NoBackoff
 from redis.retry import Retry
 
+from quoit.base.words import url_host
 from quoit.cli.admin_client import is_here, look_here
 from quoit.cli.credentials import HOW_TO_TRUST, known
 from quoit.cli.password import password_from_environment, user_from_environment
@@ -155,7 +156,7 @@ def _with_tls(url: str) -> tuple[str, bool]:
     if known.authorities():
         return "rediss:" + url.partition(":")[2], True
     if plain:
-        raise PermissionError(f"{host}:{port} needs TLS; {HOW_TO_TRUST}")
+        raise PermissionError(f"{url_host(host)}:{port} needs TLS; {HOW_TO_TRUST}")
     return url, False
 
 

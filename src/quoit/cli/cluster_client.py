@@ -10,6 +10,7 @@ from typing import Annotated, Any
 
 import typer
 
+from quoit.base.words import url_host
 from quoit.cli.admin_client import AdminError, Unanswered, ask, download
 from quoit.cli.credentials import known
 from quoit.cli.password import without_password
@@ -145,7 +146,7 @@ def entries(nodes: Sequence[dict[str, Any]]) -> list[str]:
     found = []
     for one in nodes:
         record = one["record"]
-        host = f"[{record['host']}]" if ":" in record["host"] else record["host"]
+        host = url_host(record["host"])
         if one["connected"] and record["admin_port"]:
             found.append(f"{host}:{record['admin_port']}")
     return found

@@ -19,6 +19,7 @@ import msgspec
 
 from quoit.base.errors import BadRequest
 from quoit.base.limits import REPLICAS_MAX
+from quoit.base.words import url_host
 from quoit.cli.nearest import did_you_mean
 from quoit.cli.serve_config import ServeConfig
 from quoit.detector.settings import DetectorSettings
@@ -302,7 +303,7 @@ def parse_peer(text: str) -> PeerAddress:
 
 def peer_entry(peer: PeerAddress) -> str:
     """`peer` in the format that `parse_peer` reads."""
-    host = f"[{peer.host}]" if ":" in peer.host else peer.host
+    host = url_host(peer.host)
     zone = f"@{peer.zone}" if peer.zone else ""
     return f"{peer.id}={host}:{peer.peer_port}/{peer.resp_port}/{peer.admin_port}{zone}"
 

@@ -5,6 +5,7 @@ from collections.abc import Callable
 from functools import cache
 from typing import Any, NamedTuple, TypeVar
 
+from quoit.base.words import url_host
 from quoit.cli.admin_client import AdminError, ask
 from quoit.cli.cluster_client import as_safe_as, ask_cluster
 
@@ -44,7 +45,7 @@ def with_scheme(admin: str, other: str) -> str:
 
 def admin_of(peer: dict[str, Any], admin: str) -> str:
     """The admin address of a peer in the status of the node at `admin`."""
-    host = f"[{peer['host']}]" if ":" in peer["host"] else peer["host"]
+    host = url_host(peer["host"])
     return with_scheme(admin, f"{host}:{peer['admin_port']}")
 
 

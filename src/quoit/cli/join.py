@@ -16,6 +16,7 @@ import structlog
 
 from quoit.base.errors import BadRequest, QuoitError
 from quoit.base.version import VERSION
+from quoit.base.words import url_host
 from quoit.cli.admin_client import AdminError, ask, fetch_status
 from quoit.cli.config import ServeConfig, parse_peer, peer_entry, secret_of
 from quoit.cli.listening import known_cluster, known_name
@@ -330,7 +331,7 @@ def _return_if_recommissioned(config: ServeConfig, view: ClusterView) -> None:
 
 
 def _admin_of(node: PeerAddress) -> str:
-    host = f"[{node.host}]" if ":" in node.host else node.host
+    host = url_host(node.host)
     return f"{host}:{node.admin_port}"
 
 

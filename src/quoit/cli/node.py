@@ -8,7 +8,7 @@ from urllib.parse import quote
 
 import typer
 
-from quoit.base.words import count
+from quoit.base.words import count, url_host
 from quoit.cli.admin_client import AdminError, ask
 from quoit.cli.cluster_client import (
     DEFAULT,
@@ -49,7 +49,7 @@ def list_nodes(
         rows.append([
             record["name"], record["id"], _state(record), _seen(one), record["zone"] or "-",
             f"{record['weight']:g}", one["replicas"], one["leads"],
-            f"{record['host']}:{record['resp_port']}",
+            f"{url_host(record['host'])}:{record['resp_port']}",
         ])  # fmt: skip
     print("\n".join(aligned("<><<<>>><", rows)))
 
@@ -83,7 +83,7 @@ def info(node: Node, admin: Admin = DEFAULT, json: AsJson = False) -> None:
     print(
         f"  zone      {record['zone'] or record['name'] + ' (its own)'}, weight {record['weight']:g}"
     )
-    host = record["host"]
+    host = url_host(record["host"])
     print(f"  redis     {host}:{record['resp_port']}")
     print(f"  admin     {host}:{record['admin_port']}, peers {host}:{record['peer_port']}")
     print(f"  version   {record['version'] or 'not known yet'}")

@@ -8,7 +8,7 @@ from contextlib import suppress
 from functools import partial
 from typing import Any, NamedTuple
 
-from quoit.base.words import count
+from quoit.base.words import count, url_host
 from quoit.cli.admin_client import AdminError, ask, is_here, look_here
 from quoit.cli.cert import expiry_text
 from quoit.cli.credentials import known
@@ -55,7 +55,7 @@ def _report(admin: str, own: Report, peer: dict[str, Any]) -> Report | None:
         return own
     host = peer["host"]
     is_local = is_here(host) and is_here(admin.rpartition(":")[0].rpartition("/")[2].strip("[]"))
-    address = f"[{host}]" if ":" in host else host
+    address = url_host(host)
     address = f"{'https://' * admin.startswith('https://')}{address}:{peer['admin_port']}"
     with suppress(OSError, ValueError, AdminError):
         # The password goes without TLS only to the machine that the user has named.

@@ -7,7 +7,7 @@ from typing import Annotated, Any
 
 import typer
 
-from quoit.base.words import count
+from quoit.base.words import count, url_host
 from quoit.cli.admin_client import AdminError, ask
 from quoit.cli.cluster_client import size
 from quoit.cli.password import without_password
@@ -412,7 +412,7 @@ def _show(status: dict[str, Any], text: str, warnings: list[str]) -> None:
     names = {peer["id"]: peer["name"] for peer in status["peers"]}
     nodes = Table("node", "state", "redis", "admin", box=None)
     for peer in status["peers"]:
-        host = f"[{peer['host']}]" if ":" in peer["host"] else peer["host"]
+        host = url_host(peer["host"])
         ports = (f"{host}:{peer['resp_port']}", f"{host}:{peer['admin_port']}")
         role = ", observer" if peer.get("observer") else ""
         nodes.add_row(peer["name"], state_of(peer) + role, *ports)

@@ -19,6 +19,7 @@ import redis
 from redis import exceptions
 
 from quoit.base import limits
+from quoit.base.words import url_host
 from quoit.client import place as places
 from quoit.client.nodes import Hosts
 from quoit.client.pool import Pool
@@ -97,9 +98,7 @@ class Store:
         self._hosts: Hosts | None = None
         self.db: int | None = place.options.get("db")
         self.directory = os.path.realpath(place.name) if place.kind == places.DIRECTORY else ""
-        hosts = ",".join(
-            f"[{host}]:{port}" if ":" in host else f"{host}:{port}" for host, port in place.hosts
-        )
+        hosts = ",".join(f"{url_host(host)}:{port}" for host, port in place.hosts)
         scheme = "rediss" if place.tls else "redis"
         self.name = f"file:{self.directory}" if self.directory else f"{scheme}://{hosts}"
         self.is_quoit = self.is_replica = self.has_expire_times = self.has_field_expiry = False

@@ -3,7 +3,7 @@
 import msgspec
 import pytest
 
-from quoit.cli import status
+from quoit.cli import node, status
 from tests.unit.cluster.large import large_member
 
 
@@ -26,3 +26,17 @@ def test_long_names_and_addresses_are_not_cut(capsys, monkeypatch, is_terminal):
 
 def test_an_ipv6_address_has_brackets(capsys):
     assert "[fd00::1]:7379  [fd00::1]:7400" in shown(capsys, host="fd00::1")
+
+
+def test_quoit_node_also_puts_an_ipv6_address_in_brackets(capsys, monkeypatch):
+    record = {
+        "name": "n1", "id": 1, "state": "live", "zone": "", "weight": 1, "since_ms": 0, "version": "",
+        "host": "fd00::1", "resp_port": 7379, "admin_port": 7400, "peer_port": 7401,
+    }  # fmt: skip
+    one = {"record": record, "connected": True, "seen": "live", "replicas": 1, "leads": 1}
+    answers = iter([[one], one])
+    monkeypatch.setattr(node, "ask_cluster", lambda *_, **__: next(answers))
+    node.list_nodes()
+    node.info("n1")
+    text = capsys.readouterr().out
+    assert text.count("[fd00::1]:") == text.count("fd00") == 4

@@ -16,6 +16,7 @@ from sqlalchemy import exc, inspect, pool
 from sqlalchemy.dialects.sqlite.pysqlite import SQLiteDialect_pysqlite
 from sqlalchemy.engine import URL, Connection
 
+from quoit.base.words import url_host
 from quoit.client.place import absolute
 from quoit.client.sql import dbapi
 from quoit.client.sql.login import with_login
@@ -140,7 +141,7 @@ def _begin(connection: Any, mode: str) -> None:
 
 def _cluster(url: URL) -> str:
     port = f":{url.port}" if url.port else ""
-    hosts = [f"[{host}]" if ":" in host else host for host in str(url.host).split(",")]
+    hosts = [url_host(host) for host in str(url.host).split(",")]
     login = ""
     if url.username or url.password:
         login = f"{quote(url.username or '', safe='')}:{quote(url.password or '', safe='')}@"

@@ -5,6 +5,7 @@ from typing import Any
 import msgspec
 from aiohttp import web
 
+from quoit.base.words import url_host
 from quoit.gateways.admin.browsers import is_browser, is_console
 from quoit.node.config import PeerAddress
 
@@ -42,7 +43,7 @@ def not_leader(shard: str, leader: PeerAddress | None) -> web.Response:
     request at the address in the field `admin`, or here if there is no leader now."""
     if leader is None:
         return error(503, "NO_LEADER", f"{shard} has no leader now; try again")
-    host = f"[{leader.host}]" if ":" in leader.host else leader.host
+    host = url_host(leader.host)
     return error(
         421, "NOT_LEADER", f"{leader.name} leads {shard}; send the request there",
         leader=leader.id, admin=f"{host}:{leader.admin_port}",

@@ -18,6 +18,7 @@ from typing import Any, Protocol
 import msgspec
 from aiohttp import web
 
+from quoit.base.words import url_host
 from quoit.cluster.changes import AddToken, Join, Plain, SetNode, SetSettings, SetState
 from quoit.cluster.member import Member
 from quoit.cluster.naming import number_of
@@ -292,7 +293,7 @@ class NodeRoutes:
                 token = f"{secrets.token_urlsafe(16)}.{fingerprint}"
                 if self.host.options.secured:
                     own = self.host.options.node.own
-                    join = f"[{own.host}]" if ":" in own.host else own.host
+                    join = url_host(own.host)
                     join += f":{own.admin_port}"
             until_ms = self.host.member.clock.wall_ms() + body.minutes * 60_000
             digest = hashlib.sha256(token.encode()).hexdigest()

@@ -9,6 +9,7 @@ from functools import partial
 
 import msgspec
 
+from quoit.base.words import url_host
 from quoit.cluster.changes import SetState
 from quoit.cluster.fields import unfit_node
 from quoit.cluster.member import Member
@@ -38,7 +39,7 @@ def _step(member: Member, old: NodeRecord, to: str, state: ClusterState) -> SetS
         # Another request was faster. Calling the node dead would take it back.
         return SetState(old.id, REMOVED)
     if old.id == member.config.node_id or old.id in member.links.connected:
-        text = f"{old.name} still runs at {old.host}:{old.peer_port}; nothing was changed"
+        text = f"{old.name} still runs at {url_host(old.host)}:{old.peer_port}; nothing was changed"
         raise Wrong(error(503, "NOT_YET", text))
     check_remove(member, state, msgspec.structs.replace(old, state=DEAD))
     return SetState(old.id, to)

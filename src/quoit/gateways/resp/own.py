@@ -3,6 +3,7 @@
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
+from quoit.base.words import url_host
 from quoit.data.errors import CommandError
 from quoit.data.table import COMMANDS, Spec
 from quoit.wire import resp
@@ -108,6 +109,6 @@ def address(transport: Any, which: str) -> str:
     ):  # uvloop asks the closed socket if the client had gone before it was accepted.
         info = None
     if isinstance(info, tuple) and len(info) >= 2:
-        host = f"[{info[0]}]" if ":" in str(info[0]) else str(info[0])
+        host = url_host(str(info[0]))
         return f"{host}:{info[1]}"
     return ":0"
