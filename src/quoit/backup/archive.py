@@ -179,8 +179,13 @@ class Archive:
         plain = msgspec.msgpack.encode(value)
         data = self._packed(name, plain)
         if not self.place.create(name, data):
-            data = self._read(name)
-            if self._unpacked(name, data) != plain:
+            try:
+                data = self._read(name)
+                found = self._unpacked(name, data)
+            except Damaged as error:
+                # If an interrupted run has left it, `verify` does not read it, but every run meets it again.
+                raise type(error)(f"{error}; if that lasts, delete it, and try again") from error
+            if found != plain:
                 raise Conflict(OTHER_STORE)
         return Stored(name, len(data), sha256(data).digest())
 

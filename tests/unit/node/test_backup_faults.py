@@ -9,10 +9,11 @@ import redis
 
 from quoit.backup.archive import Archive
 from quoit.backup.create import create
-from quoit.backup.errors import BackupError, Unavailable
+from quoit.backup.errors import BackupError, Damaged, Unavailable
 from quoit.backup.place import open_place
 from quoit.backup.restore import restore
 from quoit.backup.source import Source
+from quoit.backup.verify import survey
 from quoit.cli import backup
 from tests.unit.node.harness import Cluster
 from tests.unit.node.test_history import Through, back_up, restorable, write
@@ -37,6 +38,25 @@ def test_an_unreadable_backup_does_not_open_the_place_to_another_past(tmp_path, 
     with pytest.raises(BackupError, match="--full"):
         back_up(older_copy, Archive(place))
     assert Archive(place).moments() == [made.moment]
+
+
+def test_a_run_says_how_to_get_past_a_damaged_object_that_no_backup_names(tmp_path, monkeypatch):
+    """`verify` does not read it, as docs/how-to/back-up-and-restore.md states."""
+    monkeypatch.setattr("quoit.backup.create._OBJECT_BYTES", 1)
+    monkeypatch.setattr("quoit.node.services.history._PART_BYTES", 1)
+    cluster, archive = Cluster(1), Archive(open_place(str(tmp_path)))
+    back_up(cluster, archive)
+    named = set(tmp_path.glob("0/log-*"))
+    write(cluster, "new")
+    archive.remove(back_up(cluster, archive).moment)  # An interrupted run leaves the same.
+    left = min(set(tmp_path.glob("0/log-*")) - named)
+    left.write_bytes(b"damage")
+    assert not survey(archive, reads_all=True).problems
+    with pytest.raises(Damaged, match=f"{left.name} is damaged.*delete"):
+        back_up(cluster, archive)
+    left.unlink()
+    made = back_up(cluster, archive)
+    assert [last for _, last in restorable(archive)] == [made.moment]
 
 
 def test_a_failure_after_a_full_backup_says_that_it_is_complete(tmp_path):
