@@ -372,6 +372,14 @@ class Session:
             self.sqlite.execute("PRAGMA writable_schema=reset", can_cache=False)
             self._epoch = snapshot.epoch
 
+    def _hide(self) -> None:
+        """Give up the snapshot. SQLite checks its cached pages only when it takes a read lock, so it must not
+        keep one. It does if it has rolled back by itself while an R*Tree had a node open."""
+        if self.sqlite.txn_state("main"):
+            self.sqlite.execute("BEGIN; ROLLBACK")
+        self._snapshot = None
+        self._file.hide()
+
     def _commit(self, *, with_tasks: bool) -> None:
         """SQLite has ended its transaction. Send what it has committed, if anything."""
         if self._writer is not None:
@@ -384,8 +392,7 @@ class Session:
 
     def _end(self) -> None:
         """Give up the snapshot and the writer's lock."""
-        self._snapshot = None
-        self._file.hide()
+        self._hide()
         if self._writer is not None:
             self.shared.give_back(self._writer)
             self._leave()
@@ -403,8 +410,7 @@ class Session:
         if self.sqlite.in_transaction:
             self.sqlite.set_progress_handler(None)
             self.sqlite.execute("ROLLBACK")
-        self._snapshot = None
-        self._file.hide()
+        self._hide()
 
     def _abort(self, *, give_back: bool = False) -> None:
         """Clean up after a call that has not ended in order. An exception may end this, too."""
