@@ -1,13 +1,15 @@
 """An R*Tree keeps a node open until its transaction ends, which SQLite counts as a running statement."""
 
 import sqlite3
+from contextlib import suppress
 from typing import Any
 
+import apsw
 import pytest
 
 import quoit.sql
 from quoit.client.sql.cache import Conflict
-from tests.sql.conftest import Connect, column
+from tests.sql.conftest import Connect, column, remote_of
 
 SCHEMA = """
 create table t(x unique);
@@ -62,3 +64,23 @@ def test_a_write_after_a_commit_that_lacked_a_page_keeps_the_commits_of_others(
         writer.commit()
     writer.rollback()
     check_next_write(writer, process)
+
+
+def test_closing_an_interrupted_transaction_lets_others_write(
+    writer: quoit.sql.Connection, process: Connect
+) -> None:
+    neighbour = quoit.sql.connect(remote_of(writer).client, "shop", 0, isolation_level=None)
+    writer.interrupt()
+    with suppress(sqlite3.OperationalError):  # SQLite interrupts this, too.
+        writer.rollback()
+    writer.close()
+    process(timeout=0).execute("insert into t values (1)")
+    neighbour.execute("insert into t values (2)")
+    assert column(neighbour, "select x from places") == []
+
+
+def test_replacing_a_function_raises_the_error_of_apsw(writer: quoit.sql.Connection) -> None:
+    """docs/how-to/sql.md names this difference from sqlite3."""
+    writer.create_function("f", 0, int)
+    with pytest.raises(apsw.BusyError):
+        writer.create_function("f", 0, str)

@@ -138,9 +138,15 @@ class Session:
     def close(self) -> None:
         """Roll back, and close SQLite."""
         with self.turn():
-            if self.in_transaction:
-                self.execute("ROLLBACK")
-            self._call(self._give_back)
+            try:
+                if self.in_transaction:
+                    self.execute("ROLLBACK")
+                self._call(self._give_back)
+            except sqlite3.OperationalError as error:
+                # While an R*Tree has a node open, `interrupt` ends every later statement, even ROLLBACK.
+                if getattr(error, "sqlite_errorcode", None) != apsw.SQLITE_INTERRUPT:
+                    raise
+                self._stop_writing()
             self.sqlite.close()
 
     def _call(self, work: Callable[[], _T]) -> _T:
@@ -393,6 +399,9 @@ class Session:
     def _end(self) -> None:
         """Give up the snapshot and the writer's lock."""
         self._hide()
+        self._stop_writing()
+
+    def _stop_writing(self) -> None:
         if self._writer is not None:
             self.shared.give_back(self._writer)
             self._leave()
