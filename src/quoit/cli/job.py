@@ -180,6 +180,7 @@ def follow_about(admin: str, node: int, as_json: bool, others: list[str], earlie
     `others` are the addresses to ask when nobody answers at `admin` any more. The failure of a job up to the
     number `earlier` does not count, because the cluster has changed since."""
     followed = 0
+    shards: list[int] = []
     deadline = time.monotonic() + _BEGIN_S
     waiting = Waiting(as_json)
 
@@ -209,6 +210,9 @@ def follow_about(admin: str, node: int, as_json: bool, others: list[str], earlie
             waiting.progress()
         elif failed:
             fail(FAILED, "JOB_FAILED", jobs[-1]["reason"], "quoit job show", as_json=as_json)
+        elif (latest := _shard_ids(admin, as_json, others)) != shards:
+            # Many splits can come before the removal, and each one is progress.
+            shards, deadline = latest, time.monotonic() + _BEGIN_S
         elif time.monotonic() > deadline:
             why = "; ".join(_reasons(admin, as_json, others)) or "no job has begun"
             then = "the cluster goes on trying"
@@ -226,7 +230,8 @@ def _reasons(admin: str, as_json: bool, others: list[str]) -> list[str]:
     """What the cluster waits for while no job runs."""
     plan = ask_cluster(admin, "/v1/ring/plan", as_json=as_json, others=others)
     # Nodes of the previous release do not say it.
-    return [*filter(None, [plan["undecided"]]), *plan.get("waits_for", [])]
+    reasons = [plan["undecided"], *plan.get("waits_for", [])]
+    return list(dict.fromkeys(filter(None, reasons)))
 
 
 def _left(node: dict[str, Any], as_json: bool) -> None:

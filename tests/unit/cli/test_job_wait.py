@@ -1,4 +1,4 @@
-"""`quoit job wait` waits for the splits that come before a job."""
+"""What `quoit job wait` and `quoit node decommission` wait for while no job runs."""
 
 import re
 
@@ -9,6 +9,7 @@ from quoit.cli.admin_client import ask
 from quoit.cli.main import dispatch
 from tests.unit.cli.served import Served
 from tests.unit.cli.test_ring_plan import Quoit, quoit, served
+from tests.unit.node.harness import Client
 
 __all__ = ["quoit", "served"]
 
@@ -88,3 +89,34 @@ def test_waiting_gives_up_if_a_removed_replica_is_slowly_replaced_by_hand(
     ask(served.admins[served.leader(0)], "/v1/shards/0/operations", request)
     monkeypatch.setattr(job, "_BEGIN_S", 8.0)
     assert dispatch(["job", "wait", "--admin", served.admins[1]]) == 1
+
+
+def begin_slow_splits(served: Served, quoit: Quoit) -> None:
+    """Let the shards split several times. Each split waits three seconds for one node."""
+    client = Client(served.cluster, 1)
+    for number in range(200):
+        client.send("SET", f"key{number}", "x" * 1000)
+    served.sleep(12)
+    served.cluster.still = {min({1, 2, 3} - {served.leader(0), served.leader(1)})}
+    quoit("settings split_bytes 40000")
+    served.sleep(0.5)
+
+
+def test_a_decommission_waits_while_one_split_follows_another(
+    served: Served, quoit: Quoit, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(job, "_BEGIN_S", 6.0)
+    begin_slow_splits(served, quoit)
+    assert "n5 is removed" in quoit("node decommission n5")
+
+
+def test_a_decommission_that_gives_up_on_one_split_says_why_once(
+    served: Served,
+    quoit: Quoit,
+    monkeypatch: pytest.MonkeyPatch,
+    capsys: pytest.CaptureFixture[str],
+) -> None:
+    monkeypatch.setattr(job, "_BEGIN_S", 1.0)
+    begin_slow_splits(served, quoit)
+    assert dispatch(["node", "decommission", "n5", "--admin", served.admins[1]]) == 1
+    assert capsys.readouterr().err.count("while a shard is being split") == 1

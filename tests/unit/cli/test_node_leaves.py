@@ -152,6 +152,8 @@ def test_a_decommission_says_why_it_waits(
             return [{**node, "record": gone}]
         if path == "/v1/ring/plan":
             return {"undecided": "", "waits_for": ["node 3 has not confirmed yet"]}
+        if path == "/v1/ring":
+            return {"shards": [{"id": 0}]}
         return [job] if path == "/v1/jobs" else jobs.pop(0)
 
     def sleep(seconds: float) -> None:
