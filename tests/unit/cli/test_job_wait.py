@@ -120,3 +120,22 @@ def test_a_decommission_that_gives_up_on_one_split_says_why_once(
     begin_slow_splits(served, quoit)
     assert dispatch(["node", "decommission", "n5", "--admin", served.admins[1]]) == 1
     assert capsys.readouterr().err.count("while a shard is being split") == 1
+
+
+def test_no_removed_replica_is_restored_while_the_newest_job_is_a_cancelled_one(
+    served: Served, quoit: Quoit
+) -> None:
+    """This limit is documented."""
+    served.cluster.still = {4, 5}
+    quoit("settings split off", "settings rebalance on")
+    served.sleep(1)
+    quoit("job cancel")
+    served.cluster.still = set()
+    served.sleep(10)
+    assert "nothing to move" in quoit("ring apply")
+    quoit(f"shard remove-replica 0 {min(served.voters(0) - {served.leader(0)})}")
+    served.sleep(10)
+    quoit("job wait", "status --check")
+    assert len(served.voters(0)) == 2
+    quoit("ring apply")
+    assert len(served.voters(0)) == 3
