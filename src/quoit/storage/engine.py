@@ -321,8 +321,9 @@ class RocksEngine:
             self._db.flush(True)
         except Exception as error:
             raise _translated(error, "a flush failed") from error
-        self._flushed = written
-        self._deleted_before = deleted
+        # A compaction's thread may have finished a later flush meanwhile.
+        self._flushed = max(self._flushed, written)
+        self._deleted_before = max(self._deleted_before, deleted)
         self._look_ahead()
 
     def _look_ahead(self) -> None:
@@ -391,7 +392,7 @@ class RocksEngine:
 
     def compact(self) -> None:
         """See Engine. RocksDB first writes what is left of some tables and then removes the old ones. So on a
-        disk with little space, this does nothing if the tables are too large."""
+        disk with little space, this does nothing if the tables are too large, or if a flush has to wait."""
         try:
             if self._crowded:
                 self._merge_new()
@@ -426,8 +427,25 @@ class RocksEngine:
         """The first key of each new table."""
         return [table["start_key"] for table in self._db.live_files() if table["level"] == 0]
 
+    def _flush_if_tight(self) -> bool:
+        """Return whether a compaction may follow. RocksDB would begin it with a flush, whether that fits or
+        not. So flush here if the disk has little room. The caller then counts the new table, too."""
+        unflushed = self._unflushed()
+        if unflushed and self._free_bytes() < unflushed + _STEP_BYTES:
+            try:
+                self.flush()
+            except DiskFull:
+                return False
+            except DiskFault:
+                if not self._interrupted:
+                    raise
+                return False
+        return True
+
     def _merge_new(self) -> None:
         """Merge the new tables with the next level. They can only be merged all at once."""
+        if not self._flush_if_tight():
+            return
         free = self._free_bytes()
         new = self._new_starts()
         if new and _fits(self._largest_step(), free):
@@ -436,6 +454,8 @@ class RocksEngine:
             self._db.compact_range(new[0], new[0], options)
 
     def _compact(self, *, erases: bool = False) -> None:
+        if not self._flush_if_tight():
+            return
         free = self._free_bytes()
         scarce = _SCARCE_BYTES + min(_with_margin(self._step), self._reserve_max)
         merges_all = erases or free < scarce or self._has_many_marks()
@@ -470,7 +490,7 @@ class RocksEngine:
         # Ranges that are deleted from now on wait for the next call. Otherwise a client that repeats FLUSHDB
         # would keep this loop going, and each turn may write the data of all other databases again.
         for low, high in reversed(list(self._dropped)):
-            if self._interrupted:
+            if self._interrupted or not self._flush_if_tight():
                 break
             del self._dropped[low, high]
             self._db.compact_range(low, high, options)

@@ -1,8 +1,8 @@
-"""Flushes and compactions count on the same free space. This is a documented limit
+"""Flushes and compactions count on the same free space. Some of these tests pin documented limits
 (docs/explanation/storage-and-damage.md, "A full disk")."""
 
 import os
-from contextlib import closing
+from contextlib import closing, contextmanager
 
 import pytest
 
@@ -16,14 +16,57 @@ def write(engine: RocksEngine, size: int) -> None:
     engine.write([([], {b"m%d" % key: os.urandom(100_000) for key in range(size // 100_000)})])
 
 
-def test_a_compaction_writes_what_a_flush_had_no_room_for(tmp_path):
-    with closing(RocksEngine(str(tmp_path), lambda: FREE)) as engine:
+@pytest.mark.parametrize("rewrite", [RocksEngine.compact, RocksEngine.erase])
+@pytest.mark.parametrize("old_bytes", [100_000, 1_000_000], ids=["few tables", "crowded"])
+def test_a_compaction_waits_while_a_flush_has_no_room(tmp_path, rewrite, old_bytes):
+    free = FREE
+    with closing(RocksEngine(str(tmp_path), lambda: free)) as engine:
+        engine.write([([], {b"m0": b"old", b"s": os.urandom(old_bytes)})])
+        engine.flush()
+        tables = engine.tables()
+        engine.write([([(b"s", b"t")], {})])
         write(engine, FREE + 1_000_000)
         with pytest.raises(DiskFull):
             engine.flush()
-        assert not engine.tables()
+        rewrite(engine)
+        assert engine.tables() == tables
+        free = 10 * FREE
+        assert engine.wants_compaction
+        rewrite(engine)
+        assert max(last for _, _, last in engine.tables()) < b"s"
+
+
+def test_a_compaction_counts_the_table_that_it_has_to_flush(tmp_path):
+    with closing(RocksEngine(str(tmp_path), lambda: FREE)) as engine:
+        engine.write([([], {b"m1-old": os.urandom(3_000_000)})])
+        engine.flush()
+        write(engine, 3_000_000)
         engine.compact()
-        assert engine.bytes_used() > FREE
+        assert len(engine.new_tables()) == 2, "the disk has no room to merge them"
+
+
+def test_a_compaction_frees_room_if_what_did_not_fit_was_deleted(tmp_path):
+    with closing(RocksEngine(str(tmp_path), lambda: FREE)) as engine:
+        write(engine, 3_000_000)
+        engine.flush()
+        write(engine, FREE + 1_000_000)
+        engine.write([([(b"m", b"n")], {})])
+        engine.compact()
+        assert not engine.tables()
+
+
+def test_a_range_that_is_deleted_during_a_compaction_waits_for_room(tmp_path, monkeypatch):
+    @contextmanager
+    def write_meanwhile(engine):
+        yield
+        engine.write([([(b"m", b"n")], {})])
+        write(engine, FREE + 1_000_000)
+
+    monkeypatch.setattr(RocksEngine, "_small_steps", write_meanwhile)
+    with closing(RocksEngine(str(tmp_path), lambda: FREE)) as engine:
+        engine.compact()
+        assert not engine.tables()
+        assert engine.wants_compaction
 
 
 def test_a_flush_takes_the_room_that_a_compaction_has_counted_on(tmp_path, monkeypatch):
