@@ -85,6 +85,9 @@ _CROWDED = 4
 """New tables are merged early if the disk has less free space than this many times the room for it."""
 _STEP_TABLES = 5
 """How many tables RocksDB compacts at a time on a small disk, besides those of which it needs only a part."""
+_TIGHT_STEP_TABLES = 2
+"""The same if the disk has no room for two steps. RocksDB adds tables to a step until it has exceeded the
+limit, so a step can be twice as large. Smaller steps write more tables twice."""
 _LARGE_STEP_TABLES = 25
 """The same on a large disk. This is RocksDB's default."""
 _PAUSES = 9
@@ -413,15 +416,20 @@ class RocksEngine:
     @contextlib.contextmanager
     def _small_steps(self) -> Iterator[None]:
         """A large disk may be nearly full, too, and `_largest_step` counts on small steps."""
-        self._limit_steps(_STEP_TABLES)
+        step, free = self._largest_step(), self._free_bytes()
+        is_tight = _fits(step, free) and not _fits(2 * step, free)
+        tables = _TIGHT_STEP_TABLES if is_tight else _STEP_TABLES
+        if tables == self._step_tables:
+            yield
+            return
+        self._limit_steps(tables)
         try:
             yield
         finally:
             self._limit_steps(self._step_tables)
 
     def _limit_steps(self, tables: int) -> None:
-        if self._step_tables != _STEP_TABLES:
-            self._set_options(max_compaction_bytes=str(tables * self._table_size))
+        self._set_options(max_compaction_bytes=str(tables * self._table_size))
 
     def _new_starts(self) -> list[bytes]:
         """The first key of each new table."""

@@ -2,6 +2,8 @@
 (docs/explanation/storage-and-damage.md, "A full disk")."""
 
 import os
+import random
+import re
 from contextlib import closing, contextmanager
 
 import pytest
@@ -10,6 +12,7 @@ from quoit.base.errors import DiskFull
 from quoit.storage.engine import RocksEngine
 
 FREE = 5_000_000
+TIGHT = 4_300_000
 
 
 def write(engine: RocksEngine, size: int) -> None:
@@ -85,3 +88,31 @@ def test_a_flush_takes_the_room_that_a_compaction_has_counted_on(tmp_path, monke
         engine.flush()
         engine.compact()
     assert used[0] > FREE
+
+
+def largest_step(place, monkeypatch) -> int:
+    """The most bytes that one step writes when the engine merges a new table with only TIGHT bytes free."""
+    # RocksDB's own compactions stay off, so the tables do not depend on timing.
+    monkeypatch.setattr(RocksEngine, "_hold_back", lambda engine, size: None)
+    draw = random.Random(0).randbytes
+    free = 10 * FREE
+    with closing(RocksEngine(str(place), lambda: free)) as engine:
+        engine.write([([], {b"m" + draw(6): draw(10_000) for _ in range(1_600)})])
+        engine.flush()
+        engine.erase()
+        engine.write([([], {b"m" + draw(6): draw(10_000) for _ in range(50)})])
+        engine.flush()
+        free = TIGHT
+        engine.compact()
+        assert not engine.new_tables()
+    _erased, *steps = re.findall(r'"total_output_size": (\d+)', (place / "LOG").read_text())
+    return max(map(int, steps))
+
+
+def test_a_compaction_takes_steps_that_fit_on_a_tight_disk(tmp_path, monkeypatch):
+    assert largest_step(tmp_path, monkeypatch) < TIGHT
+
+
+def test_an_ordinary_step_can_exceed_the_room_that_the_engine_expects(tmp_path, monkeypatch):
+    monkeypatch.setattr(RocksEngine, "_limit_steps", lambda engine, tables: None)
+    assert largest_step(tmp_path, monkeypatch) > TIGHT
