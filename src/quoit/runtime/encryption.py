@@ -65,6 +65,7 @@ class Encryption:
         self._watch: asyncio.Task[None] | None = None
         self.plain_peers: Callable[[], list[str]] = list
         self.certificates: Certificates | None = None
+        _warn_of_text(options.secret)
         if options.tls is not None:
             from quoit.runtime.certificates import Sources
 
@@ -174,6 +175,7 @@ class Encryption:
             if renewed is not None:
                 self.certificates, self._options.secret = renewed, renewed.sources.secret
                 logger.info("certificates_renewed", expires_s=renewed.expires_s)
+                _warn_of_text(renewed.sources.secret)
             if self.file_expires_s != told_s and self.file_expires_s < time.time():
                 told_s = self.file_expires_s
                 logger.error(
@@ -236,6 +238,18 @@ class Encryption:
             except OSError as error:  # A node must also start on a full disk.
                 logger.warning("not_saved", reason=f"{tls.ca_file}: {error.strerror}")
         return made
+
+
+def _warn_of_text(secret: bytes) -> None:
+    """Warn if one of several secrets looks like a comment, or like the first line of a key in PEM. A node
+    cannot skip that line, because its peers and the programs' `ca.pem` may depend on it."""
+    lines = secrets_in(secret)
+    if len(lines) > 1 and any(line.startswith(b"#") or len(line.split()) > 1 for line in lines):
+        logger.warning(
+            "secret_weak",
+            meaning="each line of the secret gives full access by itself, and one looks like a comment",
+            help="change the secret as if it was stolen; see docs/how-to/encrypt-connections.md",
+        )
 
 
 def _content(path: str, known: bytes) -> bytes:
