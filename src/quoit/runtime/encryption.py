@@ -210,6 +210,11 @@ class Encryption:
         text = pem.read(tls.secret_file).decode("utf-8", "surrogateescape")
         secret = text.replace("\r\n", "\n").strip().encode("utf-8", "surrogateescape")
         if not set(secrets_in(secret)) & set(secrets_in(present.secret)):
+            if len(secrets_in(present.secret)[0].splitlines()) > 1:
+                raise BadRequest(
+                    f"all former lines of {tls.secret_file} are one secret, which can be changed only while "
+                    "all nodes are stopped; put them back before you restart a single node"
+                )
             raise BadRequest(
                 f"{tls.secret_file} has none of the secrets that are in use; keep the old one in a line of "
                 f"its own, and give each line at least {STRONG_SECRET_BYTES} characters"

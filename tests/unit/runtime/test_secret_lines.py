@@ -61,3 +61,18 @@ async def test_a_running_node_warns_of_an_added_comment(tmp_path, warning):
     await until(lambda: len(node.status().authorities) == 3)
     node.stop()
     assert warning.call_args.args == ("secret_weak",)
+
+
+@pytest.mark.parametrize("old", [b"# prod\n" + SECRET, b"s" * 31])
+def test_a_secret_with_a_short_line_stops_counting_beside_a_new_one(old):
+    assert not set(accepted_secrets(old)) & set(accepted_secrets(old + b"\n" + OTHER))
+
+
+@pytest.mark.usefixtures("warning")
+@in_loop
+async def test_a_node_says_that_such_a_secret_cannot_be_changed_while_it_runs(tmp_path):
+    node = started(tmp_path / "secret", b"# prod", SECRET)
+    write(tmp_path / "secret", SECRET, OTHER)
+    await until(lambda: node.status().problem)
+    node.stop()
+    assert "all nodes are stopped" in node.status().problem
