@@ -10,8 +10,8 @@ statement but ROLLBACK raises an error. Otherwise a second COMMIT would report s
 import os
 import sqlite3
 import threading
-from collections.abc import Callable
-from contextlib import AbstractContextManager, suppress
+from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager, contextmanager, suppress
 from functools import partial
 from typing import Any, NamedTuple, TypeVar, cast
 
@@ -375,7 +375,8 @@ class Session:
         self._snapshot = snapshot
         if self._epoch != snapshot.epoch:
             self._file.stale = True
-            self.sqlite.execute("PRAGMA writable_schema=reset", can_cache=False)
+            with _keeping_temporary_changes(self.sqlite):
+                self.sqlite.execute("PRAGMA writable_schema=reset", can_cache=False)
             self._epoch = snapshot.epoch
 
     def _hide(self) -> None:
@@ -444,6 +445,24 @@ class Session:
         self._explicit, self._committing = self.in_transaction, False
         self._abort()
         self.shared = self.shared.in_child()
+
+
+@contextmanager
+def _keeping_temporary_changes(sqlite: apsw.Connection) -> Iterator[None]:
+    """Lets SQLite forget its schemas in a transaction that has already changed temporary objects."""
+    if sqlite.txn_state("temp") != apsw.SQLITE_TXN_WRITE:
+        yield
+        return
+    run = partial(sqlite.execute, can_cache=False)
+    query_only, version = run("PRAGMA query_only; PRAGMA temp.schema_version").get
+    try:
+        # A savepoint makes full-text indexes write what they have only in memory.
+        run("PRAGMA query_only=0; SAVEPOINT quoit_flush; RELEASE quoit_flush")
+        yield
+        # SQLite has also forgotten that a rollback must reload the schemas. This write tells it again.
+        run(f"PRAGMA temp.schema_version={version}")
+    finally:
+        run(f"PRAGMA query_only={query_only}")
 
 
 def _present_columns(cursor: apsw.Cursor, sql: str, bindings: Any) -> Columns:
