@@ -79,6 +79,25 @@ def test_closing_an_interrupted_transaction_lets_others_write(
     assert column(neighbour, "select x from places") == []
 
 
+def test_closing_after_an_interrupt_and_ctrl_c_lets_others_write(
+    writer: quoit.sql.Connection, process: Connect
+) -> None:
+    def stop() -> None:
+        writer.interrupt()
+        raise KeyboardInterrupt
+
+    neighbour = quoit.sql.connect(remote_of(writer).client, "shop", 0, isolation_level=None)
+    writer.create_function("stop", 0, stop)
+    with pytest.raises(KeyboardInterrupt):
+        writer.execute("select stop()")
+    with pytest.raises(sqlite3.OperationalError):
+        writer.commit()
+    writer.close()
+    process(timeout=0).execute("insert into t values (1)")
+    neighbour.execute("insert into t values (2)")
+    assert column(neighbour, "select x from places") == []
+
+
 def test_replacing_a_function_raises_the_error_of_apsw(writer: quoit.sql.Connection) -> None:
     """docs/how-to/sql.md names this difference from sqlite3."""
     writer.create_function("f", 0, int)

@@ -155,7 +155,10 @@ class Session:
             raise sqlite3.ProgrammingError("the connection is in the middle of another statement")
         with turn, self._mutex:
             if self._unfinished:
-                self._abort()
+                try:
+                    self._abort()
+                except apsw.InterruptError as error:
+                    raise error_for(error) from None
             self._explicit, self._committing = self.sqlite.in_transaction, False
             self._unfinished = True
             try:
@@ -168,7 +171,9 @@ class Session:
                 translated = _translated(error, committing=self._committing)
                 if translated is not error:
                     self._committing = isinstance(translated, OutcomeUnknown)
-                self._abort(give_back=_has_answered(error))
+                # If `interrupt` ends the rollback, the next call tries it again.
+                with suppress(apsw.InterruptError):
+                    self._abort(give_back=_has_answered(error))
                 if translated is error:
                     raise
                 # Error pages show the variables of all frames, and redis-py's login has the password in one.
