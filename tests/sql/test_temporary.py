@@ -79,3 +79,15 @@ def test_the_rows_of_a_table_and_the_counters_stay(
     assert column(con, "pragma query_only") == [query_only]
     con.commit()
     assert column(con, "select x from few") == [1, 2]
+
+
+@pytest.mark.parametrize("module", ["fts4", "fts5"])
+def test_a_full_text_index_keeps_the_last_rowid_but_not_the_count(
+    con: quoit.sql.Connection, replace: Replace, module: str
+) -> None:
+    """docs/how-to/sql.md names this difference from sqlite3."""
+    con.execute(f"create virtual table temp.words using {module}(x)")
+    assert con.execute("insert into words values ('a'), ('b'), ('c')").rowcount == 3
+    replace()
+    assert column(con, "select last_insert_rowid()") == [3]
+    assert column(con, "select changes()") != [3]

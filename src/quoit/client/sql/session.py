@@ -460,6 +460,7 @@ def _keeping_temporary_changes(sqlite: apsw.Connection) -> Iterator[None]:
         return
     run = partial(sqlite.execute, can_cache=False)
     query_only, version = run("PRAGMA query_only; PRAGMA temp.schema_version").get
+    rowid = sqlite.last_insert_rowid()
     try:
         # A savepoint makes full-text indexes write what they have only in memory.
         run("PRAGMA query_only=0; SAVEPOINT quoit_flush; RELEASE quoit_flush")
@@ -467,6 +468,7 @@ def _keeping_temporary_changes(sqlite: apsw.Connection) -> Iterator[None]:
         # SQLite has also forgotten that a rollback must reload the schemas. This write tells it again.
         run(f"PRAGMA temp.schema_version={version}")
     finally:
+        sqlite.set_last_insert_rowid(rowid)
         run(f"PRAGMA query_only={query_only}")
 
 
