@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.upgrade.releases import cluster_of
+from tests.upgrade.releases import RELEASED, cluster_of
 
 pytestmark = pytest.mark.slow
 
@@ -37,3 +37,23 @@ def test_a_crowd_copies_from_an_older_leader(old, new):
         reader.send_exec(*(f"LPOS {key} last" for key in KEYS))
     cluster.pass_ms(200)
     assert [reader.replies[1] for reader in readers] == [b"*3\r\n" + b":100\r\n" * 3] * 10
+
+
+def test_mget_reads_again_if_a_leader_refuses_excerpts(old_commit, old, new, monkeypatch):
+    cluster = cluster_of({1: old, 2: new, 3: new}, way_back_us=1 << 50, shards=3)
+    client = cluster.client(2)
+    for shard, key in enumerate(KEYS):
+        cluster.lead(shard + 1, shard)
+        client.ask("SET", key, "v")
+    client.ask("RPUSH", "{b}queue", *JOBS)
+    moments = new.part("node.moment").Moments
+    ask, rounds = moments.ask, []
+
+    def noted(self, requests, then):
+        rounds.append([args[0] for _, _, args in requests])
+        ask(self, requests, then)
+
+    monkeypatch.setattr(moments, "ask", noted)
+    assert client.ask("MGET", "{b}queue", *KEYS) == b"*4\r\n$-1\r\n" + b"$1\r\nv\r\n" * 3
+    again = [b"SHOW"] if RELEASED.index(old_commit) <= RELEASED.index("52d8a66b") else []
+    assert rounds == [[name] * 3 for name in (b"EXCERPTS", *again, b"RECHECK")]

@@ -198,3 +198,8 @@ def test_commands_for_any_type_take_turns(cluster, keys, line):
 def test_keys_that_are_read_as_strings_take_no_turns(cluster, keys):
     """This is a documented limit. Reads of strings should not pay for the queue."""
     assert count_first_copies(cluster, keys, ["GET {}", "TTL {}"]) == 20
+
+
+def test_mget_beside_a_get_copies_without_turns(cluster, keys):
+    """This is a documented limit."""
+    assert count_first_copies(cluster, keys, ["MGET {}", "GET {{{}}}text"]) == 20

@@ -11,6 +11,7 @@ from quoit.node.services.participant import Granted
 from tests.unit.node.harness import Client, Cluster
 from tests.unit.node.held_letters import HeldLetters, HeldReads, another_leaders_shard, key_in
 from tests.unit.node.test_spanning import settled
+from tests.unit.node.test_unneeded_keys import lose
 
 JOBS = [b"job%03d" % number + b"x" * 400 for number in range(30)]
 TOO_MUCH = b"-ERR too much is needed from one shard"
@@ -343,3 +344,19 @@ def test_mget_returns_nil_for_a_collection_of_any_size(cluster, keys, kind):
     values = b"*2\r\n$1\r\na\r\n$-1\r\n"
     assert client.ask("MGET", *keys) == values
     assert client.transact("MGET {} {}".format(*keys), "INCR n") == b"*2\r\n%b:1\r\n" % values
+
+
+@pytest.mark.usefixtures("little_room")
+def test_mget_needs_a_whole_collection_beside_a_get_in_its_shard(cluster, keys):
+    """This is a documented limit."""
+    client = Client(cluster, cluster.follower())
+    client.ask("SADD", keys[1], *JOBS)
+    assert client.transact("MGET {} {}".format(*keys), f"GET {{{keys[1]}}}x").startswith(TOO_MUCH)
+
+
+def test_mget_does_not_return_nil_for_a_lost_key(cluster, keys):
+    client = Client(cluster, cluster.follower())
+    lose(cluster, keys[1])
+    assert client.ask("MGET", *keys).startswith(b"-LOST")
+    assert client.transact("MGET {} {}".format(*keys), "INCR n").startswith(b"-LOST")
+    assert settled(cluster)

@@ -72,3 +72,25 @@ def test_the_estimate_of_a_size_reads_few_large_elements(monkeypatch, length):
     cluster.run()
     assert int(sizes[0]) == pytest.approx(length * 100_000, rel=0.01)
     assert len(reads) == 2 * min(length, 4)  # Each page passes through two views.
+
+
+@pytest.mark.parametrize(("add", "count"), [("ZADD {} 1", "ZCARD"), ("XADD {} * job", "XLEN")])
+def test_the_only_element_of_a_sorted_set_or_stream_is_lent(monkeypatch, add, count):
+    """This is a documented limit."""
+    client, keys = full_queues(monkeypatch, 1)
+    client.ask("DEL", *keys)
+    for key in keys:
+        client.ask(*add.format(key).split(), JOB)
+    for reply in client.ask("MGET", *keys), client.transact(*[f"{count} {key}" for key in keys]):
+        assert reply.startswith(b"-ERR too much is needed from one shard")
+
+
+def test_mget_copies_the_ends_of_a_list():
+    """This is a documented limit."""
+    cluster = Cluster(shards=2)
+    client, queue = Client(cluster, cluster.follower()), key_in(cluster, 0)
+    client.ask("RPUSH", queue, *[JOB] * 5)
+    replies = []
+    cluster.edit = lambda source, target, frame: replies.extend(frame.replies) or frame
+    assert client.ask("MGET", queue, key_in(cluster, 1)) == b"*2\r\n$-1\r\n$-1\r\n"
+    assert sum(reply.count(JOB) for _, reply in replies) == 2
