@@ -25,7 +25,7 @@ directory_server.py  that server; __main__.py is its entry point
 once.py              lets the writes of a task take effect once; changes.py commits in the same way
 once_reads.py        follows the task's connection and its watches
 once_guards.py       refuses what would separate the task's writes from its key
-plain_cache.py       keeps the reads of tasks and consumers out of plain redis-py's cache
+plain_cache.py       keeps the reads of tasks and consumers out of redis-py's cache
 sql/                 SQLite databases in a store
 testing.py           the pytest plugin
 simulated.py         a simulated cluster for tests; simulated_lines.py connects to it

@@ -1,16 +1,14 @@
-"""Keeps the reads of tasks and consumers out of the client-side cache of plain redis-py.
+"""Keeps the reads of tasks and consumers out of redis-py's client-side cache.
 
 A cached value can be older than a WATCH. Releases before 8.2 also keep the stream of changes for ever, and
 some do so with a key that is named in bytes. The commands cannot be changed to avoid the cache, because a
 subclass or wrapper of the client may need their usual form to rename keys. So the cache itself is told to
-refuse them. quoit's own pools do not need this (caching.py).
+refuse them. quoit's own pools (caching.py) need this only for the offset at which a consumer begins.
 """
 
 from collections.abc import Callable
 from contextvars import ContextVar
 from typing import Any
-
-from quoit.client.pool import Pool
 
 __all__ = ["uncached"]
 
@@ -32,7 +30,7 @@ def uncached(client: Any, read: Callable[..., Any], /, *args: Any, **options: An
     threads go on using the cache."""
     pool = getattr(client, "connection_pool", None)
     cache: Any = getattr(pool, "cache", None)
-    if isinstance(pool, Pool) or not hasattr(cache, "is_cachable"):
+    if not hasattr(cache, "is_cachable"):
         return read(*args, **options)
     if not isinstance(cache.is_cachable, _Filter):
         vars(cache)["is_cachable"] = _Filter(cache.is_cachable)  # The class may be frozen.
