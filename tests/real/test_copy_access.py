@@ -67,3 +67,8 @@ def test_a_pattern_beyond_the_rights_is_refused_even_if_no_key_is_hidden(node, o
     address = address_with(node, "~user:[0-9]")
     assert copy(address, old.url, "--keys", "user:?") == 7
     assert copy(address, old.url, "--keys", "user:[0-9]") == 0
+
+
+@pytest.mark.parametrize("rule", ["~user:[0-9a-f]*", "~user:*[0-9a-f]", "~user:[a-z]*"])
+def test_a_rule_for_some_characters_does_not_pass_for_a_star(old, node, rule):
+    assert copy(address_with(node, rule), old.url, "--keys", "user:*") == 7

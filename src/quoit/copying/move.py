@@ -1,7 +1,6 @@
 """The order of the work: check both sides, copy everything, follow the changes, and compare."""
 
 import re
-import secrets
 import time
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, ExitStack, closing, contextmanager
@@ -27,6 +26,8 @@ _ROUND_S = 0.05
 _LIBRARIES_S = 1.0
 _GLOB_TOKEN = re.compile(rb"\[\^?(?:\\.|[^]]-.|[^]])*]?|\\?.", re.DOTALL)
 """A class, an escaped byte or any other byte of a pattern."""
+_FILLERS = [b"7305918264073519", b"qzjxkvwqgzyjxmvk"]
+"""What stands for a `*` in sample names. They share no byte, so a rule that needs one refuses a sample."""
 
 
 class Operator(Protocol):
@@ -176,9 +177,8 @@ def _check_rights(source: Store, pattern: bytes | None) -> None:
 def _samples(pattern: bytes) -> list[bytes]:
     """At most 256 names that match. Each byte that a class or a `?` allows is in one of them."""
     every_byte = [bytes([byte]) for byte in range(256)]
-    filler = secrets.token_hex(8).encode()
     choices = [
-        [filler] if token == b"*" else list(filter(Glob(token).matches, every_byte))
+        _FILLERS if token == b"*" else list(filter(Glob(token).matches, every_byte))
         for token in _GLOB_TOKEN.findall(pattern)
     ]
     count = max(map(len, choices), default=1) if all(choices) else 0
