@@ -395,3 +395,38 @@ def test_a_number_after_a_directory_is_not_silently_taken_for_a_new_store(old, t
     for is_new in (True, False):
         assert copy(f"{old.url}/2", f"file:{tmp_path}/2?idle_s=1") == 0
         assert ("?db=2" in capsys.readouterr().err) == is_new
+
+
+def test_a_hash_is_copied_although_a_field_expires_during_every_read(old, new, monkeypatch):
+    names = [b"%d" % number for number in range(99)]
+    old.call("HSET", "sessions", "lasting", 1)
+    old.all(("HSETEX", "sessions", "EXAT", FAR_S, "FIELDS", 1, name, 1) for name in names)
+    run = Store.run
+
+    def expire_first(store, db, commands):
+        is_asked = store.role == "source" and commands and commands[0][0] == "HPEXPIRETIME"
+        if is_asked and not new.call("EXISTS", "sessions"):
+            old.call("HPEXPIREAT", "sessions", 1, "FIELDS", 1, names.pop())
+        return run(store, db, commands)
+
+    monkeypatch.setattr(Store, "run", expire_first)
+    assert copy(old.url, new.url, "--until-idle", "0") == 0
+    assert snapshot(new) == snapshot(old)
+
+
+def test_a_hash_whose_fields_keep_expiring_in_the_target_needs_replace(
+    old, new, follow, monkeypatch
+):
+    """move-from-redis.md states this limit."""
+    names = [b"%d" % number for number in range(99)]
+    new.all(("HSETEX", "sessions", "EXAT", FAR_S, "FIELDS", 1, name, 1) for name in names)
+    unchanged = guarding._unchanged
+
+    def expire_first(*args):
+        old.call("HPEXPIREAT", "sessions", 1, "FIELDS", 1, names.pop())
+        return unchanged(*args)
+
+    monkeypatch.setattr(guarding, "_unchanged", expire_first)
+    tally, _ = follow(new.url, old.url, lambda: new.call("HSET", "sessions", "late", 1))
+    assert tally.examples == ["'sessions' in database 0: it changes too often in the target"]
+    assert copy(new.url, old.url, "--replace") == 0

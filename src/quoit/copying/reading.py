@@ -55,7 +55,7 @@ def read_small(store: Store, db: int, keys: list[bytes]) -> list[Value | Unread 
         reply = replies[key]
         if _is_whole(reply) and (data := _if_complete(type_, reply[0])) is not None:
             values[key] = _value(type_, data, reply[1:])
-    for key in _add_field_expiry(store, db, values):
+    for key in _add_field_expiry(store, db, values, {}):
         del values[key]
     return [
         None if type_ == b"none" else values.get(key) or Unread()
@@ -65,6 +65,7 @@ def read_small(store: Store, db: int, keys: list[bytes]) -> list[Value | Unread 
 
 def read_large(store: Store, db: int, key: bytes) -> Value | None:
     """The value of one key of any size. Raises Refused if it cannot be read."""
+    earlier_ms: dict[bytes, int] = {}
     for attempt in range(_ATTEMPTS):
         type_ = store.call(db, "TYPE", key)
         if type_ == b"none":
@@ -79,8 +80,9 @@ def read_large(store: Store, db: int, key: bytes) -> Value | None:
             if type_ == b"hash" and not reply[0]:
                 return None  # All fields have expired, and the server has not deleted the key yet.
             value = _value(type_, reply[0], reply[1:])
-            if not _add_field_expiry(store, db, {key: value}):
+            if not _add_field_expiry(store, db, {key: value}, earlier_ms):
                 return value
+            earlier_ms = value.fields_ms
     error = reply[0] if isinstance(reply, list) else reply
     raise Refused(store.says(error if isinstance(error, Exception) else "it changes too often"))
 
@@ -216,8 +218,13 @@ def _consumers(group: dict[bytes, Any]) -> list[bytes]:
     return sorted(listed | {row[1] for row in group[b"pending"]})
 
 
-def _add_field_expiry(store: Store, db: int, values: dict[bytes, Value]) -> set[bytes]:
-    """Fill in when the fields of these hashes expire. Returns the keys that have lost a field meanwhile."""
+def _add_field_expiry(
+    store: Store, db: int, values: dict[bytes, Value], earlier_ms: dict[bytes, int]
+) -> set[bytes]:
+    """Fill in when the fields of these hashes expire. Returns the keys that have lost a field meanwhile.
+
+    A lost field does not count if `earlier_ms` has its time, from the previous read of a single hash. In a
+    large one, some field can expire during every read."""
     if not store.has_field_expiry:
         return set()
     asked = [
@@ -229,10 +236,14 @@ def _add_field_expiry(store: Store, db: int, values: dict[bytes, Value]) -> set[
     commands = [("HPEXPIRETIME", key, "FIELDS", len(names), *names) for key, names in asked]
     changed = set()
     for (key, names), times in zip(asked, store.run(db, commands), strict=True):
-        if not isinstance(times, list) or len(times) != len(names) or _NO_KEY in times:
+        if not isinstance(times, list) or len(times) != len(names):
             changed.add(key)
-        else:
-            values[key].fields_ms.update(
-                (n, ms) for n, ms in zip(names, times, strict=True) if ms > 0
-            )
+            continue
+        for name, ms in zip(names, times, strict=True):
+            if ms > 0:
+                values[key].fields_ms[name] = ms
+            elif ms == _NO_KEY and name in earlier_ms:
+                values[key].fields_ms[name] = earlier_ms[name]
+            elif ms == _NO_KEY:
+                changed.add(key)
     return changed
