@@ -430,3 +430,10 @@ def test_a_hash_whose_fields_keep_expiring_in_the_target_needs_replace(
     tally, _ = follow(new.url, old.url, lambda: new.call("HSET", "sessions", "late", 1))
     assert tally.examples == ["'sessions' in database 0: it changes too often in the target"]
     assert copy(new.url, old.url, "--replace") == 0
+
+
+def test_a_database_that_a_store_lacks_is_refused_without_advice_to_repeat(old, new, capsys):
+    for source, target in ((f"{old.url}/16", new.url), (f"{old.url}/0", f"{new.url}&db=16")):
+        assert copy(source, target) == 2
+        text = capsys.readouterr().err
+        assert "has no database 16" in text and "continues" not in text

@@ -144,6 +144,11 @@ class Store:
                 f"{self.name} is in cluster mode and has only some of the keys; for quoit, name the "
                 "ordinary port. Redis Cluster is not supported"
             )
+        if self.db and not self.has_database(self.db):
+            raise Unsuitable(
+                f"{self.name} has no database {self.db}; nothing was copied. Correct the number in the "
+                f"{self.role}'s address"
+            )
         self.is_quoit = info.get("server_name") == "quoit"
         self._identify(info)
         self.run_id = _run_id(info)
