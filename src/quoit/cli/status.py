@@ -416,8 +416,9 @@ def _show(status: dict[str, Any], text: str, warnings: list[str]) -> None:
         ports = (f"{host}:{peer['resp_port']}", f"{host}:{peer['admin_port']}")
         role = ", observer" if peer.get("observer") else ""
         nodes.add_row(peer["name"], state_of(peer) + role, *ports)
-    # People copy these addresses, so only the terminal may wrap them.
-    Console(markup=False, emoji=False, width=_UNLIMITED, height=_UNLIMITED).print(nodes)
+    # People copy addresses and would misread half a number, so only the terminal may wrap a row.
+    wide = Console(markup=False, emoji=False, width=_UNLIMITED, height=_UNLIMITED)
+    wide.print(nodes)
     shards = Table(
         "shard", "slots", "leader", "voters", "learners", "term", "applied", "keys", box=None
     )
@@ -432,9 +433,7 @@ def _show(status: dict[str, Any], text: str, warnings: list[str]) -> None:
             " ".join(names.get(node, str(node)) for node in shard["learners"]) or "-",
             term, applied, keys,
         )  # fmt: skip
-    for column in shards.columns:
-        column.overflow = "fold"
-    console.print(shards)
+    wide.print(shards)
 
 
 def _progress(shard: dict[str, Any]) -> tuple[str, str, str]:

@@ -40,3 +40,11 @@ def test_quoit_node_also_puts_an_ipv6_address_in_brackets(capsys, monkeypatch):
     node.info("n1")
     text = capsys.readouterr().out
     assert text.count("[fd00::1]:") == text.count("fd00") == 4
+
+
+def test_long_names_do_not_break_a_row_of_shards_in_two(capsys, monkeypatch):
+    """The slots 8192-16383 would read as 8192-1638."""
+    monkeypatch.setenv("COLUMNS", "70")
+    name = "ip-10-0-12-131.ec2.internal"
+    rows = [line.split()[:4] for line in shown(capsys, name=name).splitlines()]
+    assert any(row[:2] == ["1", "8192-16383"] and name in row for row in rows)
