@@ -135,3 +135,30 @@ def test_failures_of_celery_count_for_their_queue_or_are_unknown_in_any_format(t
         for encode in (msgspec.json.encode, pickle.dumps, msgspec.msgpack.encode):
             assert failures(encode) == ([0, 1, 1], True)
         assert failures(lambda one: zlib.compress(msgspec.json.encode(one))) == ([None] * 3, False)
+
+
+def test_celery_tasks_count_by_their_routing_key_or_the_figures_are_incomplete(tmp_path):
+    """What a result calls its queue is the routing key, and Celery's JSON escapes all but ASCII."""
+    with Cluster(tmp_path).started(1) as cluster, client_at(port_of(cluster.nodes[0])) as db:
+        browser = Browser(cluster.nodes[0]["admin"])
+
+        def failures():
+            found = browser.get("/v1/queues")
+            return {q["name"]: q["failed"] for q in found["queues"] if q["failed"]}, found[
+                "complete"
+            ]
+
+        routes = {"celery": "celery", "büro": "büro", "media.video": "videos", "feed.#": "feeds"}
+        for key, name in routes.items():
+            db.sadd("_kombu.binding.tasks", f"{key}\x06\x16\x06\x16{name}")
+        db.hset("unacked", "a", '[{"headers":{}},"tasks","feed.import"]')
+        assert failures() == ({}, False)
+        db.delete("unacked")
+        for key, counts in {
+            r"b\u00fcro": {"büro": 1}, "media.video": {"videos": 1}, "feed.import": {}, r"\ud800": {},
+        }.items():  # fmt: skip
+            db.set("celery-task-meta-a", f'{{"status": "FAILURE", "queue": "{key}"}}')
+            assert failures() == (counts, bool(counts))
+        db.sadd("_kombu.binding.tasks", "media.video\x06\x16\x06\x16archive")
+        db.set("celery-task-meta-a", '{"status": "FAILURE", "queue": "media.video"}')
+        assert failures() == ({}, False)

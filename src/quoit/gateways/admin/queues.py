@@ -39,7 +39,7 @@ _CELERY_STATUS = re.compile(rb'\{"status": ?"|\x80.{0,20}status\x94\x8c|.{1,3}\x
 """How a result begins in JSON, pickle and msgpack."""
 _CELERY_FAILED = re.compile(rb'(?:%b)(?:FAILURE"|[\x07\xa7]FAILURE)' % _CELERY_STATUS.pattern, re.S)
 _CELERY_QUEUE = re.compile(
-    rb'"queue": ?"([^"\\]*)"|(?:\x8c\x05queue\x94\x8c|\xa5queue\xd9)(.)|\xa5queue([\xa0-\xbf])',
+    rb'"queue": ?("(?:[^"\\]|\\.)*")|(?:\x8c\x05queue\x94\x8c|\xa5queue\xd9)(.)|\xa5queue([\xa0-\xbf])',
     re.S,
 )
 """The queue's name in JSON, or the byte with its length. For short names, msgpack adds 0xA0 to that."""
@@ -171,6 +171,7 @@ class _Survey:
 
     async def celery(self) -> list[Queue]:
         routes: dict[tuple[bytes, bytes], bytes] = {}
+        by_key: dict[bytes, bytes] = {}
         separators: dict[bytes, set[bytes]] = {}
         for exchange in sorted({b"celery", *self._after(_BINDING, _QUEUES_MAX)}):
             if exchange.endswith(b".pidbox") or exchange == b"celeryev":
@@ -182,6 +183,7 @@ class _Survey:
                 routing_key, separator, name = parts
                 separators.setdefault(name, set()).add(separator)
                 routes[exchange, routing_key] = routes[b"", name] = name
+                by_key[routing_key] = name if by_key.get(routing_key, name) == name else b""
         found = {}
         for name in self._first(sorted(set(routes.values())), _QUEUES_MAX):
             lists = [b"%b%b%d" % (name, sep, n) for sep in separators[name] for n in _PRIORITIES]
@@ -190,7 +192,7 @@ class _Survey:
             found[name] = Queue("celery", shown(name), shown(name), waiting)
         if found:
             await self._celery_fetched(found, routes)
-            await self._celery_failed(found)
+            await self._celery_failed(found, by_key)
         return list(found.values())
 
     async def _celery_fetched(
@@ -214,10 +216,13 @@ class _Survey:
                 continue
             is_later = (_time_s(message.headers.eta or "") or 0) > self._now_s
             counts[routes.get((exchange.encode(), key.encode())), is_later] += 1
+        self.complete &= all(name in found for name, _ in counts)
         for name, queue in found.items():
             queue.running, queue.scheduled = counts[name, False], counts[name, True]
 
-    async def _celery_failed(self, found: dict[bytes, Queue]) -> None:
+    async def _celery_failed(self, found: dict[bytes, Queue], by_key: dict[bytes, bytes]) -> None:
+        """What a result calls its queue is the routing key. `by_key` has the queue of each routing key,
+        or an empty name if several queues share it."""
         keys = [_CELERY_RESULT + rest for rest in self._after(_CELERY_RESULT, _JOBS_MAX)]
         if not keys:
             return  # The results may be kept elsewhere, or not at all.
@@ -228,8 +233,9 @@ class _Survey:
             return
         failed = [key for key, head in zip(keys, heads, strict=True) if _CELERY_FAILED.match(head)]
         usual = next(iter(found)) if len(found) == 1 else b"celery"
+        named = map(_celery_queue_of, await self._ends(failed, first=False))
         counts = Counter(
-            _celery_queue_of(tail) or usual for tail in await self._ends(failed, first=False)
+            (key if key in found else by_key.get(key)) if key else usual for key in named
         )
         self.complete &= counts.keys() <= found.keys()
         for name, queue in found.items():
@@ -339,7 +345,10 @@ def _celery_queue_of(tail: bytes) -> bytes | None:
         return None
     name, length, short = found[-1].groups()
     if name is not None:
-        return name
+        try:
+            return msgspec.json.decode(name, type=str).encode()
+        except (msgspec.MsgspecError, ValueError):
+            return name
     return tail[found[-1].end() :][: length[0] if length else short[0] - 0xA0]
 
 
