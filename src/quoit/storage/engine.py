@@ -316,6 +316,11 @@ class RocksEngine:
 
     def flush(self) -> None:
         """See Engine."""
+        self._flush_memtables()
+
+    def _flush_memtables(self) -> None:
+        """The part of a flush that a compaction's thread may run, too. What runtime/spares.py adds to `flush`
+        must stay in one thread."""
         written, deleted = self._written, self._deleted
         free, unflushed = self._free_bytes(), self._unflushed()
         if free < unflushed + unflushed // 8 + _FILES_BYTES and not self._has_room_for_all(free):
@@ -441,7 +446,7 @@ class RocksEngine:
         unflushed = self._unflushed()
         if unflushed and self._free_bytes() < unflushed + _STEP_BYTES:
             try:
-                self.flush()
+                self._flush_memtables()
             except DiskFull:
                 return False
             except DiskFault:
