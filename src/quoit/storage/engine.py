@@ -85,9 +85,10 @@ _CROWDED = 4
 """New tables are merged early if the disk has less free space than this many times the room for it."""
 _STEP_TABLES = 5
 """How many tables RocksDB compacts at a time on a small disk, besides those of which it needs only a part."""
-_TIGHT_STEP_TABLES = 2
+_TIGHT_STEP_TABLES = 0
 """The same if the disk has no room for two steps. RocksDB adds tables to a step until it has exceeded the
-limit, so a step can be twice as large. Smaller steps write more tables twice."""
+limit, so each step then merges one table into the next level. A second one could be far away, and the step
+would include all tables of the next level between the two. Such steps leave more small tables."""
 _LARGE_STEP_TABLES = 25
 """The same on a large disk. This is RocksDB's default."""
 _PAUSES = 9
@@ -434,7 +435,8 @@ class RocksEngine:
             self._limit_steps(self._step_tables)
 
     def _limit_steps(self, tables: int) -> None:
-        self._set_options(max_compaction_bytes=str(tables * self._table_size))
+        # To RocksDB, 0 stands for its default.
+        self._set_options(max_compaction_bytes=str(max(1, tables * self._table_size)))
 
     def _new_starts(self) -> list[bytes]:
         """The first key of each new table."""

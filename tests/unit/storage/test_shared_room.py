@@ -116,3 +116,29 @@ def test_a_compaction_takes_steps_that_fit_on_a_tight_disk(tmp_path, monkeypatch
 def test_an_ordinary_step_can_exceed_the_room_that_the_engine_expects(tmp_path, monkeypatch):
     monkeypatch.setattr(RocksEngine, "_limit_steps", lambda engine, tables: None)
     assert largest_step(tmp_path, monkeypatch) > TIGHT
+
+
+def largest_step_of_a_queue(place, monkeypatch, left: int) -> int:
+    """The most bytes that one step writes with `left` bytes free, after both ends of 16 MB have changed."""
+    monkeypatch.setattr(RocksEngine, "_hold_back", lambda engine, size: None)
+    draw = random.Random(0).randbytes
+    free = 10 * FREE
+    with closing(RocksEngine(str(place), lambda: free)) as engine:
+        engine.write([([], {b"m%04d" % key: draw(10_000) for key in range(1_600)})])
+        engine.flush()
+        engine.erase()
+        engine.write([([], {b"m0000": None, b"m1599": b"new"})])
+        engine.flush()
+        free = left
+        engine.compact()
+        assert not engine.new_tables()
+    _erased, *steps = re.findall(r'"total_output_size": (\d+)', (place / "LOG").read_text())
+    return max(map(int, steps))
+
+
+def test_a_step_on_a_tight_disk_leaves_out_the_tables_between_two_changes(tmp_path, monkeypatch):
+    assert largest_step_of_a_queue(tmp_path, monkeypatch, TIGHT) < TIGHT
+
+
+def test_an_ordinary_step_includes_all_tables_between_two_changes(tmp_path, monkeypatch):
+    assert largest_step_of_a_queue(tmp_path, monkeypatch, 3 * TIGHT) > 3 * TIGHT
