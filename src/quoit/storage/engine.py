@@ -27,6 +27,8 @@ begins none that might not fit, and keeps RocksDB from beginning one by itself.
 """
 
 import contextlib
+from bisect import bisect
+from collections import Counter
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
@@ -86,11 +88,13 @@ _CROWDED = 4
 _STEP_TABLES = 5
 """How many tables RocksDB compacts at a time on a small disk, besides those of which it needs only a part."""
 _TIGHT_STEP_TABLES = 0
-"""The same if the disk has no room for two steps. RocksDB adds tables to a step until it has exceeded the
-limit, so each step then merges one table into the next level. A second one could be far away, and the step
-would include all tables of the next level between the two. Such steps leave more small tables."""
+"""The same if such a step might not fit. RocksDB adds tables to a step until it has exceeded the limit, so
+each step then merges one table into the next level. A second one could be far away, and the step would
+include all tables of the next level between the two. Such steps leave more small tables and messages."""
 _LARGE_STEP_TABLES = 25
 """The same on a large disk. This is RocksDB's default."""
+_JOINED_TABLES = 4
+"""Neighbouring tables are joined if at least this many of them fit into one."""
 _PAUSES = 9
 """After a compaction on a full disk, the next one waits for so many times as long as it took."""
 _DELETION_BYTES = 16
@@ -422,9 +426,7 @@ class RocksEngine:
     @contextlib.contextmanager
     def _small_steps(self) -> Iterator[None]:
         """A large disk may be nearly full, too, and `_largest_step` counts on small steps."""
-        step, free = self._largest_step(), self._free_bytes()
-        is_tight = _fits(step, free) and not _fits(2 * step, free)
-        tables = _TIGHT_STEP_TABLES if is_tight else _STEP_TABLES
+        tables = self._prepare_steps()
         if tables == self._step_tables:
             yield
             return
@@ -434,9 +436,35 @@ class RocksEngine:
         finally:
             self._limit_steps(self._step_tables)
 
+    def _prepare_steps(self) -> int:
+        """Return how many tables a step may take. This may merge the new tables, because their first and last
+        keys do not show where the changes are."""
+        step, free = self._largest_step(), self._free_bytes()
+        if not _fits(step, free) or _fits(2 * step + self._table_bytes(), free):
+            return _STEP_TABLES
+        if not _fits(2 * step, free):
+            return _TIGHT_STEP_TABLES
+        # RocksDB rewrites the last level up to the first table that the same compaction has written. If the
+        # first changes had arrived there already, it would rewrite all unchanged tables behind them.
+        self._merge_new("end_key")
+        worst = 2 * step + _largest_gap(self._db.live_files())
+        return _STEP_TABLES if _fits(worst, self._free_bytes()) else _TIGHT_STEP_TABLES
+
     def _limit_steps(self, tables: int) -> None:
         # To RocksDB, 0 stands for its default.
         self._set_options(max_compaction_bytes=str(max(1, tables * self._table_size)))
+
+    def _join_small_tables(self) -> None:
+        """Steps of one table never join neighbours, so each compaction could leave one more small table."""
+        options: Any = CompactOptions()
+        options.set_exclusive_manual_compaction(False)
+        options.set_bottommost_level_compaction(BottommostLevelCompaction.force())
+        for low, high in _small_neighbours(self._db.live_files(), self._table_size):
+            if self._interrupted or not self._flush_if_tight():
+                return
+            if not _fits(2 * self._largest_step(), self._free_bytes()):
+                return
+            self._db.compact_range(low, high, options)
 
     def _new_starts(self) -> list[bytes]:
         """The first key of each new table."""
@@ -457,12 +485,13 @@ class RocksEngine:
                 return False
         return True
 
-    def _merge_new(self) -> None:
-        """Merge the new tables with the next level. They can only be merged all at once."""
+    def _merge_new(self, edge: str = "start_key") -> None:
+        """Merge the new tables with the next level. They can only be merged all at once. The data at the
+        `edge` of the newest one go on to the last level."""
         if not self._flush_if_tight():
             return
         free = self._free_bytes()
-        new = self._new_starts()
+        new = [table[edge] for table in self._db.live_files() if table["level"] == 0]
         if new and _fits(self._largest_step(), free):
             options: Any = CompactOptions()
             options.set_exclusive_manual_compaction(False)
@@ -502,6 +531,7 @@ class RocksEngine:
             )
             with self._small_steps():
                 self._db.compact_range(None, None, options)
+            self._join_small_tables()
         # Ranges that are deleted from now on wait for the next call. Otherwise a client that repeats FLUSHDB
         # would keep this loop going, and each turn may write the data of all other databases again.
         for low, high in reversed(list(self._dropped)):
@@ -621,6 +651,34 @@ def _unused_behind(key: bytes) -> bytes:
     size = _SLOT_BYTES if key[:1] == b"s" and len(key) > _SLOT_BYTES else 1
     behind = int.from_bytes(min(key, _BEHIND_ALL)[:size], "big") + 1
     return min(behind.to_bytes(size, "big"), _BEHIND_ALL)
+
+
+def _largest_gap(tables: list[dict[str, Any]]) -> int:
+    """The size of the largest run of tables in one level within which no table of a newer level begins or
+    ends. A step with changes on both sides of such a run writes all of it again."""
+    gaps: Counter[tuple[int, int]] = Counter()
+    edges: list[bytes] = []
+    for level in sorted({table["level"] for table in tables}):
+        own = [table for table in tables if table["level"] == level]
+        for table in own:
+            gaps[level, bisect(edges, table["start_key"])] += table["size"]
+        edges = sorted(edges + [table[edge] for table in own for edge in ("start_key", "end_key")])
+    return max(gaps.values(), default=0)
+
+
+def _small_neighbours(tables: list[dict[str, Any]], size: int) -> list[tuple[bytes, bytes]]:
+    """The first and last key of each run of many tables in the last level that fit into `size` bytes."""
+    last = max((table["level"] for table in tables), default=0)
+    runs: list[list[dict[str, Any]]] = []
+    room = 0
+    for table in sorted(tables, key=lambda table: table["start_key"]):
+        if table["level"] == last:
+            if table["size"] > room:
+                runs.append([])
+                room = size
+            runs[-1].append(table)
+            room -= table["size"]
+    return [(run[0]["start_key"], run[-1]["end_key"]) for run in runs if len(run) >= _JOINED_TABLES]
 
 
 def _with_margin(step: int) -> int:

@@ -90,8 +90,8 @@ def test_a_flush_takes_the_room_that_a_compaction_has_counted_on(tmp_path, monke
     assert used[0] > FREE
 
 
-def largest_step(place, monkeypatch) -> int:
-    """The most bytes that one step writes when the engine merges a new table with only TIGHT bytes free."""
+def largest_step(place, monkeypatch, left: int = TIGHT) -> int:
+    """The most bytes that one step writes when the engine merges a new table with only `left` bytes free."""
     # RocksDB's own compactions stay off, so the tables do not depend on timing.
     monkeypatch.setattr(RocksEngine, "_hold_back", lambda engine, size: None)
     draw = random.Random(0).randbytes
@@ -102,7 +102,7 @@ def largest_step(place, monkeypatch) -> int:
         engine.erase()
         engine.write([([], {b"m" + draw(6): draw(10_000) for _ in range(50)})])
         engine.flush()
-        free = TIGHT
+        free = left
         engine.compact()
         assert not engine.new_tables()
     _erased, *steps = re.findall(r'"total_output_size": (\d+)', (place / "LOG").read_text())
@@ -136,9 +136,27 @@ def largest_step_of_a_queue(place, monkeypatch, left: int) -> int:
     return max(map(int, steps))
 
 
-def test_a_step_on_a_tight_disk_leaves_out_the_tables_between_two_changes(tmp_path, monkeypatch):
-    assert largest_step_of_a_queue(tmp_path, monkeypatch, TIGHT) < TIGHT
+@pytest.mark.parametrize("left", [TIGHT, 3 * TIGHT])
+def test_a_step_leaves_out_the_tables_between_two_changes(tmp_path, monkeypatch, left):
+    assert largest_step_of_a_queue(tmp_path, monkeypatch, left) < TIGHT
 
 
-def test_an_ordinary_step_includes_all_tables_between_two_changes(tmp_path, monkeypatch):
-    assert largest_step_of_a_queue(tmp_path, monkeypatch, 3 * TIGHT) > 3 * TIGHT
+def test_rewrites_of_a_queue_do_not_pile_up_small_tables(tmp_path, monkeypatch):
+    monkeypatch.setattr(RocksEngine, "_hold_back", lambda engine, size: None)
+    draw = random.Random(0).randbytes
+    keys = [b"m%04d" % key for key in range(1_620)]
+    with closing(RocksEngine(str(tmp_path), lambda: 3 * TIGHT)) as engine:
+        for first in range(0, 1_600, 400):
+            engine.write([([], {key: draw(10_000) for key in keys[first : first + 400]})])
+            engine.erase()
+        before = len(engine.tables())
+        for turn in range(20):
+            engine.write([([], {keys[turn]: None, keys[1_600 + turn]: b"new"})])
+            engine.compact()
+        assert len(engine.tables()) <= before + 4
+        assert [key for key, _ in engine.scan(b"m", b"n")] == keys[20:]
+
+
+def test_scattered_changes_are_merged_in_ordinary_steps_if_those_fit(tmp_path, monkeypatch):
+    """Steps of one table would add four times as much to `LOG`, which is on the same disk."""
+    assert TIGHT < largest_step(tmp_path, monkeypatch, 4 * TIGHT) < 4 * TIGHT
