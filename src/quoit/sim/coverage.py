@@ -19,7 +19,7 @@ RARE_RUNS = 500
 """In this many runs, rare transitions must happen, too."""
 RARE = (
     "crash commit rename segment", "crash commit allocate segment", "crash commit sync names",
-    "crash snapshot installed", "crash snapshot before reset", "crash snapshot after reset",
+    "crash snapshot installed", "crash snapshot before reset", "crash snapshot after reset", "copies_waited",
 )  # fmt: skip
 
 CORE = (
