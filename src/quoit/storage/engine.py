@@ -27,8 +27,6 @@ begins none that might not fit, and keeps RocksDB from beginning one by itself.
 """
 
 import contextlib
-from bisect import bisect
-from collections import Counter
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
@@ -49,6 +47,7 @@ from rocksdict import Checkpoint as RocksCheckpoint
 
 from quoit.base.errors import DiskFault, DiskFull, EngineDamaged, WorldFault
 from quoit.storage.api import Group, dropped_range
+from quoit.storage.layout import largest_gap, small_neighbours
 
 __all__ = ["RocksEngine"]
 
@@ -93,8 +92,6 @@ each step then merges one table into the next level. A second one could be far a
 include all tables of the next level between the two. Such steps leave more small tables and messages."""
 _LARGE_STEP_TABLES = 25
 """The same on a large disk. This is RocksDB's default."""
-_JOINED_TABLES = 4
-"""Neighbouring tables are joined if at least this many of them fit into one."""
 _PAUSES = 9
 """After a compaction on a full disk, the next one waits for so many times as long as it took."""
 _DELETION_BYTES = 16
@@ -447,7 +444,7 @@ class RocksEngine:
         # RocksDB rewrites the last level up to the first table that the same compaction has written. If the
         # first changes had arrived there already, it would rewrite all unchanged tables behind them.
         self._merge_new("end_key")
-        worst = 2 * step + _largest_gap(self._db.live_files())
+        worst = 2 * step + largest_gap(self._db.live_files())
         return _STEP_TABLES if _fits(worst, self._free_bytes()) else _TIGHT_STEP_TABLES
 
     def _limit_steps(self, tables: int) -> None:
@@ -459,7 +456,7 @@ class RocksEngine:
         options: Any = CompactOptions()
         options.set_exclusive_manual_compaction(False)
         options.set_bottommost_level_compaction(BottommostLevelCompaction.force())
-        for low, high in _small_neighbours(self._db.live_files(), self._table_size):
+        for low, high in small_neighbours(self._db.live_files(), self._table_size):
             if self._interrupted or not self._flush_if_tight():
                 return
             if not _fits(2 * self._largest_step(), self._free_bytes()):
@@ -651,34 +648,6 @@ def _unused_behind(key: bytes) -> bytes:
     size = _SLOT_BYTES if key[:1] == b"s" and len(key) > _SLOT_BYTES else 1
     behind = int.from_bytes(min(key, _BEHIND_ALL)[:size], "big") + 1
     return min(behind.to_bytes(size, "big"), _BEHIND_ALL)
-
-
-def _largest_gap(tables: list[dict[str, Any]]) -> int:
-    """The size of the largest run of tables in one level within which no table of a newer level begins or
-    ends. A step with changes on both sides of such a run writes all of it again."""
-    gaps: Counter[tuple[int, int]] = Counter()
-    edges: list[bytes] = []
-    for level in sorted({table["level"] for table in tables}):
-        own = [table for table in tables if table["level"] == level]
-        for table in own:
-            gaps[level, bisect(edges, table["start_key"])] += table["size"]
-        edges = sorted(edges + [table[edge] for table in own for edge in ("start_key", "end_key")])
-    return max(gaps.values(), default=0)
-
-
-def _small_neighbours(tables: list[dict[str, Any]], size: int) -> list[tuple[bytes, bytes]]:
-    """The first and last key of each run of many tables in the last level that fit into `size` bytes."""
-    last = max((table["level"] for table in tables), default=0)
-    runs: list[list[dict[str, Any]]] = []
-    room = 0
-    for table in sorted(tables, key=lambda table: table["start_key"]):
-        if table["level"] == last:
-            if table["size"] > room:
-                runs.append([])
-                room = size
-            runs[-1].append(table)
-            room -= table["size"]
-    return [(run[0]["start_key"], run[-1]["end_key"]) for run in runs if len(run) >= _JOINED_TABLES]
 
 
 def _with_margin(step: int) -> int:
