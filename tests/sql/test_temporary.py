@@ -1,6 +1,7 @@
 """A transaction that has changed only temporary objects has no snapshot yet. So the driver may have to make
 SQLite read the schema again in the middle of it."""
 
+import sqlite3
 from collections.abc import Callable
 
 import pytest
@@ -91,3 +92,32 @@ def test_a_full_text_index_keeps_the_last_rowid_but_not_the_count(
     replace()
     assert column(con, "select last_insert_rowid()") == [3]
     assert column(con, "select changes()") != [3]
+
+
+@pytest.mark.parametrize("module", ["fts4", "fts5"])
+def test_changes_of_a_full_text_index_can_keep_other_writers_waiting(
+    con: quoit.sql.Connection, url: str, replace: Replace, module: str
+) -> None:
+    """docs/how-to/sql.md states this limit. Setting `changes()` back after the flush counts as a write."""
+    other = quoit.sql.connect(url, "shop", 0, isolation_level=None)
+    con.execute(f"create virtual table temp.words using {module}(x)")
+    con.execute("insert into words values ('a'), ('b')")
+    other.execute("insert into t values (1)")
+    replace()
+    con.execute("insert into words values ('c')")
+    with pytest.raises(sqlite3.OperationalError, match="locked"):
+        other.execute("insert into t values (2)")
+    con.commit()
+    other.execute("insert into t values (3)")
+    assert column(con) == [1, 3]
+
+
+@pytest.mark.parametrize("module", ["fts4", "fts5"])
+def test_a_write_that_flushes_a_full_text_index_stores_the_right_count(
+    con: quoit.sql.Connection, replace: Replace, module: str
+) -> None:
+    con.execute(f"create virtual table temp.words using {module}(x)")
+    con.execute("insert into words values ('a'), ('b')")
+    replace()
+    con.execute("insert into t values (changes())")
+    assert column(con) == [2]
