@@ -357,7 +357,9 @@ def _forget(view: View, args: Any, context: Context) -> bytes:
 
 def _write(view: View, flushed: list[int], items: dict[bytes, bytes | None]) -> None:
     for db in flushed:
-        flush(view, db)
+        # Even the flush of an empty database would write the libraries again.
+        if view.count(db) or not view.is_counted:
+            flush(view, db)
     for physical, raw in items.items():
         view.adopt(physical, raw)
 
