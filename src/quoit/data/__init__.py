@@ -173,7 +173,7 @@ Where it deviates from Redis 7.2, on purpose:
     In a coroutine, `load` raises the error of its reader instead of returning it.
   - An error that a script catches may begin with another position than in Redis, or with none. Errors about
     invalid JSON may name another token. If a script raises an error that ends with `not enough memory`, the
-    client gets the error of the memory limit.
+    client gets the error of the memory limit. A script cannot catch an error with exactly that text.
   - In a script, `pairs(_G)` and `next` miss globals that the script has not used yet, and `next` finds
     nothing in a library such as `redis`. `table.insert` refuses positions below -10,000.
   - If a Lua pattern could take long on a string, a slower search runs that the time limit can stop. So

@@ -143,6 +143,12 @@ local function is_exception(problem)
   return type(problem) == 'userdata' and getmetatable(problem) ~= false
 end
 
+-- Whether a script must not catch an error. Redis has no memory limit, so scripts would take that error for another one.
+-- For example, a pop whose reply does not fit would look as if it had taken nothing.
+local function is_fatal(problem)
+  return problem == 'not enough memory' or is_exception(problem)
+end
+
 local function caught(ok, ...)
   if stopped then
     error('stopped', 0)
@@ -151,7 +157,7 @@ local function caught(ok, ...)
     return true, ...
   end
   local problem = ...
-  if is_exception(problem) then
+  if is_fatal(problem) then
     error(problem, 0)
   end
   check()
@@ -176,7 +182,7 @@ local function handled(handler, ok, ...)
   if ok then
     return true, ...
   end
-  if is_exception((...)) then
+  if is_fatal((...)) then
     error((...), 0)
   end
   return false, (select(2, base.pcall(handler, ...)))
@@ -241,6 +247,8 @@ function base.loadstring(source, name)
   local chunk, problem = compile(given(python.rewritten(source)), name or source)
   if chunk then
     return setfenv(chunk, env)
+  elseif is_fatal(problem) then
+    error(problem, 0)
   end
   return nil, problem
 end
@@ -302,7 +310,7 @@ local function resumed(ok, ...)
   if stopped then
     error('stopped', 0)
   elseif not ok then
-    if is_exception((...)) then
+    if is_fatal((...)) then
       error((...), 0)
     end
     check()
