@@ -1,5 +1,6 @@
 """A consumer begins directly after a client of another node has moved its offset."""
 
+import asyncio
 from typing import Any
 
 import pytest
@@ -47,16 +48,35 @@ def test_a_consumer_with_a_cache_begins_again_without_its_offset(cached: tuple[A
     assert consume(db) == [(b"o:1", True)]
 
 
-def test_a_consumer_with_max_age_can_get_a_committed_change(quoit_cluster: Any) -> None:
-    """This is a documented limit (docs/how-to/react-to-changes.md), and so is the next one."""
+def test_a_consumer_with_max_age_gets_no_committed_change(quoit_cluster: Any) -> None:
     db, other = clients(quoit_cluster, max_age=5)
     commit_another(other)
-    assert consume(db) == [(b"o:2", False)]
-
-
-def test_a_consumer_with_max_age_can_use_a_deleted_offset(quoit_cluster: Any) -> None:
-    db, other = clients(quoit_cluster, max_age=5)
-    other.delete("changes:sum")
     assert consume(db) == []
-    quoit_cluster.run(5)
-    assert consume(db) == [(b"o:1", True)]
+
+
+@pytest.mark.parametrize("is_async", [False, True])
+def test_a_consumer_with_max_age_begins_again_without_its_offset(
+    quoit_cluster: Any, is_async: bool
+) -> None:
+    """If it began at the deleted offset, its first commit would skip the earlier changes for good."""
+
+    async def consume_async() -> list[tuple[bytes, bool]]:
+        follower = quoit_cluster.leader("o:1") % 3 + 1
+        async with quoit_cluster.async_client(follower, max_age=5) as db:
+            changes = quoit.changes(db, "o:*", name="sum", block=False)
+            return [(one.key, await one.commit()) async for one in changes]
+
+    db, other = clients(quoit_cluster, max_age=5)
+    other.set("o:2", 1)
+    other.delete("changes:sum")
+    found = asyncio.run(consume_async()) if is_async else consume(db)
+    assert found == [(b"o:1", True), (b"o:2", True)]
+
+
+def test_a_consumer_with_max_age_can_begin_while_its_node_is_cut_off(quoit_cluster: Any) -> None:
+    db, other = clients(quoit_cluster, max_age=60)
+    quoit_cluster.partition(quoit_cluster.leader("o:1") % 3 + 1)
+    other.set("o:2", 1)
+    other.delete("changes:sum")
+    quoit_cluster.after(8, quoit_cluster.heal)
+    assert next(quoit.changes(db, "o:*", name="sum")).key == b"o:1"

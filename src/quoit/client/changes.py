@@ -151,6 +151,8 @@ class Changes:
     _start    where to go on if the store has no offset. FLUSHDB deletes it, so this follows the offset
     _stored   the offset in the store, as far as this consumer knows
     _after    the ID behind which to read; None if the offset has to be read first
+    _may_lag  whether the client's `max_age` could show an offset from before this consumer. A node's reads
+              are current again once it has answered `+`
     _entries  (ID, fields) that were read and not handed out yet
     _is_raw   whether the client has failed to decode a reply. Each word is then decoded by itself
     _handed   the ID of the latest change that was handed out since the offset was read
@@ -163,13 +165,15 @@ class Changes:
     def __init__(self, db: Any, pattern: bytes, name: str | None, start: str, block: bool) -> None:
         self._db, self._block = db, _BLOCK_MS if block else None
         self._is_async = isinstance(db, redis.asyncio.Redis)
-        number = int(db.connection_pool.connection_kwargs.get("db") or 0)
+        options = db.connection_pool.connection_kwargs
+        number = int(options.get("db") or 0)
         self._stream = b"__keyspace@%d__:%b" % (number, pattern)
         self._key = b"" if name is None else _OFFSETS + name.encode()
         # Unlike `$`, `+` is answered with an ID, so nothing is missed between two reads.
         self._start = "+" if _text(start) == "$" else start
         self._stored: str | None = None
         self._after = None if self._key else self._start
+        self._may_lag = bool(self._key and options.get("max_age"))
         self._entries: deque[tuple[str, dict[str, Any]]] = deque()
         self._is_raw = False
         self._handed: str | None = None
@@ -191,7 +195,9 @@ class Changes:
     def __next__(self) -> Change:
         while True:
             round, after = self._place()
-            if after is None:
+            if self._may_lag:
+                self._note_present(self._read("+"))
+            elif after is None:
                 self._resume(self._read_offset())
             elif not self._entries:
                 was_raw = self._is_raw
@@ -212,7 +218,9 @@ class Changes:
     async def __anext__(self) -> Change:
         while True:
             round, after = self._place()
-            if after is None:
+            if self._may_lag:
+                self._note_present(await self._read("+"))
+            elif after is None:
                 self._resume(await self._db.get(self._key))
             elif not self._entries:
                 was_raw = self._is_raw
@@ -231,6 +239,11 @@ class Changes:
                 await self.commit(found, round, lambda tx: None, ())
 
     # Reading
+
+    def _note_present(self, reply: Any) -> None:
+        """Take the reply to `+`. A blocking read times out while a shard has no leader."""
+        if reply or self._block is None:
+            self._may_lag = False
 
     def _resume(self, stored: str | bytes | None) -> None:
         with self._lock:
