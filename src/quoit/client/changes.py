@@ -19,6 +19,7 @@ import redis.asyncio
 from redis.client import NEVER_DECODE
 
 from quoit.client.errors import ChangesGone
+from quoit.client.kinds import is_word
 from quoit.client.once import Writes, commit_if, commit_if_async
 from quoit.client.plain_cache import uncached
 from quoit.client.versions import AsyncPoolBase, without_decoding
@@ -332,7 +333,7 @@ class Changes:
 
     def _is_offset(self, key: str | bytes) -> bool:
         """Whether this consumer leaves out the changes of `key`, because it is the offset of a consumer."""
-        return bool(self._key) and key[: len(_OFFSETS)] in (_OFFSETS, _OFFSETS.decode())
+        return bool(self._key) and is_word(key[: len(_OFFSETS)], _OFFSETS.decode())
 
     def _lag_ms(self, id: str) -> int:
         """How far the stored offset is behind `id`."""

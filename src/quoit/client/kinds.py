@@ -15,6 +15,7 @@ __all__ = [
     "depth_of",
     "effective_name",
     "is_transaction",
+    "is_word",
     "kind_of",
     "kind_of_pipeline",
     "name_of",
@@ -101,6 +102,11 @@ def _upper(name: Any) -> str:
         name = bytes(name).decode(errors="replace")
     # For a member of an enum, `str` would not return the text that is sent.
     return (name if isinstance(name, str) else str(name)).upper()
+
+
+def is_word(reply: object, *words: str) -> bool:
+    """Whether `reply` is one of these words, decoded or not. Unlike `in`, this works with `python -bb`."""
+    return reply in (map(str.encode, words) if isinstance(reply, bytes) else words)
 
 
 def is_transaction(names: list[Any]) -> bool:

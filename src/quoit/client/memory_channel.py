@@ -10,7 +10,7 @@ from hiredis import PushNotification
 from redis.backoff import NoBackoff
 
 from quoit.client.errors import OutcomeUnknown
-from quoit.client.kinds import HARMLESS, Sent, kind_of, kind_of_pipeline
+from quoit.client.kinds import HARMLESS, Sent, is_word, kind_of, kind_of_pipeline
 from quoit.client.packing import PackedPipeline
 from quoit.client.patience import TIMEOUT_S
 from quoit.client.retries import BROKEN, AsyncSingleAttempt, SingleAttempt
@@ -23,7 +23,7 @@ from quoit.gateways.resp.connection import RespConnection
 
 __all__ = ["LOST", "SILENT", "Channel", "Common", "is_news"]
 
-_NEWS = (b"invalidate", "invalidate", b"tracking-redir-broken", "tracking-redir-broken")
+_NEWS = ("invalidate", "tracking-redir-broken")
 """The first word of the messages of CLIENT TRACKING."""
 _MAYBE = "maybe applied"
 """The beginning of the errors for commands that were run, and whose reply is gone."""
@@ -36,7 +36,7 @@ each reply."""
 
 def is_news(message: PushNotification) -> bool:
     """Whether this is a message of CLIENT TRACKING, which comes between the replies."""
-    return message[0] in _NEWS
+    return is_word(message[0], *_NEWS)
 
 
 def _count_to_fill(writes: list[bytes], room: int) -> int:

@@ -8,6 +8,7 @@ import select
 import socket
 from typing import Any
 
+from quoit.client.kinds import is_word
 from quoit.client.versions import ConnectionBase, cached_command
 
 __all__ = ["NEWS", "NewsReader"]
@@ -34,7 +35,7 @@ class NewsReader(ConnectionBase):
         usual: Any = getattr(parser, "handle_push_response", None)
 
         def handle(message: Any, *args: Any, **options: Any) -> Any:
-            if message[0] in (b"invalidate", "invalidate"):
+            if is_word(message[0], "invalidate"):
                 return parser.invalidation_push_handler_func(message)
             return usual(message, *args, **options)
 

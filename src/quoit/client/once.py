@@ -9,6 +9,7 @@ from typing import Any, overload
 import redis
 import redis.asyncio
 
+from quoit.client.kinds import is_word
 from quoit.client.once_guards import check_finished, check_key, guarded
 from quoit.client.once_reads import Attempts, Reads, Turns
 from quoit.client.plain_cache import uncached
@@ -62,7 +63,7 @@ def once(
 
     With a client for asyncio, await the result. `writes` may then be a coroutine function, or return
     another awaitable."""
-    if not isinstance(id, str | bytes | int) or id in ("", b""):
+    if not isinstance(id, str | bytes | int) or is_word(id, ""):
         raise ValueError(f"the id of a task must be a number or a string that is not empty: {id!r}")
     if not isinstance(keep_s, int) or keep_s < 1:
         raise ValueError("keep_s must be a whole number of seconds, at least 1")

@@ -8,7 +8,7 @@ import sys
 from collections import deque
 from typing import Any
 
-from quoit.client.kinds import ENDINGS, name_of, state_words
+from quoit.client.kinds import ENDINGS, is_word, name_of, state_words
 
 __all__ = ["Selection", "inherit_db", "is_raising", "is_same_db", "may_select"]
 
@@ -78,7 +78,7 @@ class Selection:
         words: tuple[Any, ...] = ()
         while self._sent and len(self._sent) > unread:
             words = self._sent.popleft()
-        if (words or self._queued) and reply in (b"QUEUED", "QUEUED"):
+        if (words or self._queued) and is_word(reply, "QUEUED"):
             self._queued.append(words)
         elif words:
             self._apply(words, reply)
