@@ -116,7 +116,7 @@ class RocksEngine:
     _greatest  the greatest key that was written since the last batch with a record of the node. For an
               earlier process, the greatest key with which one of its new tables begins
     _step_bytes  how much room RocksDB needs to compact small tables, a few at a time
-    _step_tables  how many tables it compacts at a time, except while all of them are merged
+    _step_tables  how many tables it compacts at a time, except within `_steps_of`
     _pause_s  when the next compaction may begin on a full disk
     _postponed  whether one waits for that
     _reserve_max  the most of the disk that is kept free for compactions that keep up with the writes
@@ -420,10 +420,18 @@ class RocksEngine:
         finally:
             self._look_ahead()
 
-    @contextlib.contextmanager
-    def _small_steps(self) -> Iterator[None]:
+    def _small_steps(self) -> contextlib.AbstractContextManager[None]:
         """A large disk may be nearly full, too, and `_largest_step` counts on small steps."""
-        tables = self._prepare_steps()
+        return self._steps_of(self._prepare_steps())
+
+    def _merge(self, low: bytes, high: bytes, options: Any) -> None:
+        """Compact a range. Even for one key, RocksDB may rewrite as many tables as a step can take."""
+        is_tight = self._free_bytes() < 2 * _STEP_BYTES
+        with self._steps_of(_STEP_TABLES if is_tight else self._step_tables):
+            self._db.compact_range(low, high, options)
+
+    @contextlib.contextmanager
+    def _steps_of(self, tables: int) -> Iterator[None]:
         if tables == self._step_tables:
             yield
             return
@@ -461,7 +469,7 @@ class RocksEngine:
                 return
             if not _fits(2 * self._largest_step(), self._free_bytes()):
                 return
-            self._db.compact_range(low, high, options)
+            self._merge(low, high, options)
 
     def _new_starts(self) -> list[bytes]:
         """The first key of each new table."""
@@ -492,7 +500,7 @@ class RocksEngine:
         if new and _fits(self._largest_step(), free):
             options: Any = CompactOptions()
             options.set_exclusive_manual_compaction(False)
-            self._db.compact_range(new[0], new[0], options)
+            self._merge(new[0], new[0], options)
 
     def _compact(self, *, erases: bool = False) -> None:
         if not self._flush_if_tight():
@@ -535,7 +543,7 @@ class RocksEngine:
             if self._interrupted or not self._flush_if_tight():
                 break
             del self._dropped[low, high]
-            self._db.compact_range(low, high, options)
+            self._merge(low, high, options)
         end_s = self._now_s()
         self._pause_s = end_s + _PAUSES * (end_s - start_s)
 

@@ -1,0 +1,89 @@
+"""On a large disk, RocksDB takes steps of 25 tables, for which a nearly full one has no room. These tests
+shrink the tables, so that 64 MiB become 64 KiB."""
+
+import random
+import re
+from contextlib import closing
+
+import pytest
+
+from quoit.storage import engine as module
+from quoit.storage.engine import RocksEngine
+
+TABLE = 64 * 1024
+LEFT = 18 * TABLE
+KEYS = [b"m%04d" % key for key in range(2_400)]
+
+
+class Store:
+    """24 tables in the last level, on a large disk with LEFT free bytes."""
+
+    def __init__(self, place) -> None:
+        self._messages = place / "LOG"
+        self._draw = random.Random(0).randbytes
+        self.free = 1 << 40
+        self.engine = RocksEngine(str(place), lambda: self.free)
+        self.engine._set_options(max_bytes_for_level_base=str(4 * TABLE))
+        self.change(KEYS)
+        self.change(KEYS[:1])
+        self.engine.erase()
+        self._last_table = max(self.engine.levels())
+        self.free = LEFT
+
+    def change(self, keys: list[bytes]) -> None:
+        self.engine.write([([], {key: self._draw(TABLE // 110) for key in keys})])
+        self.engine.flush()
+
+    def largest_step(self) -> int:
+        """Close the engine, and return the most bytes that a step has written since the disk was filled."""
+        self.engine.close()
+        number = int(self._last_table.removesuffix(".sst"))
+        messages = self._messages.read_text().partition(f'"file_number": {number},')[2]
+        _erased, *steps = re.findall(r'"total_output_size": (\d+)', messages)
+        return max(map(int, steps))
+
+
+@pytest.fixture
+def store(tmp_path, monkeypatch):
+    monkeypatch.setattr(module, "_TABLE_BYTES", TABLE)
+    monkeypatch.setattr(module, "_SCARCE_BYTES", 4 * TABLE)
+    # RocksDB's own compactions stay off, so the tables do not depend on timing.
+    monkeypatch.setattr(RocksEngine, "_hold_back", lambda engine, size: None)
+    store = Store(tmp_path)
+    with closing(store.engine):
+        yield store
+
+
+def test_the_merge_before_a_rewrite_fits(store):
+    store.change(KEYS[::50])
+    store.engine.erase()
+    assert store.largest_step() < LEFT
+
+
+def test_an_early_merge_of_new_tables_fits(store):
+    store.change(KEYS[::100] + KEYS[-150:])
+    assert store.engine.wants_compaction
+    store.engine.compact()
+    assert store.largest_step() < LEFT
+
+
+def test_the_merge_of_a_deleted_range_fits(store):
+    store.engine.write([([(KEYS[10], KEYS[20])], {})])
+    store.change(KEYS[::50])
+    store.engine.compact()
+    assert store.largest_step() < LEFT
+
+
+def test_joining_small_tables_fits_after_new_writes(store, monkeypatch):
+    monkeypatch.setattr(module, "small_neighbours", lambda tables, size: [(KEYS[0], KEYS[50])])
+    store.change(KEYS[::50])
+    store.engine._join_small_tables()
+    assert store.largest_step() < LEFT
+
+
+def test_a_step_that_rocksdb_takes_with_its_own_limit_may_not_fit(store):
+    """This pins a documented limit (docs/explanation/storage-and-damage.md, "A full disk")."""
+    store.engine.erase()
+    store.change(KEYS[::50])
+    store.engine._db.compact_range(None, None)
+    assert store.largest_step() > LEFT
