@@ -40,7 +40,8 @@ def node_rows(
     sizes: Mapping[ShardId, int],
 ) -> list[NodeRow]:
     """A row for each node, ordered by id, including those that hold replicas but are not in `nodes`."""
-    exact = Shares.of(nodes, len(shard_map.shards), replication_factor).exact
+    # `nodes` is empty if all remaining nodes are dead or being decommissioned.
+    exact = Shares.of(nodes, len(shard_map.shards), replication_factor).exact if nodes else {}
     known = {node.id: node for node in nodes}
     holding = {node for shard in shard_map.shards for node in shard.replicas}
     rows = []

@@ -65,3 +65,14 @@ def test_a_plan_does_not_pass_for_the_steps_of_a_revert(served: Served, quoit: Q
             break
         served.sleep(0.05)
     assert "job 2 is running, and its steps can differ" in plan
+
+
+def test_the_ring_is_shown_while_the_only_node_is_being_decommissioned(
+    served: Served, quoit: Quoit
+) -> None:
+    quoit("settings replication_factor 1", "node set n5 --weight 0.001", "node remove n4")
+    quoit("node decommission n2", "node decommission n3")
+    served.cluster.cut |= {(1, 5), (5, 1)}
+    quoit("node decommission n1 --no-wait", "job cancel", "node remove n5")
+    name, _, _, share, replicas, *_ = quoit("ring show").splitlines()[1].split()
+    assert (name, share, replicas) == ("n1", "0.0", "2")
