@@ -256,8 +256,8 @@ def _follow_until_idle(admin: str, as_json: bool) -> None:
     waiting = Waiting(as_json)
     while True:
         plan = ask_cluster(admin, "/v1/ring/plan", as_json=as_json, others=others)
-        if plan["job"]:
-            job = _watch(admin, plan["job"], as_json, others)
+        if number := plan["job"] or _missed_job(admin, job, as_json, others):
+            job = _watch(admin, number, as_json, others)
             deadline = time.monotonic() + _BEGIN_S
             waiting.progress()
         elif not plan["undecided"]:
@@ -280,6 +280,15 @@ def _follow_until_idle(admin: str, as_json: bool) -> None:
         print("no job is running; `quoit ring plan` shows what could be moved")
     else:
         print(_idle_text(ask_cluster(admin, "/v1/nodes?all", as_json=as_json, others=others)))
+
+
+def _missed_job(admin: str, last: dict[str, Any] | None, as_json: bool, others: list[str]) -> int:
+    """The number of the newest job if it has taken the place of the unfinished `last` one, otherwise 0. A
+    short job can begin and end between two looks."""
+    if last is None or last["state"] == "done":
+        return 0
+    newest = ask_cluster(admin, "/v1/jobs", as_json=as_json, others=others, by=_newest)
+    return newest["id"] if newest and newest["id"] > last["id"] else 0
 
 
 def _shard_ids(admin: str, as_json: bool, others: list[str]) -> list[int]:

@@ -4,6 +4,7 @@ import re
 
 import pytest
 
+from quoit.base.slots import META_SHARD
 from quoit.cli import job
 from quoit.cli.admin_client import ask
 from quoit.cli.main import dispatch
@@ -139,3 +140,41 @@ def test_no_removed_replica_is_restored_while_the_newest_job_is_a_cancelled_one(
     assert len(served.voters(0)) == 2
     quoit("ring apply")
     assert len(served.voters(0)) == 3
+
+
+def wait_while(
+    served: Served, monkeypatch: pytest.MonkeyPatch, path: str, body: dict[str, object]
+) -> int:
+    """The exit code of `quoit job wait`, if somebody sends this request between two of its looks."""
+
+    def sleep(seconds: float) -> None:
+        monkeypatch.setattr(job.time, "sleep", served.sleep)
+        ask(served.admins[served.leader(META_SHARD)], path, body)
+        served.sleep(2)
+
+    monkeypatch.setattr(job.time, "sleep", sleep)
+    return dispatch(["job", "wait", "--admin", served.admins[1]])
+
+
+def test_a_job_counts_that_begins_and_ends_between_two_looks(
+    served: Served,
+    quoit: Quoit,
+    monkeypatch: pytest.MonkeyPatch,
+    capsys: pytest.CaptureFixture[str],
+) -> None:
+    quoit("settings split off", "settings replication_factor 5", "settings rebalance on")
+    assert wait_while(served, monkeypatch, "/v1/settings", {"replication_factor": 3}) == 0
+    said = capsys.readouterr().err
+    assert "job 1 (rebalance): cancelled" in said and "job 2 (rebalance): done" in said
+
+
+def test_a_superseded_job_without_a_successor_is_a_failure(
+    served: Served, quoit: Quoit, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    quoit("settings split off", "node remove n4")
+    served.cluster.stop(5)
+    served.sleep(6)
+    quoit("settings rebalance on")
+    served.sleep(1)
+    assert wait_while(served, monkeypatch, "/v1/settings", {"dead_after_s": 1}) == 1
+    assert "nothing to move" in quoit("ring plan")
