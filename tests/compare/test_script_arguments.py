@@ -119,6 +119,9 @@ def _strings(reply: bytes) -> list[str]:
 def _differences(shard, real: Connection, name: str) -> list[str]:
     odd = [args for count in range(3) for args in product(VALUES, repeat=count)]
     calls = odd + [(first, *args) for first in BEGINNINGS.get(name, []) for args in odd]
+    if name == "string.rep":
+        # A huge count exceeds the memory limit, which ends the whole script.
+        calls = [args for args in calls if not {*args[1:]} & {*HUGE}]
     # The real server would keep the settings of its own cjson for later tests.
     body = name.replace("cjson.", "cjson.new().")
     found = []
