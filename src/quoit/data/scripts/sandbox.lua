@@ -293,8 +293,30 @@ local function forget_hooks()
   hooks = 0
 end
 
+-- Lua ends the process if it finds no memory on behalf of a coroutine that is not running, because nothing can catch that
+-- error. So coroutine.resume must never have to enlarge the stack of its coroutine. A suspended one has room for 20
+-- values. More values travel in a table, behind the mark PACKED, and the coroutine unpacks them itself.
+local UNPACKED_MAX = 16
+-- Nor must coroutine.resume have to create its error messages, so the mark keeps these strings alive.
+local PACKED = {'C stack overflow', 'error in error handling'}
+
+local function received(...)
+  if ... == PACKED then
+    local _, values, count = ...
+    return unpack(values, 1, count)
+  end
+  return ...
+end
+
+function threads.yield(...)
+  return received(coroutine.yield(...))
+end
+
 function threads.create(body)
-  local thread = coroutine.create(body)
+  local is_valid = type(body) == 'function' and getinfo(body, 'S').what ~= 'C'
+  local thread = coroutine.create(is_valid and function(...)
+    return body(received(...))
+  end)
   hooks = hooks + 1
   sethook(thread, watch, '', FIRST_LOOK)
   return thread
@@ -325,15 +347,24 @@ end
 -- that another one has made long strings. So the hook runs after a switch if the memory has grown meanwhile.
 local resumes = 0
 
-function threads.resume(...)
+function threads.resume(thread, ...)
   resumes = resumes + 1
   if resumes % 50 == 0 then
     check(1000)
   end
-  if type((...)) == 'thread' and is_behind(gethook((...))) then
-    sethook((...), watch, '', 1)
+  if type(thread) == 'thread' then
+    local status = coroutine.status(thread)
+    if status ~= 'suspended' then -- Lua would enlarge its stack before it says so.
+      return resumed(false, 'cannot resume ' .. status .. ' coroutine')
+    elseif is_behind(gethook(thread)) then
+      sethook(thread, watch, '', 1)
+    end
   end
-  return resumed(coroutine.resume(...))
+  local count = select('#', ...)
+  if count > UNPACKED_MAX then
+    return resumed(coroutine.resume(thread, PACKED, {...}, count))
+  end
+  return resumed(coroutine.resume(thread, ...))
 end
 
 local function passed(ok, ...)
