@@ -25,6 +25,7 @@ from typing import Any
 import msgspec
 
 from quoit.base import limits
+from quoit.base.slots import DATABASES
 from quoit.data.commands.keyspace import flush
 from quoit.data.effects import HEAD_BYTES_MAX, ITEM_HEAD_BYTES_MAX
 from quoit.data.errors import TOO_MUCH, TOO_MUCH_LENT, BatchFull, CommandError
@@ -106,7 +107,8 @@ class Lent(msgspec.Struct, array_like=True):
     records: list[tuple[bytes, bytes]]
     """(engine key, record or page) of the keys that exist."""
     counts: dict[int, int]
-    """The shard's counts (data/tally.py), if all its keys are locked."""
+    """The shard's counts (data/tally.py), if all its keys are locked. They leave out lost keys, so a shard
+    that may have some also lists the databases whose count is 0. Releases up to f6b7f206 do not."""
     now_ms: int
     """The shard's time."""
     moment_us: int = 0
@@ -308,6 +310,8 @@ def _lent(
     records += lender.end_pages(view, limits.LENT_BYTES_MAX - size)
     # The counts come last, because lending has deleted the keys that had expired.
     counts = view.totals() if whole else {}
+    if whole and not view.is_counted:
+        counts = dict.fromkeys(range(DATABASES), 0) | counts
     moment_us = context.scripts.last_moment(view.now_ms, view.slot_low)
     return _encode(Lent(versions, records, counts, view.now_ms, moment_us, incomplete))
 
@@ -322,6 +326,7 @@ def _prepare(view: View, args: Any, context: Context) -> bytes:
         heads = 2 * HEAD_BYTES_MAX + ITEM_HEAD_BYTES_MAX * len(intent.items)
         if args.size + kept + heads > limits.ENTRY_BYTES_MAX:
             raise CommandError(TOO_MUCH)
+        view.keep_room(kept)  # Entries are smaller on a full disk.
     stored = Intent(intent.keys, intent.flushed, _renumbered(view, intent.items))
     view.put_transaction(intent_key(args.shard, args.id), _encode(stored))
     return resp.OK
@@ -357,9 +362,7 @@ def _forget(view: View, args: Any, context: Context) -> bytes:
 
 def _write(view: View, flushed: list[int], items: dict[bytes, bytes | None]) -> None:
     for db in flushed:
-        # Even the flush of an empty database would write the libraries again.
-        if view.count(db) or not view.is_counted:
-            flush(view, db)
+        flush(view, db)
     for physical, raw in items.items():
         view.adopt(physical, raw)
 
