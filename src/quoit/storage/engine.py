@@ -116,7 +116,8 @@ class RocksEngine:
     _greatest  the greatest key that was written since the last batch with a record of the node. For an
               earlier process, the greatest key with which one of its new tables begins
     _step_bytes  how much room RocksDB needs to compact small tables, a few at a time
-    _step_tables  how many tables it compacts at a time, except within `_steps_of`
+    _step_tables  how many tables it compacts at a time by itself
+    _step_limit  the limit that it has now. Only during `compact` and `erase` can it be less than _step_tables
     _pause_s  when the next compaction may begin on a full disk
     _postponed  whether one waits for that
     _reserve_max  the most of the disk that is kept free for compactions that keep up with the writes
@@ -172,6 +173,7 @@ class RocksEngine:
             options.set_max_open_files(_LARGER_TABLES)
             options.set_max_bytes_for_level_base(4 * table_bytes)
             self._step_tables = _STEP_TABLES
+        self._step_limit = self._step_tables
         options.set_target_file_size_base(table_bytes)
         options.set_max_compaction_bytes(self._step_tables * table_bytes)
         table = BlockBasedOptions()
@@ -411,35 +413,32 @@ class RocksEngine:
                     return
             self._compact()
         finally:
-            self._look_ahead()
+            self._end_compaction()
 
     def erase(self) -> None:
         """See Engine, and `compact` for disks with little space."""
         try:
             self._compact(erases=True)
         finally:
-            self._look_ahead()
+            self._end_compaction()
 
-    def _small_steps(self) -> contextlib.AbstractContextManager[None]:
-        """A large disk may be nearly full, too, and `_largest_step` counts on small steps."""
-        return self._steps_of(self._prepare_steps())
-
-    def _merge(self, low: bytes, high: bytes, options: Any) -> None:
-        """Compact a range. Even for one key, RocksDB may rewrite as many tables as a step can take."""
-        is_tight = self._free_bytes() < 2 * _STEP_BYTES
-        with self._steps_of(_STEP_TABLES if is_tight else self._step_tables):
-            self._db.compact_range(low, high, options)
+    def _end_compaction(self) -> None:
+        self._limit_steps(self._step_tables)
+        self._look_ahead()
 
     @contextlib.contextmanager
-    def _steps_of(self, tables: int) -> Iterator[None]:
-        if tables == self._step_tables:
-            yield
-            return
-        self._limit_steps(tables)
-        try:
-            yield
-        finally:
-            self._limit_steps(self._step_tables)
+    def _small_steps(self) -> Iterator[None]:
+        """A large disk may be nearly full, too, and `_largest_step` counts on small steps."""
+        self._limit_steps(self._prepare_steps())
+        yield
+        self._limit_steps(_STEP_TABLES)
+
+    def _merge(self, low: bytes, high: bytes, options: Any) -> None:
+        """Compact a range. Even for one key, RocksDB may rewrite as many tables as a step can take. A lower
+        limit stays until `_end_compaction`, because thousands of ranges may follow."""
+        if self._free_bytes() < 2 * min(self._table_bytes(), _STEP_BYTES):
+            self._limit_steps(_STEP_TABLES)
+        self._db.compact_range(low, high, options)
 
     def _prepare_steps(self) -> int:
         """Return how many tables a step may take. This may merge the new tables, because their first and last
@@ -456,6 +455,10 @@ class RocksEngine:
         return _STEP_TABLES if _fits(worst, self._free_bytes()) else _TIGHT_STEP_TABLES
 
     def _limit_steps(self, tables: int) -> None:
+        """For each change, RocksDB syncs several files while it holds the GIL."""
+        if tables == self._step_limit:
+            return
+        self._step_limit = tables
         # To RocksDB, 0 stands for its default.
         self._set_options(max_compaction_bytes=str(max(1, tables * self._table_size)))
 

@@ -87,3 +87,30 @@ def test_a_step_that_rocksdb_takes_with_its_own_limit_may_not_fit(store):
     store.change(KEYS[::50])
     store.engine._db.compact_range(None, None)
     assert store.largest_step() > LEFT
+
+
+def limits_set_for_many_ranges(store, monkeypatch) -> list[int]:
+    """Each limit, in tables, that RocksDB gets while the engine merges 50 deleted ranges. RocksDB syncs
+    several files for each of them, and holds the GIL meanwhile."""
+    limits = []
+    set_options = store.engine._set_options
+
+    def note(**options: str) -> None:
+        limits.append(int(options["max_compaction_bytes"]) // TABLE)
+        set_options(**options)
+
+    monkeypatch.setattr(store.engine, "_set_options", note)
+    store.engine.write([([(key, key + b"\0") for key in KEYS[:50]], {})])
+    store.engine.flush()
+    store.engine.compact()
+    assert not store.engine.wants_compaction
+    return limits
+
+
+def test_many_deleted_ranges_share_one_change_of_the_limit(store, monkeypatch):
+    assert limits_set_for_many_ranges(store, monkeypatch) == [5, 25]
+
+
+def test_the_limit_stays_if_all_tables_fit_into_the_free_space(store, monkeypatch):
+    store.free = 100 * TABLE
+    assert limits_set_for_many_ranges(store, monkeypatch) == []
