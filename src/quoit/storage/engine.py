@@ -436,7 +436,7 @@ class RocksEngine:
     def _merge(self, low: bytes, high: bytes, options: Any) -> None:
         """Compact a range. Even for one key, RocksDB may rewrite as many tables as a step can take. A lower
         limit stays until `_end_compaction`, because thousands of ranges may follow."""
-        if self._free_bytes() < 2 * min(self._table_bytes(), _STEP_BYTES):
+        if self._free_bytes() < 2 * min(self._table_bytes() + self._unflushed(), _STEP_BYTES):
             self._limit_steps(_STEP_TABLES)
         self._db.compact_range(low, high, options)
 
@@ -478,11 +478,12 @@ class RocksEngine:
         """The first key of each new table."""
         return [table["start_key"] for table in self._db.live_files() if table["level"] == 0]
 
-    def _flush_if_tight(self) -> bool:
+    def _flush_if_tight(self, margin: int = _STEP_BYTES) -> bool:
         """Return whether a compaction may follow. RocksDB would begin it with a flush, whether that fits or
-        not. So flush here if the disk has little room. The caller then counts the new table, too."""
+        not. So flush here if that would leave less than `margin` bytes free. The caller can then count the
+        new table, too."""
         unflushed = self._unflushed()
-        if unflushed and self._free_bytes() < unflushed + _STEP_BYTES:
+        if unflushed and self._free_bytes() < unflushed + margin:
             try:
                 self._flush_memtables()
             except DiskFull:
@@ -543,7 +544,8 @@ class RocksEngine:
         # Ranges that are deleted from now on wait for the next call. Otherwise a client that repeats FLUSHDB
         # would keep this loop going, and each turn may write the data of all other databases again.
         for low, high in reversed(list(self._dropped)):
-            if self._interrupted or not self._flush_if_tight():
+            # RocksDB flushes only if the range has new writes, so a large margin would add many flushes.
+            if self._interrupted or not self._flush_if_tight(_SCARCE_BYTES):
                 break
             del self._dropped[low, high]
             self._merge(low, high, options)

@@ -160,3 +160,20 @@ def test_rewrites_of_a_queue_do_not_pile_up_small_tables(tmp_path, monkeypatch):
 def test_scattered_changes_are_merged_in_ordinary_steps_if_those_fit(tmp_path, monkeypatch):
     """Steps of one table would add four times as much to `LOG`, which is on the same disk."""
     assert TIGHT < largest_step(tmp_path, monkeypatch, 4 * TIGHT) < 4 * TIGHT
+
+
+def test_deleted_ranges_do_not_each_flush_unrelated_writes(tmp_path, monkeypatch):
+    monkeypatch.setattr(RocksEngine, "_hold_back", lambda engine, size: None)
+    merge = RocksEngine._merge
+
+    def write_meanwhile(engine, low, high, options):
+        merge(engine, low, high, options)
+        engine.write([([], {b"x" + low: b""})])
+
+    monkeypatch.setattr(RocksEngine, "_merge", write_meanwhile)
+    with closing(RocksEngine(str(tmp_path), lambda: 1 << 30)) as engine:
+        write(engine, 1_000_000)
+        engine.flush()
+        engine.write([([(b"m%d" % key, b"m%d." % key) for key in range(10)], {})])
+        engine.compact()
+        assert not engine.tables()
