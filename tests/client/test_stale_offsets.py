@@ -2,10 +2,15 @@
 
 import asyncio
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
+import redis
+from redis.backoff import NoBackoff
+from redis.retry import Retry
 
 import quoit
+from quoit.client import simulated
 
 
 def consume(db: Any) -> list[tuple[bytes, bool]]:
@@ -80,3 +85,65 @@ def test_a_consumer_with_max_age_can_begin_while_its_node_is_cut_off(quoit_clust
     other.delete("changes:sum")
     quoit_cluster.after(8, quoit_cluster.heal)
     assert next(quoit.changes(db, "o:*", name="sum")).key == b"o:1"
+
+
+def consume_with(cluster: Any, node: int, pattern: bytes, is_async: bool, **options: Any) -> Any:
+    """The keys that a new consumer with `max_age` gets, without committing them."""
+
+    async def read() -> list[Any]:
+        async with cluster.async_client(node, max_age=3600, **options) as db:
+            return [one.key async for one in quoit.changes(db, pattern, name="sum", block=False)]
+
+    if is_async:
+        return asyncio.run(read())
+    db = cluster.client(node, max_age=3600, **options)
+    return [one.key for one in quoit.changes(db, pattern, name="sum", block=False)]
+
+
+def refuse_watch(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A simulated cluster has no users."""
+    watch = Mock(side_effect=redis.exceptions.NoPermissionError)
+    monkeypatch.setattr("redis.client.Pipeline.watch", watch)
+    monkeypatch.setattr("redis.asyncio.client.Pipeline.watch", watch)
+
+
+@pytest.mark.parametrize("is_async", [False, True])
+def test_a_consumer_that_begins_before_a_cut_does_not_end_the_old_reads_of_others(
+    monkeypatch: pytest.MonkeyPatch, is_async: bool
+) -> None:
+    usual = vars(simulated)["Options"]
+    monkeypatch.setattr(simulated, "Options", lambda **given: usual(**{**given, "shards": 4}))
+    cluster = simulated.SimulatedCluster(nodes=3, seed=1)
+    reader = cluster.client(1, max_age=3600, retry=Retry(NoBackoff(), 0))
+    for _ in range(2):
+        cluster.run(3)
+        reader.get("page")
+        cluster.run(1)
+        assert consume_with(cluster, 1, b"o:*", is_async) == []
+        cluster.partition(1)
+        cluster.run(3)
+        assert not any(reader.get(f"page:{number}") for number in range(20))
+        cluster.heal()
+
+
+@pytest.mark.parametrize("is_async", [False, True])
+def test_a_consumer_that_may_not_watch_begins_at_the_current_offset(
+    quoit_cluster: Any, monkeypatch: pytest.MonkeyPatch, is_async: bool
+) -> None:
+    _, other = clients(quoit_cluster, max_age=5)
+    refuse_watch(monkeypatch)
+    follower = quoit_cluster.leader("o:1") % 3 + 1
+    other.delete("changes:sum")
+    assert consume_with(quoit_cluster, follower, b"o:*", is_async) == [b"o:1"]
+
+
+@pytest.mark.parametrize("may_watch", [False, True])
+@pytest.mark.parametrize("is_async", [False, True])
+def test_a_decoding_consumer_with_max_age_can_have_a_binary_pattern(
+    quoit_cluster: Any, monkeypatch: pytest.MonkeyPatch, is_async: bool, may_watch: bool
+) -> None:
+    if not may_watch:
+        refuse_watch(monkeypatch)
+    quoit_cluster.client().set(b"\xff:1", 1)
+    found = consume_with(quoit_cluster, 1, b"\xff:*", is_async, decode_responses=True)
+    assert found == [b"\xff:1"]

@@ -9,7 +9,7 @@ import os
 import threading
 from collections import deque
 from collections.abc import AsyncIterator, Callable, Iterator
-from contextlib import asynccontextmanager, contextmanager
+from contextlib import asynccontextmanager, contextmanager, suppress
 from contextvars import ContextVar
 from dataclasses import dataclass, field
 from typing import Any
@@ -152,8 +152,7 @@ class Changes:
     _start    where to go on if the store has no offset. FLUSHDB deletes it, so this follows the offset
     _stored   the offset in the store, as far as this consumer knows
     _after    the ID behind which to read; None if the offset has to be read first
-    _may_lag  whether the client's `max_age` could show an offset from before this consumer. A node's reads
-              are current again once it has answered `+`
+    _may_lag  whether the client's `max_age` could show an offset from before this consumer
     _entries  (ID, fields) that were read and not handed out yet
     _is_raw   whether the client has failed to decode a reply. Each word is then decoded by itself
     _handed   the ID of the latest change that was handed out since the offset was read
@@ -197,7 +196,7 @@ class Changes:
         while True:
             round, after = self._place()
             if self._may_lag:
-                self._note_present(self._read("+"))
+                self._catch_up()
             elif after is None:
                 self._resume(self._read_offset())
             elif not self._entries:
@@ -220,7 +219,7 @@ class Changes:
         while True:
             round, after = self._place()
             if self._may_lag:
-                self._note_present(await self._read("+"))
+                await self._catch_up_async()
             elif after is None:
                 self._resume(await self._db.get(self._key))
             elif not self._entries:
@@ -241,10 +240,32 @@ class Changes:
 
     # Reading
 
-    def _note_present(self, reply: Any) -> None:
-        """Take the reply to `+`. A blocking read times out while a shard has no leader."""
-        if reply or self._block is None:
-            self._may_lag = False
+    def _catch_up(self) -> None:
+        """Make sure that the next read of the offset is current. After WATCH, the leader answers a read, and
+        the node shows nothing older afterwards.
+
+        An XREAD with `+` does the same without further rights, and can wait for a leader. It is only the
+        second choice, because it affects all keys: a node that is cut off just then refuses all old reads."""
+        try:
+            with self._db.pipeline() as tx:
+                tx.watch(self._key)
+                tx.get(self._key)
+        except redis.RedisError:
+            with suppress(UnicodeDecodeError):  # The reply contains the pattern.
+                while not self._read("+") and self._block is not None:
+                    pass
+        self._may_lag = False
+
+    async def _catch_up_async(self) -> None:
+        try:
+            async with self._db.pipeline() as tx:
+                await tx.watch(self._key)
+                await tx.get(self._key)
+        except redis.RedisError:
+            with suppress(UnicodeDecodeError):
+                while not await self._read("+") and self._block is not None:
+                    pass
+        self._may_lag = False
 
     def _resume(self, stored: str | bytes | None) -> None:
         with self._lock:
