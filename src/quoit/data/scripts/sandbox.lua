@@ -185,6 +185,7 @@ local function handled(handler, ok, ...)
   if is_fatal((...)) then
     error((...), 0)
   end
+  check()
   return false, (select(2, base.pcall(handler, ...)))
 end
 
@@ -1158,7 +1159,7 @@ local functions = {}
 -- The error handler returns {err, line}. It must not call any code of the script, because no hook runs here.
 --
 -- Python functions raise no exception, except where Python calls them: at its recursion limit, for example. The
--- exception ends the script, and interpreter.py raises it again.
+-- exception ends the script, and must leave Lua as an error. Otherwise lupa keeps it, and with it the script's arguments.
 local function located(problem)
   if is_exception(problem) then
     return problem
@@ -1229,6 +1230,9 @@ local function finish(name, ok, value)
   end
   env = nil
   sethook()
+  if not ok and is_exception(value) then
+    error(value)
+  end
   return ok, value
 end
 
@@ -1257,6 +1261,8 @@ local function load_library(digest, source)
     local ok, value = xpcall(setfenv(chunk, env), located)
     if ok then
       loaded[digest] = {env, loading}
+    elseif is_exception(value) then
+      error(value)
     else
       problem = 'Error registering functions: ' .. (type(value) == 'table' and value[1] or value)
     end
@@ -1284,6 +1290,7 @@ local function clear(all, digest)
     loaded[digest] = nil
     return
   end
+  pcall(error) -- After a stack overflow, Lua may refuse to shrink its stack until it has caught another error.
   collectgarbage()
 end
 
