@@ -77,3 +77,8 @@ def test_coroutines_get_the_same_values_as_in_plain_lua(count: int) -> None:
     return table.concat(seen, ' ')"""
     plain = lua51.LuaRuntime(encoding=None).execute(source.encode())
     assert Shard().run("EVAL", source, 0) == resp.bulk(plain)
+
+
+def test_a_coroutine_takes_as_many_values_as_unpack_returns() -> None:
+    source = "return coroutine.wrap(function(...) return select('#', ...) end)(unpack(ARGV))"
+    assert Shard().run("EVAL", source, 0, *range(7999)) == b":7999\r\n"

@@ -304,7 +304,8 @@ local PACKED = {'C stack overflow', 'error in error handling'}
 local function received(...)
   if ... == PACKED then
     local _, values, count = ...
-    return unpack(values, 1, count)
+    -- The three arguments of unpack count towards its limit of 8,000 values.
+    return values[1], values[2], values[3], unpack(values, 4, count)
   end
   return ...
 end
