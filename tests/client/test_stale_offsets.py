@@ -11,6 +11,7 @@ from redis.retry import Retry
 
 import quoit
 from quoit.client import simulated
+from quoit.gateways.resp import gate
 
 
 def consume(db: Any) -> list[tuple[bytes, bool]]:
@@ -147,3 +148,30 @@ def test_a_decoding_consumer_with_max_age_can_have_a_binary_pattern(
     quoit_cluster.client().set(b"\xff:1", 1)
     found = consume_with(quoit_cluster, 1, b"\xff:*", is_async, decode_responses=True)
     assert found == [b"\xff:1"]
+
+
+@pytest.mark.parametrize("is_async", [False, True])
+def test_a_consumer_that_may_not_unwatch_leaves_no_watch_behind(
+    quoit_cluster: Any, monkeypatch: pytest.MonkeyPatch, is_async: bool
+) -> None:
+    """Otherwise the client would lose a connection, or its next transaction would fail."""
+    usual = vars(gate)["run_own"]
+
+    def run_own(connection: Any, spec: Any, *rest: Any) -> Any:
+        return b"-NOPERM no\r\n" if spec.name == "UNWATCH" else usual(connection, spec, *rest)
+
+    async def consume_async() -> None:
+        follower = quoit_cluster.leader("o:1") % 3 + 1
+        async with quoit_cluster.async_client(follower, max_age=5) as db:
+            assert (await anext(quoit.changes(db, "o:*", name="sum"))).key == b"o:1"
+            commit_another(other)
+            assert await db.pipeline().incr("count").execute() == [1]
+
+    db, other = clients(quoit_cluster, max_age=5)
+    monkeypatch.setattr(gate, "run_own", run_own)
+    other.delete("changes:sum")
+    if is_async:
+        asyncio.run(consume_async())
+    else:
+        assert consume(db) == [(b"o:1", True)]
+        assert not db.connection_pool._in_use_connections

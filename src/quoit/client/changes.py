@@ -250,6 +250,11 @@ class Changes:
             with self._db.pipeline() as tx:
                 tx.watch(self._key)
                 tx.get(self._key)
+                try:
+                    tx.unwatch()
+                except redis.exceptions.NoPermissionError:
+                    # The end of `with` would fail, too, and leave the key watched.
+                    tx.connection.disconnect()
         except redis.RedisError:
             with suppress(UnicodeDecodeError):  # The reply contains the pattern.
                 while not self._read("+") and self._block is not None:
@@ -261,6 +266,10 @@ class Changes:
             async with self._db.pipeline() as tx:
                 await tx.watch(self._key)
                 await tx.get(self._key)
+                try:
+                    await tx.unwatch()
+                except redis.exceptions.NoPermissionError:
+                    await tx.connection.disconnect(nowait=True)
         except redis.RedisError:
             with suppress(UnicodeDecodeError):
                 while not await self._read("+") and self._block is not None:
