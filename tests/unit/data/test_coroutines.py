@@ -82,3 +82,7 @@ def test_coroutines_get_the_same_values_as_in_plain_lua(count: int) -> None:
 def test_a_coroutine_takes_as_many_values_as_unpack_returns() -> None:
     source = "return coroutine.wrap(function(...) return select('#', ...) end)(unpack(ARGV))"
     assert Shard().run("EVAL", source, 0, *range(7999)) == b":7999\r\n"
+
+
+def test_yield_can_be_the_body_of_a_coroutine_unlike_in_redis() -> None:
+    assert Shard().run("EVAL", "return coroutine.wrap(coroutine.yield)(7)", 0) == b":7\r\n"

@@ -132,3 +132,17 @@ Interpreter._clock = clock
 shard.run("EVAL", "os.clock()", 0)
 """
     assert status_of(program) in (-signal.SIGALRM, -signal.SIGABRT, -signal.SIGSEGV)
+
+
+def test_a_caught_stack_overflow_can_hide_a_pop_as_documented(shard: Shard) -> None:
+    """Lua code converts the reply. Remove the limit from limits.md if this test fails."""
+    source = f"""{OVERFLOW}
+    local function nest(n)
+      if n > 0 then nest(n - 1) else redis.call('LPOP', KEYS[1], 2) end
+    end
+    return pcall(nest, tonumber(KEYS[1]))"""
+    outcomes = []
+    for depth in range(19_980, 20_000):
+        shard.run("RPUSH", depth, "a", "b")
+        outcomes.append((shard.run("EVAL", source, 1, depth), shard.run("LLEN", depth)))
+    assert (b"$-1\r\n", b":0\r\n") in outcomes
