@@ -134,8 +134,7 @@ shard.run("EVAL", "os.clock()", 0)
     assert status_of(program) in (-signal.SIGALRM, -signal.SIGABRT, -signal.SIGSEGV)
 
 
-def test_a_caught_stack_overflow_can_hide_a_pop_as_documented(shard: Shard) -> None:
-    """Lua code converts the reply. Remove the limit from limits.md if this test fails."""
+def test_a_caught_stack_overflow_cannot_hide_a_pop(shard: Shard) -> None:
     source = f"""{OVERFLOW}
     local function nest(n)
       if n > 0 then nest(n - 1) else redis.call('LPOP', KEYS[1], 2) end
@@ -145,4 +144,5 @@ def test_a_caught_stack_overflow_can_hide_a_pop_as_documented(shard: Shard) -> N
     for depth in range(19_980, 20_000):
         shard.run("RPUSH", depth, "a", "b")
         outcomes.append((shard.run("EVAL", source, 1, depth), shard.run("LLEN", depth)))
-    assert (b"$-1\r\n", b":0\r\n") in outcomes
+    kinds = {(reply[:1], length) for reply, length in outcomes}
+    assert kinds == {(b":", b":0\r\n"), (b"-", b":2\r\n"), (b"$", b":2\r\n")}

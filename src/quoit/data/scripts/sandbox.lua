@@ -143,10 +143,13 @@ local function is_exception(problem)
   return type(problem) == 'userdata' and getmetatable(problem) ~= false
 end
 
+local owes_reply = false -- whether a command may have run, and the script does not have its reply yet
+
 -- Whether a script must not catch an error. Redis has no memory limit, so scripts would take that error for another one.
--- For example, a pop whose reply does not fit would look as if it had taken nothing.
+-- For example, a pop whose reply does not fit would look as if it had taken nothing. The same holds if the stack
+-- overflows while a reply is converted.
 local function is_fatal(problem)
-  return problem == 'not enough memory' or is_exception(problem)
+  return owes_reply or problem == 'not enough memory' or is_exception(problem)
 end
 
 local function caught(ok, ...)
@@ -784,6 +787,7 @@ function redis.pcall(...)
   check_size(size)
   local trap = traps[1]
   local value, raw
+  owes_reply = true
   if count < MANY then
     value, raw = given(python.call(...))
   else
@@ -796,8 +800,9 @@ function redis.pcall(...)
     value, raw = given(python.call(unpack(args, first, count)))
   end
   if raw then
-    return (parse(raw, 1))
+    value = parse(raw, 1)
   end
+  owes_reply = false
   return value
 end
 
@@ -1211,6 +1216,7 @@ end
 
 local function start(chunk, client_proto)
   stopped, chosen, loading, proto, resp, origin = false, nil, nil, client_proto, 2, chunk
+  owes_reply = false
   reset_json()
   if hooks > HOOKS_MAX then
     forget_hooks()
