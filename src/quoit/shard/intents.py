@@ -31,6 +31,7 @@ from quoit.data.effects import HEAD_BYTES_MAX, ITEM_HEAD_BYTES_MAX
 from quoit.data.errors import TOO_MUCH, TOO_MUCH_LENT, BatchFull, CommandError
 from quoit.data.glob import Glob
 from quoit.data.keys import MAIN, PAGE, generation_prefix, physical_key
+from quoit.data.layers import item_bytes
 from quoit.data.record import (
     EXPIRES,
     FIELDS_EXPIRE,
@@ -321,7 +322,7 @@ def _prepare(view: View, args: Any, context: Context) -> bytes:
     if 0 in intent.flushed:
         # COMMIT also writes the libraries that a flush keeps, and must fit into an entry, or it never ends.
         kept = sum(
-            [len(address) + len(page) for address, page in view.pages(libraries_prefix(view))]
+            [item_bytes(address, page) for address, page in view.pages(libraries_prefix(view))]
         )
         heads = 2 * HEAD_BYTES_MAX + ITEM_HEAD_BYTES_MAX * len(intent.items)
         if args.size + kept + heads > limits.ENTRY_BYTES_MAX:
