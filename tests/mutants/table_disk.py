@@ -1263,4 +1263,26 @@ DISK_MUTANTS = [
         test="tests/unit/runtime/test_spares.py::"
         + "test_a_cut_manifest_is_found_while_deleted_tables_still_have_copies",
     ),
+    Mutant(
+        id="xTIGHT1",
+        what="a compaction flushes without room",
+        module="quoit.storage.engine",
+        function="RocksEngine._flush_if_tight",
+        old="self._flush_memtables()",
+        new="pass",
+        checks="test",
+        test="tests/unit/storage/test_shared_room.py"
+        "::test_a_compaction_waits_while_a_flush_has_no_room",
+    ),
+    Mutant(
+        id="xTIGHT2",
+        what="two threads write the spare copies",
+        module="quoit.storage.engine",
+        function="RocksEngine._flush_if_tight",
+        old="self._flush_memtables()",
+        new="self.flush()",
+        checks="test",
+        test="tests/unit/runtime/test_spares_in_compactions.py"
+        "::test_a_compaction_leaves_the_spare_copies_to_the_thread_that_flushes",
+    ),
 ]

@@ -291,4 +291,15 @@ FEED_MUTANTS = [
         test="tests/unit/node/test_restored_feed.py::"
         "test_a_shard_without_writes_hides_no_changes_of_another",
     ),
+    Mutant(
+        id="xOFFSET",
+        what="a consumer with max_age begins at an old offset",
+        module="quoit.client.changes",
+        function="Changes.__next__",
+        old="if self._may_lag:",
+        new="if False:",
+        checks="test",
+        test="tests/client/test_stale_offsets.py"
+        "::test_a_consumer_with_max_age_begins_again_without_its_offset",
+    ),
 ]

@@ -269,4 +269,15 @@ SQL_MUTANTS = [
         checks="test",
         test="tests/unit/cli/test_sql.py::test_the_shell_has_written_its_output_file_when_it_ends",
     ),
+    Mutant(
+        id="xRTREE",
+        what="SQLite keeps its read lock, and so its old pages",
+        module="quoit.client.sql.session",
+        function="Session._hide",
+        old='self.sqlite.txn_state("main")',
+        new="False",
+        checks="test",
+        test="tests/sql/test_rtree.py"
+        "::test_a_write_after_a_failed_constraint_keeps_the_commits_of_others",
+    ),
 ]

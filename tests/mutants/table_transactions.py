@@ -558,4 +558,15 @@ TRANSACTION_MUTANTS = [
         test="tests/unit/gateways/test_late_scripts.py::"
         + "test_a_late_script_loses_its_error_after_any_kind_of_effect",
     ),
+    Mutant(
+        id="xFLUSHROOM",
+        what="a shard votes for a flush that its disk has no room for",
+        module="quoit.shard.intents",
+        function="_prepare",
+        old="view.keep_room(kept)",
+        new="pass",
+        checks="test",
+        test="tests/unit/node/test_flush_on_full_disks.py"
+        "::test_a_shard_refuses_a_flush_that_it_could_not_commit",
+    ),
 ]
