@@ -30,7 +30,7 @@ BANNED_IN_PURE = {
 BANNED_NAMES = {"utils", "util", "helpers", "common", "misc"}
 # One adapter each: nothing else may know that these libraries exist.
 ADAPTERS = {
-    "rocksdict": ["storage/engine.py"],
+    "rocksdict": ["storage/compactor.py", "storage/engine.py", "storage/rocks.py"],
     "google_crc32c": ["base/checksum.py"],
     "lupa": ["data/scripts/interpreter.py"],
     "uvloop": ["runtime/process.py"],

@@ -219,7 +219,7 @@ def test_a_sector_that_cannot_be_read_is_damage(
         def close(self) -> None: ...
 
     rocks.close()
-    monkeypatch.setattr(rocks, "_db", Failing())
+    monkeypatch.setattr(rocks._rocks, "db", Failing())
     with pytest.raises(WorldFault) as raised:
         engine.get(b"m1")
     assert isinstance(raised.value, EngineDamaged) == damaged

@@ -450,8 +450,8 @@ DISK_MUTANTS = [
     Mutant(
         id="xE9",
         what="the engine tries again and again to compact without enough room",
-        module="quoit.storage.engine",
-        function="RocksEngine._compact",
+        module="quoit.storage.compactor",
+        function="Compactor._compact",
         old="self._lacked = max(free, 1)",
         new="pass",
         checks="test",
@@ -1244,8 +1244,8 @@ DISK_MUTANTS = [
     Mutant(
         id="xPin1",
         what="the spare copy of the manifest names tables that a compaction has deleted",
-        module="quoit.storage.engine",
-        function="RocksEngine._pin",
+        module="quoit.storage.room",
+        function="Room._pin",
         old="if self._closed:",
         new="if True:",
         checks="test",
@@ -1266,9 +1266,9 @@ DISK_MUTANTS = [
     Mutant(
         id="xTIGHT1",
         what="a compaction flushes without room",
-        module="quoit.storage.engine",
-        function="RocksEngine._flush_if_tight",
-        old="self._flush_memtables()",
+        module="quoit.storage.compactor",
+        function="Compactor._flush_if_tight",
+        old="self._room.flush()",
         new="pass",
         checks="test",
         test="tests/unit/storage/test_shared_room.py"
@@ -1278,9 +1278,9 @@ DISK_MUTANTS = [
         id="xTIGHT2",
         what="two threads write the spare copies",
         module="quoit.storage.engine",
-        function="RocksEngine._flush_if_tight",
-        old="self._flush_memtables()",
-        new="self.flush()",
+        function="RocksEngine.compact",
+        old="self._compactor.compact()",
+        new="self.flush(); self._compactor.compact()",
         checks="test",
         test="tests/unit/runtime/test_spares_in_compactions.py"
         "::test_a_compaction_leaves_the_spare_copies_to_the_thread_that_flushes",

@@ -260,9 +260,9 @@ TESTED_MUTANTS = [
     Mutant(
         id="xZ21",
         what="a full disk stays full after half of it was deleted",
-        module="quoit.storage.engine",
-        function="RocksEngine._compact",
-        old="if _fits(self._largest_step(), free):",
+        module="quoit.storage.compactor",
+        function="Compactor._compact",
+        old="if fits(self._room.largest_step(), free):",
         new="if False:",
         checks="test",
         test="tests/unit/storage/test_engine.py::test_half_of_the_data_of_a_full_disk_can_be_deleted",

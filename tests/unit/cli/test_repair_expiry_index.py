@@ -90,7 +90,9 @@ def test_no_compaction_meets_a_bad_block_during_the_search(tmp_path, monkeypatch
     search = partial_flush.missing_index
 
     def long_search(engine):
-        engine._db.compact_range(None, None)  # RocksDB does this by itself if it has the time.
+        engine._rocks.db.compact_range(
+            None, None
+        )  # RocksDB does this by itself if it has the time.
         return search(engine)
 
     with_bad_block(tmp_path)

@@ -24,7 +24,8 @@ from quoit.runtime.driver import Driver
 from quoit.runtime.seams import RealClock
 from quoit.shard.history_clock import HISTORY_LEVEL
 from quoit.shard.receipts import LEVEL, Once
-from quoit.storage import engine as rocks
+from quoit.storage import rocks
+from quoit.storage.engine import RocksEngine
 from tests.unit.runtime.test_driver import Client, free_ports, options
 
 DAY_MS = 86_400_000
@@ -250,17 +251,17 @@ def test_a_round_that_cannot_remove_the_tables_says_so_and_does_not_count(
 
 def test_no_step_of_a_round_needs_more_room_than_a_large_disk_keeps_free(tmp_path, monkeypatch):
     monkeypatch.setattr(rocks, "_TABLE_BYTES", 128 * 1024)
-    engine = rocks.RocksEngine(str(tmp_path))
+    engine = RocksEngine(str(tmp_path))
     engine.write([([], {b"%04d" % number: os.urandom(4096) for number in range(700)})])
     engine.flush()
     engine.erase()
     engine.close()
     # RocksDB begins a new LOG, in which it notes the size of each step.
-    engine = rocks.RocksEngine(str(tmp_path))
+    engine = RocksEngine(str(tmp_path))
     engine.erase()
     engine.close()
     steps = re.findall(r'"input_data_size": (\d+)', (tmp_path / "LOG").read_text())
-    assert max(map(int, steps)) <= engine._step_bytes
+    assert max(map(int, steps)) <= engine._room._step_bytes
 
 
 @pytest.mark.long

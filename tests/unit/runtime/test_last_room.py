@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from quoit.runtime.driver import Driver
-from quoit.storage import engine
+from quoit.storage import rocks
 from tests.unit.runtime.test_damage_alone import short
 from tests.unit.runtime.test_driver import Client, run
 
@@ -13,7 +13,7 @@ from tests.unit.runtime.test_driver import Client, run
 class RunsOutOfRoom:
     """A RocksDB that refuses all writes after two flushes, as if a compaction had failed."""
 
-    opened = engine.Rdict
+    opened = rocks.Rdict
 
     def __init__(self, path, options, **more):
         self.db = self.opened(path, options, **more)
@@ -40,7 +40,7 @@ class RunsOutOfRoom:
 def test_a_node_that_stops_for_lack_of_room_says_so_and_loses_no_write(tmp_path, monkeypatch):
     async def main():
         with monkeypatch.context() as patch:
-            patch.setattr(engine, "Rdict", RunsOutOfRoom)
+            patch.setattr(rocks, "Rdict", RunsOutOfRoom)
             driver = Driver(short(tmp_path))
             await driver.start()
         client, acknowledged = Client(driver), 0

@@ -28,11 +28,11 @@ def test_a_state_record_is_never_merged_before_the_data_that_it_counts(
     with closing(RocksEngine(str(data))) as engine:
         engine.write([([], {b"m2": b"old", b"m3": random.Random(1).randbytes(100_000)})])
         engine.flush()
-        engine._merge_new()
+        engine._compactor._merge_new()
         engine.write([([], {b"m2": b"new", **(other if has_state else {})})])
         engine.flush()
         flush_state(engine, 2, {})
-        engine._merge_new()
+        engine._compactor._merge_new()
         assert not engine.new_tables()
     assert salvaged(leave_out_newest(data, log_between(2, 2)) or data)[b"m2"] == b"new"
 
@@ -47,7 +47,7 @@ def test_no_later_state_record_passes_over_a_table(
 ) -> None:
     engine = RocksEngine(str(tmp_path))
     flush_state(engine, 1, {})
-    engine._merge_new()
+    engine._compactor._merge_new()
     engine.write([group])
     engine.flush()
     if restarts:
@@ -57,7 +57,7 @@ def test_no_later_state_record_passes_over_a_table(
         engine.write([([], {b"#1": b""}), ([], {state_key(1): encode_state(ShardState())})])
         engine.flush()
         flush_state(engine, 2, {})
-        engine._merge_new()
+        engine._compactor._merge_new()
         assert not engine.new_tables()
 
 
@@ -69,7 +69,7 @@ def test_small_writes_do_not_make_rocksdb_write_other_pages_again(
         engine.write([([], {page_in(8): b"page"})])
         engine.flush()
         flush_state(engine, 1, {})
-        engine._merge_new()
+        engine._compactor._merge_new()
         flush_state(engine, 2, {key: b"1"})
         (new,) = engine.new_tables()
         assert {name: last for name, _, last in engine.tables()}[new] < page_in(8)

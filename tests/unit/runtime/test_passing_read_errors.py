@@ -16,7 +16,7 @@ from quoit.runtime.opening import DataDirectory
 from quoit.runtime.quarantine import Quarantine
 from quoit.runtime.seams import RealClock
 from quoit.runtime.spares import SparedEngine, mend
-from quoit.storage import engine as rocks
+from quoit.storage import rocks
 from quoit.storage.api import Recovery
 from quoit.storage.peer_marks import PeerMarks, write_peer_marks
 from tests.sleeping import replace_sleep

@@ -255,7 +255,7 @@ def merged(stored: Path, place: Path) -> Path:
     """A copy of the data in which one table has everything, and without the copies of table ends."""
     shutil.copytree(stored, place, dirs_exist_ok=True)
     engine = SparedEngine(str(place / "data"))
-    engine._db.compact_range(None, None)
+    engine._rocks.db.compact_range(None, None)
     engine.close()
     for copy in (place / "data" / "spare").glob("*.sst"):
         copy.unlink()
@@ -811,7 +811,7 @@ def test_a_second_salvage_leaves_out_no_table_of_the_first_one(
     with closing(RocksEngine(str(fresh))) as engine:
         assert len(engine.new_tables()) == 3
         if merges_states:
-            engine._db.compact_range(state_key(0), state_key(0))
+            engine._rocks.db.compact_range(state_key(0), state_key(0))
     log = ShardRecovery.empty(0)
     log.compacted = (1, 1)
     # The tables of a salvage must be safe even without the guess which ones RocksDB has passed over.
@@ -857,7 +857,7 @@ def test_a_table_stays_if_its_applied_index_was_merged_before_it(tmp_path: Path)
         engine.write([([], {b"m2": b"2"})])
         engine.flush()
         flush_state(engine, 1, {b"m1": b"1"})
-        engine._merge_new()
+        engine._compactor._merge_new()
         flush_state(engine, 2, {b"m3": b"3"})
         damaged, _ = engine.new_tables()
     (data / damaged).write_bytes(bytes(1000))
@@ -872,7 +872,7 @@ def test_a_table_without_states_is_left_out_if_it_is_newer_than_all_merged_ones(
     data = tmp_path / "data"
     with closing(RocksEngine(str(data))) as engine:
         flush_state(engine, 1, {b"m1": b"1"})
-        engine._merge_new()
+        engine._compactor._merge_new()
         engine.write([([], {b"m2": b"2"})])
         engine.flush()
         (damaged,) = engine.new_tables()

@@ -83,13 +83,15 @@ def test_an_old_range_deletion_hides_no_newer_keys(tmp_path: Path) -> None:
     keys = sorted(physical_key(0, b"k%d" % number) for number in range(60))
     with closing(SparedEngine(str(tmp_path / "data"))) as engine:
         # This keeps the deletion in the merged table, as a lower level does in a large engine.
-        snapshot = engine._db.snapshot()
+        snapshot = engine._rocks.db.snapshot()
         engine.write([([(b"m", b"n")], {})])
         engine.erase()
         store(engine, keys[1:30])
         store(engine, keys[31:])
-        engine._set_options(max_compaction_bytes="1")  # Otherwise it would merge both new tables.
-        engine._db.compact_range(keys[31], keys[-1])
+        engine._rocks.set_options(
+            max_compaction_bytes="1"
+        )  # Otherwise it would merge both new tables.
+        engine._rocks.db.compact_range(keys[31], keys[-1])
         store(engine, [keys[0], keys[30]])
         engine.interrupt()
         del snapshot

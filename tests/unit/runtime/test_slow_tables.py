@@ -5,13 +5,13 @@ import os
 
 from quoit.base.errors import DiskFault
 from quoit.runtime.lost import open_engine
-from quoit.storage import engine as engine_module
+from quoit.storage import room
 from tests.unit.storage.test_engine import until
 
 
 def test_no_write_waits_for_tables_that_the_disk_does_not_take(tmp_path, monkeypatch):
     """It would hold the GIL, so the node would send no heartbeats and answer nobody."""
-    monkeypatch.setattr(engine_module, "_MEMTABLE_BYTES", 64 * 1024)
+    monkeypatch.setattr(room, "MEMTABLE_BYTES", 64 * 1024)
     engine, _, _ = open_engine(str(tmp_path / "data"), 1 << 20, 1 << 20)
     # Without this check, the test would hang instead of failing.
     options = max((tmp_path / "data").glob("OPTIONS-*")).read_text()

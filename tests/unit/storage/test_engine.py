@@ -137,9 +137,9 @@ def test_enough_room_is_kept_to_merge_all_new_tables(tmp_path):
 
     def is_quiet():
         """RocksDB's threads compact and delete tables, too. What is free must not depend on their speed."""
-        number = engine._db.property_int_value
+        number = engine._rocks.db.property_int_value
         compacts = number("rocksdb.num-running-compactions") or (
-            number("rocksdb.compaction-pending") and not engine._holds
+            number("rocksdb.compaction-pending") and not engine._room._holds
         )
         return not compacts and table_bytes(tmp_path) == number("rocksdb.live-sst-files-size")
 
@@ -230,7 +230,7 @@ def test_a_large_disk_needs_no_room_for_a_copy_of_all_data(tmp_path, monkeypatch
     engine.write([([(b"m1", b"m2")], {})])
     engine.flush()
     free = 3 << 30
-    monkeypatch.setattr(engine, "_table_bytes", lambda: 10 << 30)
+    monkeypatch.setattr(engine._rocks, "table_bytes", lambda: 10 << 30)
     monkeypatch.setattr(engine, "scan", None)
     engine.compact()
     assert not engine.wants_compaction
@@ -271,8 +271,8 @@ def test_a_compaction_leaves_some_room_to_others(tmp_path):
 
 def never_compacts_by_itself(engine, monkeypatch):
     """RocksDB's thread is slower than the clients, as on a busy machine."""
-    monkeypatch.setattr(engine, "_hold_back", lambda size: None)
-    engine._set_options(disable_auto_compactions="true")
+    monkeypatch.setattr(engine._room, "hold_back", lambda size: None)
+    engine._rocks.set_options(disable_auto_compactions="true")
 
 
 @pytest.mark.slow
@@ -314,8 +314,8 @@ def with_many_new_tables(place, free, monkeypatch):
 def test_writes_resume_without_a_flush_when_rocksdb_has_caught_up(tmp_path, monkeypatch):
     engine = with_many_new_tables(tmp_path, lambda: 20_000_000, monkeypatch)
     assert engine.reserve_bytes > 4_000_000
-    engine._db.delete_range(b"m05", b"n")
-    engine._db.compact_range(None, None)
+    engine._rocks.db.delete_range(b"m05", b"n")
+    engine._rocks.db.compact_range(None, None)
     assert engine.reserve_bytes <= 20_000_000 // 8
     engine.close()
 
@@ -369,7 +369,7 @@ def test_deletions_give_their_room_back_when_only_the_reserve_is_free(tmp_path, 
     engine.write([([], {b"m%02d" % number: None for number in range(15)})])
     engine.flush()
     engine.compact()
-    assert engine._db.property_int_value("rocksdb.live-sst-files-size") < 1_000_000
+    assert engine._rocks.db.property_int_value("rocksdb.live-sst-files-size") < 1_000_000
     engine.close()
 
 

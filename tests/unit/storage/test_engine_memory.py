@@ -13,10 +13,10 @@ def test_the_blocks_of_replaced_tables_leave_the_cache(tmp_path):
     for _ in range(5):
         engine.fill({key: rng.randbytes(200) for key in keys})
         engine.flush()
-        engine._db.compact_range(None, None)
+        engine._rocks.db.compact_range(None, None)
         engine.get_many(keys)
     try:
         # Each table has 0.2 MB. A thread of RocksDB removes the old ones.
-        until(lambda: engine._db.property_int_value("rocksdb.block-cache-usage") < 400_000)
+        until(lambda: engine._rocks.db.property_int_value("rocksdb.block-cache-usage") < 400_000)
     finally:
         engine.close()

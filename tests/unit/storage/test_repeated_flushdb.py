@@ -8,7 +8,7 @@ from quoit.storage.engine import RocksEngine
 
 def test_a_range_that_is_deleted_during_a_compaction_waits_for_the_next_one(tmp_path, monkeypatch):
     with closing(RocksEngine(str(tmp_path))) as engine:
-        db = engine._db
+        db = engine._rocks.db
         watched = Mock(wraps=db)
 
         def write_and_delete():
@@ -24,7 +24,7 @@ def test_a_range_that_is_deleted_during_a_compaction_waits_for_the_next_one(tmp_
         watched.compact_range.side_effect = compact_range
         write_and_delete()
         with monkeypatch.context() as patch:
-            patch.setattr(engine, "_db", watched)
+            patch.setattr(engine._rocks, "db", watched)
             engine.compact()
         assert watched.compact_range.call_count == 1
         assert engine.wants_compaction

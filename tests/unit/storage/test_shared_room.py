@@ -9,7 +9,9 @@ from contextlib import closing, contextmanager
 import pytest
 
 from quoit.base.errors import DiskFull
+from quoit.storage.compactor import Compactor
 from quoit.storage.engine import RocksEngine
+from quoit.storage.room import Room
 
 FREE = 5_000_000
 TIGHT = 4_300_000
@@ -60,12 +62,12 @@ def test_a_compaction_frees_room_if_what_did_not_fit_was_deleted(tmp_path):
 
 def test_a_range_that_is_deleted_during_a_compaction_waits_for_room(tmp_path, monkeypatch):
     @contextmanager
-    def write_meanwhile(engine):
+    def write_meanwhile(compactor):
         yield
         engine.write([([(b"m", b"n")], {})])
         write(engine, FREE + 1_000_000)
 
-    monkeypatch.setattr(RocksEngine, "_small_steps", write_meanwhile)
+    monkeypatch.setattr(Compactor, "_small_steps", write_meanwhile)
     with closing(RocksEngine(str(tmp_path), lambda: FREE)) as engine:
         engine.compact()
         assert not engine.tables()
@@ -73,16 +75,16 @@ def test_a_range_that_is_deleted_during_a_compaction_waits_for_room(tmp_path, mo
 
 
 def test_a_flush_takes_the_room_that_a_compaction_has_counted_on(tmp_path, monkeypatch):
-    small_steps = RocksEngine._small_steps
+    small_steps = Compactor._small_steps
     used = []
 
-    def flush_first(engine):
+    def flush_first(compactor):
         write(engine, 3_000_000)
         engine.flush()
         used.append(engine.bytes_used())
-        return small_steps(engine)
+        return small_steps(compactor)
 
-    monkeypatch.setattr(RocksEngine, "_small_steps", flush_first)
+    monkeypatch.setattr(Compactor, "_small_steps", flush_first)
     with closing(RocksEngine(str(tmp_path), lambda: FREE)) as engine:
         write(engine, 3_000_000)
         engine.flush()
@@ -90,17 +92,30 @@ def test_a_flush_takes_the_room_that_a_compaction_has_counted_on(tmp_path, monke
     assert used[0] > FREE
 
 
-def largest_step(place, monkeypatch, left: int = TIGHT) -> int:
+def scattered(draw) -> list[dict]:
+    """16 MB of data, and changes all over them."""
+    return [{b"m" + draw(6): draw(10_000) for _ in range(count)} for count in (1_600, 50)]
+
+
+def ends_of_a_queue(draw) -> list[dict]:
+    """16 MB of data, and a change at each end."""
+    return [
+        {b"m%04d" % key: draw(10_000) for key in range(1_600)},
+        {b"m0000": None, b"m1599": b"new"},
+    ]
+
+
+def largest_step(place, monkeypatch, left: int = TIGHT, shape=scattered) -> int:
     """The most bytes that one step writes when the engine merges a new table with only `left` bytes free."""
     # RocksDB's own compactions stay off, so the tables do not depend on timing.
-    monkeypatch.setattr(RocksEngine, "_hold_back", lambda engine, size: None)
-    draw = random.Random(0).randbytes
+    monkeypatch.setattr(Room, "hold_back", lambda room, size: None)
+    data, changes = shape(random.Random(0).randbytes)
     free = 10 * FREE
     with closing(RocksEngine(str(place), lambda: free)) as engine:
-        engine.write([([], {b"m" + draw(6): draw(10_000) for _ in range(1_600)})])
+        engine.write([([], data)])
         engine.flush()
         engine.erase()
-        engine.write([([], {b"m" + draw(6): draw(10_000) for _ in range(50)})])
+        engine.write([([], changes)])
         engine.flush()
         free = left
         engine.compact()
@@ -114,35 +129,17 @@ def test_a_compaction_takes_steps_that_fit_on_a_tight_disk(tmp_path, monkeypatch
 
 
 def test_an_ordinary_step_can_exceed_the_room_that_the_engine_expects(tmp_path, monkeypatch):
-    monkeypatch.setattr(RocksEngine, "_limit_steps", lambda engine, tables: None)
+    monkeypatch.setattr(Compactor, "_limit_steps", lambda compactor, tables: None)
     assert largest_step(tmp_path, monkeypatch) > TIGHT
-
-
-def largest_step_of_a_queue(place, monkeypatch, left: int) -> int:
-    """The most bytes that one step writes with `left` bytes free, after both ends of 16 MB have changed."""
-    monkeypatch.setattr(RocksEngine, "_hold_back", lambda engine, size: None)
-    draw = random.Random(0).randbytes
-    free = 10 * FREE
-    with closing(RocksEngine(str(place), lambda: free)) as engine:
-        engine.write([([], {b"m%04d" % key: draw(10_000) for key in range(1_600)})])
-        engine.flush()
-        engine.erase()
-        engine.write([([], {b"m0000": None, b"m1599": b"new"})])
-        engine.flush()
-        free = left
-        engine.compact()
-        assert not engine.new_tables()
-    _erased, *steps = re.findall(r'"total_output_size": (\d+)', (place / "LOG").read_text())
-    return max(map(int, steps))
 
 
 @pytest.mark.parametrize("left", [TIGHT, 3 * TIGHT])
 def test_a_step_leaves_out_the_tables_between_two_changes(tmp_path, monkeypatch, left):
-    assert largest_step_of_a_queue(tmp_path, monkeypatch, left) < TIGHT
+    assert largest_step(tmp_path, monkeypatch, left, ends_of_a_queue) < TIGHT
 
 
 def test_rewrites_of_a_queue_do_not_pile_up_small_tables(tmp_path, monkeypatch):
-    monkeypatch.setattr(RocksEngine, "_hold_back", lambda engine, size: None)
+    monkeypatch.setattr(Room, "hold_back", lambda room, size: None)
     draw = random.Random(0).randbytes
     keys = [b"m%04d" % key for key in range(1_620)]
     with closing(RocksEngine(str(tmp_path), lambda: 3 * TIGHT)) as engine:
@@ -163,14 +160,14 @@ def test_scattered_changes_are_merged_in_ordinary_steps_if_those_fit(tmp_path, m
 
 
 def test_deleted_ranges_do_not_each_flush_unrelated_writes(tmp_path, monkeypatch):
-    monkeypatch.setattr(RocksEngine, "_hold_back", lambda engine, size: None)
-    merge = RocksEngine._merge
+    monkeypatch.setattr(Room, "hold_back", lambda room, size: None)
+    merge = Compactor._merge
 
-    def write_meanwhile(engine, low, high, options):
-        merge(engine, low, high, options)
+    def write_meanwhile(compactor, low, high, options):
+        merge(compactor, low, high, options)
         engine.write([([], {b"x" + low: b""})])
 
-    monkeypatch.setattr(RocksEngine, "_merge", write_meanwhile)
+    monkeypatch.setattr(Compactor, "_merge", write_meanwhile)
     with closing(RocksEngine(str(tmp_path), lambda: 1 << 30)) as engine:
         write(engine, 1_000_000)
         engine.flush()

@@ -7,8 +7,9 @@ from contextlib import closing
 
 import pytest
 
-from quoit.storage import engine as module
+from quoit.storage import compactor, rocks
 from quoit.storage.engine import RocksEngine
+from quoit.storage.room import Room
 
 TABLE = 64 * 1024
 LEFT = 18 * TABLE
@@ -23,7 +24,7 @@ class Store:
         self._draw = random.Random(0).randbytes
         self.free = 1 << 40
         self.engine = RocksEngine(str(place), lambda: self.free)
-        self.engine._set_options(max_bytes_for_level_base=str(4 * TABLE))
+        self.engine._rocks.set_options(max_bytes_for_level_base=str(4 * TABLE))
         self.change(KEYS)
         self.change(KEYS[:1])
         self.engine.erase()
@@ -45,10 +46,10 @@ class Store:
 
 @pytest.fixture
 def store(tmp_path, monkeypatch):
-    monkeypatch.setattr(module, "_TABLE_BYTES", TABLE)
-    monkeypatch.setattr(module, "_SCARCE_BYTES", 4 * TABLE)
+    monkeypatch.setattr(rocks, "_TABLE_BYTES", TABLE)
+    monkeypatch.setattr(compactor, "SCARCE_BYTES", 4 * TABLE)
     # RocksDB's own compactions stay off, so the tables do not depend on timing.
-    monkeypatch.setattr(RocksEngine, "_hold_back", lambda engine, size: None)
+    monkeypatch.setattr(Room, "hold_back", lambda room, size: None)
     store = Store(tmp_path)
     with closing(store.engine):
         yield store
@@ -75,9 +76,9 @@ def test_the_merge_of_a_deleted_range_fits(store):
 
 
 def test_joining_small_tables_fits_after_new_writes(store, monkeypatch):
-    monkeypatch.setattr(module, "small_neighbours", lambda tables, size: [(KEYS[0], KEYS[50])])
+    monkeypatch.setattr(compactor, "small_neighbours", lambda tables, size: [(KEYS[0], KEYS[50])])
     store.change(KEYS[::50])
-    store.engine._join_small_tables()
+    store.engine._compactor._join_small_tables()
     assert store.largest_step() < LEFT
 
 
@@ -85,7 +86,7 @@ def test_a_step_that_rocksdb_takes_with_its_own_limit_may_not_fit(store):
     """This pins a documented limit (docs/explanation/storage-and-damage.md, "A full disk")."""
     store.engine.erase()
     store.change(KEYS[::50])
-    store.engine._db.compact_range(None, None)
+    store.engine._rocks.db.compact_range(None, None)
     assert store.largest_step() > LEFT
 
 
@@ -93,13 +94,13 @@ def limits_set_for_many_ranges(store, monkeypatch) -> list[int]:
     """Each limit, in tables, that RocksDB gets while the engine merges 50 deleted ranges. RocksDB syncs
     several files for each of them, and holds the GIL meanwhile."""
     limits = []
-    set_options = store.engine._set_options
+    set_options = store.engine._rocks.set_options
 
     def note(**options: str) -> None:
         limits.append(int(options["max_compaction_bytes"]) // TABLE)
         set_options(**options)
 
-    monkeypatch.setattr(store.engine, "_set_options", note)
+    monkeypatch.setattr(store.engine._rocks, "set_options", note)
     store.engine.write([([(key, key + b"\0") for key in KEYS[:50]], {})])
     store.engine.flush()
     store.engine.compact()

@@ -1,0 +1,157 @@
+"""An open RocksDB: its options, its scans and its errors."""
+
+import contextlib
+from collections.abc import Callable, Iterator
+from typing import Any
+
+from rocksdict import (
+    AccessType,
+    BlockBasedOptions,
+    Cache,
+    Options,
+    Rdict,
+    ReadOptions,
+    WriteOptions,
+)
+
+from quoit.base.errors import DiskFault, DiskFull, EngineDamaged, WorldFault
+
+__all__ = ["MEMTABLE_BYTES", "STEP_TABLES", "Rocks", "translated"]
+
+MEMTABLE_BYTES = 32 * 1024 * 1024
+_MEMTABLES = 3
+"""A write waits for the disk, with the GIL, while so many full memtables do."""
+_PACED_MEMTABLES = 64
+"""The same for a caller that limits its writes by itself. It should never get there."""
+_CACHE_BYTES = 32 * 1024 * 1024
+_SYNC_BYTES = 512 * 1024
+_MANIFEST_BYTES = 1024 * 1024
+"""RocksDB begins a new manifest at this size, because runtime/spares.py copies it again and again."""
+_NEVER = 1 << 30
+_TABLE_BYTES = 64 * 1024 * 1024
+"""The size of a table unless the disk is small."""
+_SMALL_TABLE_BYTES = 2 * 1024 * 1024
+_TABLES = 128
+"""A disk has room for so many small tables at least, so that a full one has room to compact a few."""
+_LARGER_TABLES = 512
+"""It has room for so many tables of a larger size."""
+STEP_TABLES = 5
+"""How many tables RocksDB compacts at a time on a small disk, besides those of which it needs only a part."""
+_LARGE_STEP_TABLES = 25
+"""The same on a large disk. This is RocksDB's default."""
+
+
+class Rocks:
+    """db       rocksdict's handle. Keep no other reference: after a failed close, it would lock the directory
+    table_size   how large RocksDB makes its tables
+    step_tables  how many tables it compacts at a time by itself
+    interrupted  whether its work in the background was cancelled
+    """
+
+    def __init__(self, path: str, room: int, *, read_only: bool, is_paced: bool) -> None:
+        """`room` is the size of the tables plus the free space. For the other arguments, see RocksEngine."""
+        options = Options(raw_mode=True)
+        options.create_if_missing(not read_only)
+        options.set_paranoid_checks(not read_only)
+        options.set_max_manifest_file_size(_MANIFEST_BYTES)
+        options.set_write_buffer_size(MEMTABLE_BYTES)
+        options.set_max_write_buffer_number(_PACED_MEMTABLES if is_paced else _MEMTABLES)
+        options.set_max_background_jobs(2)
+        # RocksDB would begin to merge at once, before room.py knows whether the disk has room for that.
+        options.set_disable_auto_compactions(True)
+        # Otherwise a whole table goes to the disk at once, and the log's next sync waits behind it.
+        options.set_bytes_per_sync(_SYNC_BYTES)
+        # With `set_max_log_file_size`, the process would crash if RocksDB could not create the next `LOG`.
+        options.set_keep_log_file_num(2)
+        options.set_max_open_files(256)
+        # Otherwise the end of a long scan, such as that of a snapshot, deletes the files that only the scan
+        # still needed. That would block the event loop for seconds, and the node would lose its leaderships.
+        options.set_avoid_unnecessary_blocking_io(True)
+        # Otherwise writes wait for a compaction if there are 36 new tables. After a minute of deletions on a
+        # full disk there are more, and the event loop would wait for seconds once the disk has room again.
+        options.set_level_zero_slowdown_writes_trigger(_NEVER)
+        options.set_level_zero_stop_writes_trigger(_NEVER)
+        small = min(_SMALL_TABLE_BYTES, max(room // _TABLES, _SMALL_TABLE_BYTES // 4))
+        table_bytes = min(_TABLE_BYTES, max(room // _LARGER_TABLES, small))
+        self.step_tables = _LARGE_STEP_TABLES
+        if table_bytes < _TABLE_BYTES:
+            options.set_max_open_files(_LARGER_TABLES)
+            options.set_max_bytes_for_level_base(4 * table_bytes)
+            self.step_tables = STEP_TABLES
+        options.set_target_file_size_base(table_bytes)
+        options.set_max_compaction_bytes(self.step_tables * table_bytes)
+        table = BlockBasedOptions()
+        table.set_block_cache(Cache(_CACHE_BYTES))
+        table.set_bloom_filter(10, False)
+        options.set_block_based_table_factory(table)
+        write_options: Any = WriteOptions()
+        write_options.disable_wal = True
+        self.write_options = write_options
+        access = AccessType.read_only(False) if read_only else AccessType.read_write()
+        try:
+            self.db: Any = Rdict(path, options, access_type=access)
+        except Exception as error:
+            raise translated(error, f"the data in {path} cannot be opened") from error
+        self.db.set_write_options(self.write_options)
+        self.table_size = table_bytes
+        self.interrupted = False
+
+    def set_options(self, **options: str) -> None:
+        """Change options of the open database."""
+        with contextlib.suppress(Exception):  # It cannot save the options on a full disk.
+            self.db.set_options(options)
+
+    def scan(
+        self, low: bytes, high: bytes, *, reverse: bool = False
+    ) -> Iterator[tuple[bytes, bytes]]:
+        """See Engine."""
+        options: Any = ReadOptions()
+        options.set_iterate_lower_bound(low)
+        options.set_iterate_upper_bound(high)
+        try:
+            # `items()` would end at a damaged block as if that were the end of the data.
+            cursor = self.db.iter(options)
+            if reverse:
+                cursor.seek_for_prev(high)
+            else:
+                cursor.seek(low)
+        except Exception as error:
+            raise translated(error, "a scan failed") from error
+        return _pairs(cursor, cursor.prev if reverse else cursor.next, low, high)
+
+    def table_bytes(self) -> int:
+        """The size of all tables that are in use."""
+        return self.db.property_int_value("rocksdb.live-sst-files-size") or 0
+
+    def interrupt(self) -> None:
+        """See Engine."""
+        self.interrupted = True
+        self.db.cancel_all_background(False)
+
+
+def _pairs(
+    cursor: Any, step: Callable[[], None], low: bytes, high: bytes
+) -> Iterator[tuple[bytes, bytes]]:
+    key, value = cursor.key, cursor.value
+    try:
+        # RocksDB does not apply the lower bound to steps backwards, so compare the key too.
+        while (found := key()) is not None and low <= found < high:
+            yield found, value()
+            step()
+        # After an error the cursor ends as after the last key. Only the status shows the difference.
+        cursor.status()
+    except Exception as error:
+        raise translated(error, "a scan failed") from error
+
+
+def translated(error: Exception, what: str) -> WorldFault:
+    """Our error for one of RocksDB."""
+    text = str(error)
+    # Most disks have checksums of their own, so decay usually shows as a failed read.
+    unreadable = "Input/output error" in text and ("While pread" in text or "While read" in text)
+    # Treat a missing file like a damaged one.
+    if unreadable or "Corruption" in text or "No such file" in text:
+        return EngineDamaged(f"{what}: {' '.join(text.split())}")
+    if "No space left" in text:
+        return DiskFull(f"{what}: the disk is full; make room, then start the node again")
+    return DiskFault(f"{what}: {text}")
