@@ -68,8 +68,7 @@ class Compactor:
     def _has_many_marks(self) -> bool:
         return (
             self.deletions > _DELETIONS_MIN
-            and self.deletions
-            > (self._rocks.db.property_int_value("rocksdb.estimate-num-keys") or 0)
+            and self.deletions > self._rocks.number("rocksdb.estimate-num-keys")
             and self._rocks.table_bytes() < _COMPACTED_BYTES_MAX
         )
 

@@ -165,8 +165,8 @@ class RocksEngine:
     @property
     def is_behind(self) -> bool:
         """See Engine. Never after RocksDB has failed, because only a write would report that."""
-        count = self._rocks.db.property_int_value
-        is_many = (count("rocksdb.num-immutable-mem-table") or 0) >= _MEMTABLES_BEHIND
+        count = self._rocks.number
+        is_many = count("rocksdb.num-immutable-mem-table") >= _MEMTABLES_BEHIND
         return is_many and not count("rocksdb.background-errors")
 
     def settle(self, records: int) -> bool:
@@ -218,7 +218,7 @@ class RocksEngine:
         """The size of all tables and memtables."""
         total = 0
         for name in ("rocksdb.total-sst-files-size", "rocksdb.cur-size-all-mem-tables"):
-            total += self._rocks.db.property_int_value(name) or 0
+            total += self._rocks.number(name)
         return total
 
     def tables(self) -> list[tuple[str, bytes, bytes]]:

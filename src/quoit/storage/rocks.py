@@ -119,9 +119,13 @@ class Rocks:
             raise translated(error, "a scan failed") from error
         return _pairs(cursor, cursor.prev if reverse else cursor.next, low, high)
 
+    def number(self, name: str) -> int:
+        """The value of one of RocksDB's properties."""
+        return self.db.property_int_value(name) or 0
+
     def table_bytes(self) -> int:
         """The size of all tables that are in use."""
-        return self.db.property_int_value("rocksdb.live-sst-files-size") or 0
+        return self.number("rocksdb.live-sst-files-size")
 
     def interrupt(self) -> None:
         """See Engine."""

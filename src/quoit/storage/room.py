@@ -104,7 +104,7 @@ class Room:
         return self._reserve
 
     def _is_compacting(self) -> bool:
-        return bool(self._rocks.db.property_int_value("rocksdb.num-running-compactions"))
+        return bool(self._rocks.number("rocksdb.num-running-compactions"))
 
     def largest_step(self) -> int:
         """About how much room a compaction in steps needs."""
@@ -114,7 +114,7 @@ class Room:
         """About how much room it takes to merge the new tables (level 0), which happens all at once, and how
         much any other step of a compaction takes."""
         new = largest = 0
-        base = self._rocks.db.property_int_value("rocksdb.base-level") or 0
+        base = self._rocks.number("rocksdb.base-level")
         for table in self._rocks.db.live_files():
             if table["level"] in (0, base):
                 new += table["size"]
@@ -135,7 +135,7 @@ class Room:
 
     def unflushed(self) -> int:
         """How many bytes are only in memory, at most."""
-        in_memory = self._rocks.db.property_int_value("rocksdb.cur-size-all-mem-tables") or 0
+        in_memory = self._rocks.number("rocksdb.cur-size-all-mem-tables")
         return min(self.written - self._flushed, in_memory + MEMTABLE_BYTES)
 
     def hold_back(self, size: int) -> None:
