@@ -1,4 +1,4 @@
-"""The error for a misspelled option says which options exist."""
+"""The error for a misspelled option says which options exist. A few options are ignored instead."""
 
 from pathlib import Path
 from typing import Any
@@ -20,3 +20,11 @@ def test_an_unknown_option_is_explained(pool: Any, url: str, tmp_path: Path) -> 
 def test_a_time_with_a_unit_is_explained(pool: Any, option: str, tmp_path: Path) -> None:
     with pytest.raises(ValueError, match=f"{option} must be a number of seconds.*'3s'"):
         pool.from_url(f"file:{tmp_path}?{option}=3s").make_connection()
+
+
+@pytest.mark.parametrize("pool", [Pool, AsyncPool])
+@pytest.mark.parametrize("query", ["", "?port=7389"])
+def test_options_do_not_change_the_host_or_the_port(pool: Any, query: str) -> None:
+    """This is a documented difference from `redis.from_url`, which would use the port."""
+    made = pool.from_url(f"redis://127.0.0.1{query}", host="127.0.0.2", port=7389).make_connection()
+    assert list(made.hosts) == [(made.host, made.port)] == [("127.0.0.1", 7379)]
