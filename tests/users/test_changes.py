@@ -672,3 +672,27 @@ def test_a_change_or_task_counts_as_done_although_one_of_its_commands_has_failed
         quoit.once(db, "task", writes)
     assert not quoit.once(db, "task", writes)
     assert db.get("count") == b"2"
+
+
+WORKER = "~o:* +xread ~changes:* ~once:* +get +set +@transaction"
+
+
+def test_the_documented_rights_are_enough_for_tasks_and_consumers(cluster):
+    cluster.add("worker", WORKER)
+    db = cluster.client(1, username="worker", password="any")
+    assert [quoit.once(db, "task", lambda tx: tx.set("o:1", 1)) for _ in range(2)] == [True, False]
+    rivals = [next(quoit.changes(db, "o:*", name="sum")) for _ in range(2)]
+    assert [change.commit() for change in rivals] == [True, False]
+
+
+def test_a_repeated_task_raises_an_error_if_its_user_may_not_unwatch(cluster):
+    """This is a documented limit. The task still takes effect only once."""
+    cluster.add("worker", f"{WORKER} -unwatch")
+    db = cluster.client(1, username="worker", password="any")
+    assert quoit.once(db, "task", lambda tx: tx.set("o:1", 1))
+    with pytest.raises(redis.exceptions.NoPermissionError, match="unwatch") as raised:
+        quoit.once(db, "task", lambda tx: tx.set("o:1", 2))
+    # Otherwise the pipeline's finalizer would send UNWATCH at a random moment.
+    db.connection_pool.disconnect()
+    del raised
+    assert cluster.client().get("o:1") == b"1"
