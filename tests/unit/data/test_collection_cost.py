@@ -179,6 +179,19 @@ def test_a_new_expiry_time_writes_a_whole_string_again(command):
     assert shard.view.size > 100_000
 
 
+@pytest.mark.parametrize(("option", "ttl"), [("EX 200", 200), ("PERSIST", -1)])
+def test_getex_leaves_the_chunks_of_a_string_alone(option, ttl):
+    shard = Shard()
+    shard.run("APPEND", "key", b"x" * 100_000)
+    shard.run("EXPIRE", "key", 100)
+    value, chunks = shard.run("GET", "key"), list(shard.scan(b"s", b"t"))
+    shard.view.bytes_max = 10_000
+    assert shard.run("GETEX", "key", *option.split()) == value
+    assert list(shard.scan(b"s", b"t")) == chunks
+    assert shard.run("GET", "key") == value
+    assert shard.run("TTL", "key") == b":%d\r\n" % ttl
+
+
 def test_a_scan_passes_few_pages_that_an_earlier_scan_has_emptied(monkeypatch):
     """Deleting what a scan returns empties the first pages, and the next scan begins there."""
     monkeypatch.setattr("quoit.data.collections.buckets._EMPTY_PAGES_MAX", 20, raising=False)

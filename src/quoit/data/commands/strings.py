@@ -201,17 +201,17 @@ def getex(view: View, args: list[bytes], context: Context) -> bytes:
     plain, unit, time = _options(args, 2, (b"PERSIST",))
     expire_ms = deadline(unit, time, view.now_ms, "getex") if unit else 0
     db, key = context.db, args[1]
-    record = view.get_string_record(db, key)
-    if record is None:
+    # A string in chunks keeps them, so that only its record is written again.
+    record = whole = view.get(db, key)
+    if record is not None and record.type != STRING:
+        whole = view.get_string_record(db, key)
+    if record is None or whole is None:
         return resp.null(context.proto)
-    if unit:
-        if expire_ms <= view.now_ms:
-            view.delete(db, key)
-        else:
-            view.put(db, key, STRING, record.payload, expire_ms)
-    elif plain and record.expire_ms:
-        view.put(db, key, STRING, record.payload)
-    return resp.bulk(record.payload)
+    if unit and expire_ms <= view.now_ms:
+        view.delete(db, key)
+    elif unit or (plain and record.expire_ms):
+        view.put(db, key, record.type, record.payload, expire_ms)
+    return resp.bulk(whole.payload)
 
 
 @command(
