@@ -38,7 +38,7 @@ __all__ = [
 
 RIGHT, WRONG, TOO_MANY, FAILED = range(4)
 """The results of a check. TOO_MANY means that the password was not looked at, and FAILED that the node could
-not check it, for instance because it had no memory."""
+not check it, for instance because it had no memory, or because too many checks wait."""
 
 Offload = Callable[[Callable[[], Any], Callable[[Any], None]], None]
 """`offload(work, done)` runs slow work elsewhere, and then calls `done` with its result, or with None if the
@@ -189,7 +189,8 @@ class Passwords:
         if (mark, hashes) in self._waiting:
             self._waiting[mark, hashes].append(answer)
         elif len(self._waiting) >= _CHECKS_MAX:
-            done(TOO_MANY)
+            # The try stays spent. Otherwise anybody could now guess the remembered passwords without a limit.
+            done(FAILED)
         else:
             self._waiting[mark, hashes] = [answer]
             work = partial(_matching, _sha256(password), hashes)
