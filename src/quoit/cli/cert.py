@@ -96,14 +96,17 @@ def client(
     from quoit.runtime.authority import Authority
 
     try:
-        secret = secrets_in(pem.read(expanded(secret_file)).strip())[0]
+        data = pem.read(expanded(secret_file))
     except BadRequest as error:
         fail(USAGE, "USAGE", str(error), as_json=json)
     status = _status(admin, json)
-    authority = Authority(secret, status["cluster_id"])
-    if authority.fingerprint not in status["tls"]["authorities"]:
-        fail(CONFLICT, "WRONG_SECRET", f"{secret_file} is not this cluster's secret", as_json=json)
-    _print(authority.for_user(name).decode(), json)
+    # Nodes that have got the file's content in a variable have not trimmed it.
+    for text in (pem.trimmed(data), data.strip()):
+        authority = Authority(secrets_in(text)[0], status["cluster_id"])
+        if authority.fingerprint in status["tls"]["authorities"]:
+            _print(authority.for_user(name).decode(), json)
+            return
+    fail(CONFLICT, "WRONG_SECRET", f"{secret_file} is not this cluster's secret", as_json=json)
 
 
 def main(argv: list[str]) -> int:

@@ -207,8 +207,7 @@ class Encryption:
         # A pipe can be read only once, and some people delete the file after the start.
         if not tls.authority or not os.path.isfile(tls.secret_file):
             return present
-        text = pem.read(tls.secret_file).decode("utf-8", "surrogateescape")
-        secret = text.replace("\r\n", "\n").strip().encode("utf-8", "surrogateescape")
+        secret = pem.trimmed(pem.read(tls.secret_file))
         if not set(secrets_in(secret)) & set(secrets_in(present.secret)):
             if len(secrets_in(present.secret)[0].splitlines()) > 1:
                 raise BadRequest(

@@ -9,7 +9,7 @@ from pathlib import Path
 
 from quoit.base.errors import BadRequest
 
-__all__ = ["blocks", "certificates", "read"]
+__all__ = ["blocks", "certificates", "read", "trimmed"]
 
 _BLOCK = re.compile(r"-----BEGIN\s+([A-Z0-9\s]+?)-----(.*?)-----END", re.DOTALL)
 _SEQUENCE = b"\x30\x81", b"\x30\x82"
@@ -22,6 +22,12 @@ def read(path: str) -> bytes:
         return Path(path).read_bytes()
     except OSError as error:
         raise BadRequest(f"{path} cannot be read: {error.strerror}") from None
+
+
+def trimmed(data: bytes) -> bytes:
+    """The content of a file with a secret, with Unix line ends and without any white space around it."""
+    text = data.decode("utf-8", "surrogateescape")
+    return text.replace("\r\n", "\n").strip().encode("utf-8", "surrogateescape")
 
 
 def blocks(data: bytes, label: str, name: str) -> list[bytes]:

@@ -1,11 +1,15 @@
 """`quoit cert`, without a node."""
 
+from pathlib import Path
 from typing import Any
 
 import pytest
 
 from quoit.cli import cert
+from quoit.cli.config import typed
 from quoit.cli.main import dispatch
+from quoit.cli.shared import CONFLICT
+from quoit.runtime.authority import Authority
 
 
 @pytest.mark.parametrize("verb", ["ca", "client shop"])
@@ -29,3 +33,21 @@ def test_the_flag_counts_before_the_variable_wherever_it_stands(
     monkeypatch.setattr(cert, "ask_cluster", answer)
     assert dispatch(["cert", *words.format(verb).split()]) == 0
     assert capsys.readouterr().out == asked
+
+
+@pytest.mark.parametrize("source", ["file", "variable", "other"])
+@pytest.mark.parametrize("end", ["\n", "\r\nshort\r\n", "\N{NO-BREAK SPACE}\n"])
+def test_the_file_that_gives_nodes_their_secret_signs_certificates(
+    source: str, end: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    file = tmp_path / "secret"
+    file.write_bytes(("s" * 32 + end).encode())
+    secret = {
+        "file": typed({"secret_file": str(file)}).secret.encode(),
+        "variable": file.read_bytes().strip(),
+        "other": b"o" * 32,
+    }[source]
+    tls = {"enabled": True, "authorities": [Authority(secret, "c").fingerprint]}
+    monkeypatch.setattr(cert, "ask_cluster", lambda *_, **__: {"cluster_id": "c", "tls": tls})
+    code = dispatch(["cert", "client", "shop", "--secret-file", str(file)])
+    assert code == (CONFLICT if source == "other" else 0)
