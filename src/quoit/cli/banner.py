@@ -132,11 +132,14 @@ def _data_and_note(
     elif (
         protection.secured
         and settings.password_file == ""
-        and protection.has_stored(settings.password)
+        and protection.has_stored("password", settings.password)
     ):
         age = "new " if "password" in protection.new and not settings.join else ""
         needed = f"; programs need it, and the file {ca}" if tls is not None else ""
         notes.append(f"{age}password in {protection.home / 'password'}{needed}")
+    watched = tls.secret_file if tls is not None and not settings.secret_file else ""
+    if watched and not protection.has_stored("secret", settings.secret):
+        notes.append(f"{watched} may replace the secret of the settings; keep only one of them")
     if why and tls is not None:
         notes.append(f"no TLS between nodes, because {why}")
     elif why:

@@ -79,11 +79,11 @@ class Protection(msgspec.Struct, kw_only=True):
             with suppress(OSError):  # Workers need it to join. The node writes it as well.
                 write_ca(str(self.home / "ca.pem"), known.ca)
 
-    def has_stored(self, password: str) -> bool:
-        """Whether the file `password` has this one. A password in the settings may differ from it."""
-        file = self.home / "password"
+    def has_stored(self, name: str, text: str) -> bool:
+        """Whether the file `secret` or `password` has this text. The settings may have another one."""
+        file = self.home / name
         with suppress(QuoitError, OSError):
-            return file.is_file() and _stored(file) == password
+            return file.is_file() and _stored(file) == text
         return False
 
     def options(self, config: ServeConfig, *, tls_only: bool = False) -> NodeOptions:
@@ -175,7 +175,7 @@ def _is_pipe(key: str, config: ServeConfig) -> bool:
 
 
 def _stored(path: Path) -> str:
-    text = pem.read(str(path)).decode("utf-8", "surrogateescape").replace("\r\n", "\n").strip()
+    text = pem.trimmed(pem.read(str(path))).decode("utf-8", "surrogateescape")
     if not text:
         raise BadRequest(f"{path} is empty; copy it from another node of the cluster")
     return text
