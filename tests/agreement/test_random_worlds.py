@@ -172,6 +172,10 @@ class World:
 
     def crash(self) -> None:
         number = self.random.choice(list(self.cluster.replicas))
+        core = self.cluster.replicas[number].core
+        if core is not None and core.is_leader and not core.peers and core.durable_term < core.term:
+            # A lone Raft replica leads before its vote is durable. Nobody has heard of that.
+            self.cluster.forget_leadership(core.term)
         sound = all(one.disk.damaged is None for one in self.cluster.replicas.values())
         if self.damage and sound and self.random.random() < 0.3:
             self.cluster.forget(number, self.random.randrange(4))
@@ -215,5 +219,11 @@ def test_faults_break_no_promise_and_progress_returns_after_them(
     seed: int, protocol: str, quorum: str, changes: bool
 ) -> None:
     world = World(seed, protocol, quorum, changes)
+    world.run()
+    world.heal()
+
+
+def test_a_lone_raft_leader_may_use_a_term_again_that_never_became_durable() -> None:
+    world = World(5813340, "raft", "majority", changes=True)
     world.run()
     world.heal()
