@@ -69,6 +69,20 @@ def test_the_time_outs_can_be_raised_and_lowered_again(
         assert node.lease_us == 300_000
 
 
+@pytest.mark.parametrize(
+    ("own", "heartbeat_us", "lease"), [(FOUNDER, 60_000, True), (JOINED, 200_000, False)]
+)
+def test_a_raised_time_out_stays_when_its_setting_is_deleted(
+    own: int, heartbeat_us: int, lease: bool, start: Start, tmp_path: Path
+) -> None:
+    """This pins a limit of docs/reference/settings.md."""
+    create(tmp_path, own)
+    start("--election-timeout-ms", "1000", "--heartbeat-ms", "200", "--no-lease")
+    node = start()
+    assert node.election_timeout_us == 1_000_000
+    assert (node.heartbeat_us, node.lease_enabled) == (heartbeat_us, lease)
+
+
 @pytest.mark.parametrize("own", [FOUNDER, JOINED])
 def test_a_node_with_short_time_outs_starts_again_without_flags(
     own: int, start: Start, tmp_path: Path
