@@ -1,0 +1,30 @@
+"""Nobody relays the reports and requests between the record's leader and a shard's leader."""
+
+import pytest
+
+from quoit.base.slots import META_SHARD
+from tests.unit.cluster.site import Site
+
+pytestmark = pytest.mark.slow
+
+
+@pytest.mark.parametrize("remedy", ["repair the link", "choose another leader"])
+def test_a_shard_is_not_rebuilt_while_its_leader_cannot_reach_that_of_the_record(remedy):
+    """This pins a limit of docs/how-to/change-a-cluster.md."""
+    site = Site(size=5, founders=(1, 2, 3, 4, 5), shards=5)
+    cluster = site.cluster
+    site.settings(dead_after_s=1)
+    assert (cluster.leader(META_SHARD), cluster.leader(0)) == (1, 2)
+    assert set(site.members_of(0)) == {2, 3, 5}
+    cluster.disconnect(1, 2)
+    cluster.stop(5)
+    site.until(lambda: site.reasons() == ["shard 0 has no leader"])
+    site.wait(10)
+    assert cluster.members[3].status().shards[0].leader == 2
+    assert site.state.node(5).state == "dead" and 5 in site.members_of(0)
+    if remedy == "repair the link":
+        cluster.connect(1, 2)
+    else:
+        site.operate("leader", 0, 3)
+    site.until(lambda: not site.state.running(), seconds=20)
+    assert len(site.members_of(0)) == 3 and 5 not in site.members_of(0)
