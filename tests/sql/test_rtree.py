@@ -103,3 +103,15 @@ def test_replacing_a_function_raises_the_error_of_apsw(writer: quoit.sql.Connect
     writer.create_function("f", 0, int)
     with pytest.raises(apsw.BusyError):
         writer.create_function("f", 0, str)
+
+
+def test_an_interrupted_task_raises_the_error_of_sqlite3(process: Connect, db: Any) -> None:
+    con = process()
+    con.execute("create virtual table temp.boxes using rtree(id, low, high)")
+    con.executescript("create table t(x); begin; insert into boxes values (1, 2, 3)")
+    db.set("shop", db["shop"])  # The driver has to read the schema again.
+    con.interrupt()
+    with pytest.raises(sqlite3.OperationalError, match="interrupted"):
+        con.redis.incr("{shop}n")
+    con.close()
+    process(timeout=0).execute("insert into t values (1)")

@@ -518,6 +518,8 @@ def _translated(error: BaseException, *, committing: bool) -> BaseException:
     """What the program gets for an error that has ended its transaction."""
     if isinstance(error, Conflict):
         return _locked()
+    if isinstance(error, apsw.InterruptError) and not committing:
+        return error_for(error)
     if not isinstance(error, redis.RedisError):
         return error
     if isinstance(error, OutcomeUnknown) or str(error).startswith("maybe applied"):
