@@ -4,6 +4,7 @@ import itertools
 import sqlite3
 import threading
 from collections.abc import Callable, Iterable, Iterator
+from contextlib import suppress
 from functools import partial
 from typing import Any, Literal, Self, TypeVar
 
@@ -285,10 +286,8 @@ class Connection:
 
     def create_aggregate(self, name: str, n_arg: int, aggregate_class: Any) -> None:
         """Let SQL use a class with the methods `step` and `finalize`."""
-        factory: Any = aggregate_class and partial(_Aggregate, aggregate_class)
-        self._in_turn(
-            lambda session: session.sqlite.create_aggregate_function(name, factory, n_arg)
-        )
+        # If `finalize` of a plain aggregate fails, apsw lets the statement go on with NULL, and commit.
+        Connection.create_window_function(self, name, n_arg, aggregate_class)
 
     def create_window_function(self, name: str, num_params: int, aggregate_class: Any, /) -> None:
         """Like `create_aggregate`, for a class that has `value` and `inverse` as well."""
@@ -382,6 +381,7 @@ class _Aggregate:
     def __init__(self, kind: Any) -> None:
         self._kind = kind
         self._state: Any = None
+        self._has_given_value = False
 
     def _call(self, method: str, *arguments: Any) -> Any:
         def call() -> Any:
@@ -399,9 +399,15 @@ class _Aggregate:
         self._call("inverse", *arguments)
 
     def value(self) -> Any:
+        self._has_given_value = True
         return self._call("value")
 
     def final(self) -> Any:
+        if self._has_given_value and self._state is not None:
+            # SQLite only cleans up. It ignores an error, which apsw would raise after the statement's commit.
+            with suppress(sqlite3.OperationalError):
+                self._call("finalize")
+            return None
         return None if self._state is None else self._call("finalize")
 
 
