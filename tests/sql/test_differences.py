@@ -113,3 +113,15 @@ def test_an_impossible_function_raises_the_error_of_apsw(con: quoit.sql.Connecti
 
 def test_mmap_size_returns_no_row(con: quoit.sql.Connection) -> None:
     assert column(con, "pragma mmap_size = 1000000") == column(con, "pragma mmap_size") == []
+
+
+@pytest.mark.parametrize(("level", "left"), [(None, 1), ("", 3)])
+def test_only_a_transaction_undoes_a_delete_whose_collation_has_met_invalid_text(
+    url: str, level: str | None, left: int
+) -> None:
+    con = quoit.sql.connect(url, "shop", isolation_level=level)
+    con.create_collation("own", lambda a, b: (a > b) - (a < b))
+    con.executescript("create table t(x); insert into t values ('a'), (cast(x'ff' as text)), ('b')")
+    with pytest.raises(UnicodeDecodeError), con:
+        con.execute("delete from t where x = 'other' collate own")
+    assert con.execute("select count(*) from t").fetchone() == (left,)
