@@ -17,6 +17,7 @@ from quoit.data.collections.hash import Hash
 from quoit.data.collections.list import List
 from quoit.data.collections.map import Map
 from quoit.data.collections.sorted_set import SortedSet
+from quoit.data.errors import CommandError
 from quoit.data.record import HASH, LIST, SET, SORTED_SET, TYPE
 from quoit.data.view import View
 
@@ -32,9 +33,12 @@ _SURE = 16
 _NUMBER = re.compile(rb"(0|[1-9][0-9]{0,14})([^0-9]*)$")
 
 
-def elements(view: View, db: int, key: bytes) -> list[bytes]:
-    """The elements of a list, set, sorted set or hash, at most 100,000. Empty for other keys."""
-    record = view.get(db, key)
+def elements(view: View, db: int, key: bytes, most: int = _ELEMENTS_MAX) -> list[bytes]:
+    """The first elements of a list, set, sorted set or hash. Empty for other keys."""
+    try:
+        record = view.get(db, key)
+    except CommandError:
+        return []  # It is lost (runtime/lost.py), although it may have expired for the commands.
     type_ = None if record is None else record.type & TYPE
     found: Iterator[bytes] = iter(())
     if type_ == LIST:
@@ -45,7 +49,7 @@ def elements(view: View, db: int, key: bytes) -> list[bytes]:
         found = (member for member, _ in Map(view, db, key, SET).items())
     elif type_ == HASH:
         found = (part for pair in Hash(view, db, key).items() for part in pair)
-    return list(islice(found, _ELEMENTS_MAX))
+    return list(islice(found, most))
 
 
 class Guesses:

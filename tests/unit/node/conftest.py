@@ -63,6 +63,7 @@ ON_ONE_PROTOCOL = {
     "test_undeclared_keys.py",
     "test_waiting.py",
     "test_whole_databases.py",
+    "test_work_for_guesses.py",
     "test_wrong_record.py",
 }
 """Files whose tests run on one protocol, and on the other one only in `make test-long`. The name of a test
