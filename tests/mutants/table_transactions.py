@@ -133,10 +133,10 @@ TRANSACTION_MUTANTS = [
         what="a new leader does not lock the keys of intents",
         module=_LOCKS,
         function="Locks.applied",
-        old="self._end_grant(transaction)\n            self._lock(transaction, decode_intent(record).keys)",
-        new="led = transaction in self.grants\n"
-        "            self._end_grant(transaction)\n"
-        "            self._lock(transaction, decode_intent(record).keys if led else [])",
+        old="self._end_grant(transaction)\n            intent = decode_intent(record)",
+        new="intent = decode_intent(record)\n"
+        "            intent.keys = intent.keys if transaction in self.grants else []\n"
+        "            self._end_grant(transaction)",
         checks="SER",
         options=_KILLS,
     ),
@@ -560,13 +560,46 @@ TRANSACTION_MUTANTS = [
     ),
     Mutant(
         id="xFLUSHROOM",
-        what="a shard votes for a flush that its disk has no room for",
-        module="quoit.shard.intents",
-        function="_prepare",
-        old="view.keep_room(kept)",
+        what="a flush deletes the libraries",
+        module="quoit.data.keys",
+        function="flushed_ranges",
+        old="generation_prefix(low, 1)",
+        new="low",
+        checks="test",
+        test="tests/unit/node/test_room_for_commits.py"
+        "::test_a_flush_keeps_the_libraries_without_logging_them",
+    ),
+    Mutant(
+        id="xOWED1",
+        what="shards vote for more than their log can commit",
+        module="quoit.node.disk",
+        function="Disk.reserve_commit",
+        old="self._owed += size",
         new="pass",
         checks="test",
-        test="tests/unit/node/test_flush_on_full_disks.py"
-        "::test_a_shard_refuses_a_flush_that_it_could_not_commit",
+        test="tests/unit/node/test_room_for_commits.py"
+        "::test_a_deletion_on_many_shards_of_a_full_disk_leaves_no_locks",
+    ),
+    Mutant(
+        id="xOWED2",
+        what="other commands take the room of a prepared transaction",
+        module="quoit.shard.locks",
+        function="Locks.applied",
+        old="intent.commit_bytes",
+        new="0",
+        checks="test",
+        test="tests/unit/node/test_room_for_commits.py"
+        "::test_other_commands_leave_the_room_for_a_commit",
+    ),
+    Mutant(
+        id="xOWED3",
+        what="each shard counts on all the room of a disk that is not full",
+        module="quoit.node.disk",
+        function="Disk._fits_any_entry",
+        old=" and left >= limits.LOG_SEGMENT_BYTES",
+        new="",
+        checks="test",
+        test="tests/unit/node/test_room_for_commits.py"
+        "::test_the_writes_of_all_shards_share_the_free_space",
     ),
 ]

@@ -33,6 +33,7 @@ __all__ = [
     "blurred",
     "cursor_slot",
     "database_ranges",
+    "flushed_ranges",
     "generation_prefix",
     "home_slot",
     "index_key",
@@ -121,6 +122,16 @@ def database_ranges(db: int, slot_low: Slot, slot_high: Slot) -> list[tuple[byte
             return []
         slot_low = slot_high = home
     return [_range(prefix, db, slot_low, slot_high) for prefix in PREFIXES]
+
+
+def flushed_ranges(db: int, slot_low: Slot, slot_high: Slot) -> list[tuple[bytes, bytes]]:
+    """The `database_ranges` without the shard's function libraries, which are its first pages in database 0.
+    Releases up to 44daf5b1 delete those, too, and write them again in the same entry."""
+    ranges = database_ranges(db, slot_low, slot_high)
+    if db == 0 and slot_low <= slot_high:
+        low, high = ranges.pop()
+        ranges.append((generation_prefix(low, 1), high))
+    return ranges
 
 
 def shard_ranges(slot_low: Slot, slot_high: Slot) -> list[tuple[bytes, bytes]]:

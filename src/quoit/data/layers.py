@@ -25,7 +25,6 @@ from quoit.data.errors import (
 )
 from quoit.data.keys import (
     GENERATION_BYTES,
-    is_library,
     prefix_end,
 )
 from quoit.data.overlay import apply_overlay, by_generation, covered, without_dropped
@@ -505,9 +504,8 @@ class Layers:
         changes = [(effects.items, effects.ranges) for effects in self._below]
         changes.append((self._overlay, self._ranges))
         generation = prefix[:GENERATION_BYTES]
-        for (items, flushed), generations in zip(changes, self._generations, strict=True):
+        for (items, ranges), generations in zip(changes, self._generations, strict=True):
             changed = {one: items[one] for one in generations.get(generation, ()) if one in items}
-            ranges = [] if flushed and is_library(prefix) else flushed
             if changed or ranges:
                 pairs = apply_overlay(pairs, changed, ranges, prefix, high)
         return pairs

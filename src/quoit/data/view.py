@@ -29,6 +29,7 @@ from quoit.data.keys import (
     MAIN,
     PAGE,
     database_ranges,
+    flushed_ranges,
     generation_prefix,
     is_library,
     physical_key,
@@ -439,8 +440,7 @@ class View(Layers):
             self._remove(old, db, int.from_bytes(record.payload[:8], "big") if paged else 0)
 
     def flush_db(self, db: int) -> None:
-        """Delete all keys of `db` in this shard. The changes of libraries stay, also their deletions. The
-        caller must write the other pages of libraries again (commands/keyspace.py)."""
+        """Delete all keys of `db` in this shard. The function libraries stay."""
         invariant(self._batch, "a read must not write")
         overlay = self._overlay
         dropped = [
@@ -455,7 +455,7 @@ class View(Layers):
             before = overlay.pop(physical)
             undo.append((physical, before, db, 0))
             self._bytes -= item_bytes(physical, before)
-        for pair in database_ranges(db, self.slot_low, self.slot_high):
+        for pair in flushed_ranges(db, self.slot_low, self.slot_high):
             if pair not in self._ranges:
                 self._ranges.append(pair)
         change = -total - self._deltas.get(db, 0)

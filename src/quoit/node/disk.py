@@ -34,6 +34,8 @@ _COMPACT_US = 10_000_000
 _MEMBERS_US = 1_000_000
 """The least time between two flushes that only save the members of shards."""
 _SEGMENTS_KEPT = 4
+_END_SHARE = 2
+"""An entry that ends a transaction takes at most this part of the log's room, so that followers take it."""
 _HISTORY_SHARE = 4
 """The history takes at most this part of the room that the node does not need."""
 
@@ -48,11 +50,14 @@ class Disk:
     has_room     whether the disk has room for new writes
     can_delete   whether it has at least room for commands that only delete
     can_renew    whether changes of expiry times would leave enough of that room
-    is_ample     whether the log certainly has room for everything that one log write can contain
+    is_ample     whether the log certainly has room for a whole segment, and so for any single entry
     _compact_us  when the engine may be flushed again only because much was deleted
     _owes_members  whether a shard has lost its other voters, and no flush was asked for since
     _members_us  when the engine may be flushed again only because of that
-    _claimed     how many bytes of the room for the log belong to entries that are not in a log write yet
+    _claimed     how many bytes of the room for the log belong to entries that are not in a log write yet, or
+                 in one whose new segment may not exist yet
+    _owed        the size of the COMMITs that prepared transactions still have to write. It includes those
+                 that have ended since the last `look_for_room`
     _most_free   the most free space that the disk has had since the start
     _growth      how many bytes the log's next segment can have besides those that are reserved for it
     _spare       the room that the node does not need, with that of the history
@@ -69,6 +74,7 @@ class Disk:
         "_listeners",
         "_members_us",
         "_most_free",
+        "_owed",
         "_owes_members",
         "_removes",
         "_replays",
@@ -130,8 +136,8 @@ class Disk:
         self._compact_us = 0
         self._owes_members = False
         self._members_us = 0
-        self._claimed = 0
-        self._growth = 0
+        self._claimed = self._owed = 0
+        self._growth = 1 << 62
         self._most_free = 0
         self._spare = 1 << 62
         self._replays = log.last_indexes()
@@ -217,6 +223,8 @@ class Disk:
         size = len(write.data)
         self.counters["log_bytes"] += size
         self.compaction.logged(size)
+        if write.new_segment:
+            self.claim(size)
         return self._hand_out(write)
 
     def _hand_out(self, write: Write) -> Write | None:
@@ -250,8 +258,8 @@ class Disk:
         what is left. So new writes must end before the disk is full, and the engine is flushed early. It is
         also flushed soon after much was deleted, because the runtime then compacts it, and after
         `save_members`."""
-        keep = self.compaction.unflushed_bytes + limits.DISK_RESERVE_BYTES
-        keep += self.engine.reserve_bytes
+        self._owed = sum([one.locks.owed_bytes for one in replicas.values() if one.locks.active])
+        keep = self._engine_bytes
         free = self.log.free_bytes(keep)
         self._most_free = max(self._most_free, free)
         # Without a second reserve, the node would refuse and take writes in turns. A disk of 64 MB never has
@@ -266,9 +274,7 @@ class Disk:
         self.can_delete = self.has_room or not self.log.is_scarce
         self.can_renew = self.has_room or self.log.left_bytes >= 3 * self.log.scarce_bytes
         self._growth = max(0, free - keep) if self.has_room else 0
-        self.is_ample = self.has_room and (
-            self._growth >= limits.LOG_SEGMENT_BYTES or self._left >= limits.LOG_SEGMENT_BYTES
-        )
+        self.is_ample = self.has_room and self._left >= limits.LOG_SEGMENT_BYTES
         compaction = self.compaction
         if now_us >= self._compact_us and self.engine.wants_compaction:
             self._compact_us = now_us + _COMPACT_US
@@ -290,11 +296,10 @@ class Disk:
         """Whether the log can take entries of so many bytes from a leader. If not, treat them as lost on
         their way. The leader sends them again, and this node does not have to stop. If they end with
         the entry that a new leader needs before it serves reads, they may use the last room."""
-        if self.is_ample:
-            return True
+        left = self._unclaimed
         # This must be more than the share that a leader takes, or it would wait for ever.
         kept = 0 if self.has_room or elects else self.log.scarce_bytes // 4
-        if size > max(0, self._left - self._claimed - kept) * 3 // 4:
+        if not self._fits_any_entry(left) and size > max(0, left - kept) * 3 // 4:
             return False
         self.claim(size)
         return True
@@ -304,6 +309,29 @@ class Disk:
         """How many bytes the next log write can have for certain."""
         return self.log.left_bytes + self._growth
 
+    @property
+    def _engine_bytes(self) -> int:
+        """The free space that the log leaves to the engine."""
+        unflushed = self.compaction.unflushed_bytes
+        return unflushed + limits.DISK_RESERVE_BYTES + self.engine.reserve_bytes
+
+    @property
+    def _unclaimed(self) -> int:
+        """The room for further entries of all shards. What the log takes from the free space counts twice,
+        because the engine then needs as much."""
+        return self._left - self._claimed - min(self._claimed, self._growth)
+
+    def _fits_any_entry(self, left: int) -> bool:
+        return self.is_ample and left >= limits.LOG_SEGMENT_BYTES
+
+    def reserve_commit(self, size: int) -> bool:
+        """Keep room for a COMMIT of so many bytes, without which its keys would stay locked. Returns False,
+        and keeps nothing, if that would take more than half of the room that other commands have."""
+        if 2 * _END_SHARE * size > self._unclaimed - _END_SHARE * self._owed:
+            return False
+        self._owed += size
+        return True
+
     def claim(self, size: int) -> None:
         """Note that the next log writes will contain an entry of so many bytes."""
         self._claimed += size
@@ -311,13 +339,15 @@ class Disk:
     def entry_bytes_max(self, *, ends: bool) -> int:
         """How large the next entry that a replica proposes may be. On a disk that is small or full, the log
         must have room for it here and on the followers, and then for more deletions. If the entry `ends` a
-        transaction, it may have twice as much, because another one of that size began it."""
-        if self.is_ample:
+        transaction, it may have twice as much, and may use the room that `reserve_commit` has kept."""
+        left = self._unclaimed - (0 if ends else _END_SHARE * self._owed)
+        if self._fits_any_entry(left):
             return limits.ENTRY_BYTES_MAX
+        if ends:
+            return min(max(0, left) // _END_SHARE, limits.ENTRY_BYTES_MAX)
         # Commands that were let in earlier must leave room for elections, too.
-        kept = 0 if ends or self.has_room else self.log.scarce_bytes // 2
-        left = max(0, self._left - self._claimed - kept)
-        return min(left // (2 if ends else 4), limits.ENTRY_BYTES_MAX // 2)
+        kept = 0 if self.has_room else self.log.scarce_bytes // 2
+        return min(max(0, left - kept) // 4, limits.ENTRY_BYTES_MAX // 2)
 
     def persisted(self, write: Write) -> None:
         """The log write is durable."""
@@ -327,6 +357,11 @@ class Disk:
         for listener in self._listeners:
             listener(took_us)
         self.log.publish(write)
+        if write.new_segment:
+            # The segment has taken free space, and more entries may come before the next `look_for_room`.
+            keep = self._engine_bytes
+            self._growth = max(0, self.log.free_bytes(keep) - keep) if self.has_room else 0
+            self._claimed -= len(write.data)
         self.links.synced = self.links.guard.own.synced = write.sequence
         marks, after = self.write_marks, self.write_after
         self.write = None

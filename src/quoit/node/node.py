@@ -200,7 +200,7 @@ class Node:
         replicas = self.replicas
         for shard, message in frame.core:
             replica = replicas.get(shard)
-            if replica is not None and (self.disk.is_ample or self._takes(message)):
+            if replica is not None and self._takes(message):
                 replica.core.step(peer, message, now)
         if frame.forwards or frame.replies or frame.refused:
             self.commands.received(peer, frame, now)
@@ -208,10 +208,12 @@ class Node:
             self._deliver(peer, frame.services, now)
 
     def _takes(self, message: CoreMessage) -> bool:
-        """Whether a small or full disk has room for the entries in `message`."""
+        """Whether the disk has room for the entries in `message`."""
         entries: Sequence[Entry] = getattr(message, "entries", ())
+        if not entries:
+            return True
         size = sum(len(entry.data) + _ENTRY_HEAD_BYTES for entry in entries)
-        return self.disk.takes(size, elects=bool(entries) and entries[-1].kind == EMPTY)
+        return self.disk.takes(size, elects=entries[-1].kind == EMPTY)
 
     def _deliver(self, peer: int, letters: list[tuple[int, bytes]], now: int) -> None:
         for number, letter in letters:

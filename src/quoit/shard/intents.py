@@ -26,9 +26,7 @@ import msgspec
 
 from quoit.base import limits
 from quoit.base.slots import DATABASES
-from quoit.data.commands.keyspace import flush
-from quoit.data.effects import HEAD_BYTES_MAX, ITEM_HEAD_BYTES_MAX
-from quoit.data.errors import TOO_MUCH, TOO_MUCH_LENT, BatchFull, CommandError
+from quoit.data.errors import TOO_MUCH_LENT, BatchFull, CommandError
 from quoit.data.glob import Glob
 from quoit.data.keys import MAIN, PAGE, generation_prefix, physical_key
 from quoit.data.layers import item_bytes
@@ -44,7 +42,6 @@ from quoit.data.record import (
     version_of,
     with_generation,
 )
-from quoit.data.scripts.library import libraries_prefix
 from quoit.data.table import INTERNAL, Context, Spec
 from quoit.data.view import View
 from quoit.shard.excerpts import Lender
@@ -72,6 +69,8 @@ greater than those of lent records, and PREPARE and DECIDE can replace them by n
 their shard."""
 
 _GENERATION_BYTES = len(generation_prefix(bytes(8), 0))
+_COMMIT_HEAD_BYTES = 256
+"""What the entry of a COMMIT usually has besides its items."""
 _id = struct.Struct(">IQQ")
 
 
@@ -127,6 +126,11 @@ class Intent(msgspec.Struct, array_like=True):
     """Databases whose keys are deleted first."""
     items: dict[bytes, bytes | None]
     """Engine key -> new record or page. None deletes it."""
+
+    @property
+    def commit_bytes(self) -> int:
+        """About how much room its COMMIT needs in the log."""
+        return _COMMIT_HEAD_BYTES + sum(map(item_bytes, self.items, self.items.values()))
 
 
 class Change(Step):
@@ -319,15 +323,6 @@ def _lent(
 
 def _prepare(view: View, args: Any, context: Context) -> bytes:
     intent = args.intent
-    if 0 in intent.flushed:
-        # COMMIT also writes the libraries that a flush keeps, and must fit into an entry, or it never ends.
-        kept = sum(
-            [item_bytes(address, page) for address, page in view.pages(libraries_prefix(view))]
-        )
-        heads = 2 * HEAD_BYTES_MAX + ITEM_HEAD_BYTES_MAX * len(intent.items)
-        if args.size + kept + heads > limits.ENTRY_BYTES_MAX:
-            raise CommandError(TOO_MUCH)
-        view.keep_room(kept)  # Entries are smaller on a full disk.
     stored = Intent(intent.keys, intent.flushed, _renumbered(view, intent.items))
     view.put_transaction(intent_key(args.shard, args.id), _encode(stored))
     return resp.OK
@@ -363,7 +358,7 @@ def _forget(view: View, args: Any, context: Context) -> bytes:
 
 def _write(view: View, flushed: list[int], items: dict[bytes, bytes | None]) -> None:
     for db in flushed:
-        flush(view, db)
+        view.flush_db(db)
     for physical, raw in items.items():
         view.adopt(physical, raw)
 

@@ -10,9 +10,8 @@ from collections.abc import Container, Iterable, Iterator
 import msgspec
 
 from quoit.data.effects import Effects, decode_effects
-from quoit.data.keys import MAIN, database_ranges, shard_ranges
+from quoit.data.keys import MAIN, flushed_ranges, shard_ranges
 from quoit.data.record import decode_record, encode_record
-from quoit.data.scripts.library import libraries_range
 from quoit.quorum.agreement import CONFIG, DIGEST, EFFECTS, EMPTY, GIVE, SPLIT, TAKE, Entry
 from quoit.shard.intents import Intent, decode_intent, is_intent, split_key, transactions_range
 from quoit.shard.merging import Take, decode_take
@@ -156,8 +155,7 @@ class Replay:
         """Do what the step COMMIT would have done (intents.py)."""
         engine = self.engine
         for db in intent.flushed:
-            libraries = engine.scan(*libraries_range(slot_low))
-            engine.write([(database_ranges(db, slot_low, slot_high), dict(libraries))])
+            engine.write([(flushed_ranges(db, slot_low, slot_high), {})])
         self.seq += 1
         items = dict(intent.items)
         for key, raw in intent.items.items():

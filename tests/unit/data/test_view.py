@@ -4,7 +4,7 @@ from quoit.base.errors import InvariantViolated
 from quoit.data.deletions import ABSENT
 from quoit.data.effects import HEAD_BYTES_MAX
 from quoit.data.errors import WRONGTYPE, BatchFull, CommandError
-from quoit.data.keys import database_ranges, physical_key
+from quoit.data.keys import flushed_ranges, physical_key
 from quoit.data.record import encode_record
 from quoit.data.tally import EXPIRING, EXPIRY_S
 from quoit.data.view import View
@@ -204,7 +204,7 @@ def test_flush_drops_the_overlay_and_hides_the_engine(view, engine):
     assert view.count(0) == 1
     assert sorted(view.keys(1)) == [b"b", b"x"]
     effects = view.finish()
-    assert effects.ranges == database_ranges(0, 0, 16383)
+    assert effects.ranges == flushed_ranges(0, 0, 16383)
     assert effects.items.keys() == {physical_key(0, b"a"), physical_key(1, b"x")}
     assert effects.counts == {1: 1}
 
@@ -224,7 +224,7 @@ def test_flush_twice_names_a_range_once(view, engine):
     view.flush_db(0)
     effects = view.finish()
     assert (effects.ranges, effects.items, effects.counts) == (
-        database_ranges(0, 0, 16383),
+        flushed_ranges(0, 0, 16383),
         {},
         {0: -1},
     )
@@ -236,8 +236,12 @@ def test_flush_keeps_to_the_shards_slots(engine):
     view.flush_db(0)
     assert view.finish().ranges == [
         (b"m\0\0\0", b"m\0\0\x64"),
-        (b"s\0\0\0", b"s\0\0\x64"),
+        (b"s\0\0\0" + (1).to_bytes(8, "big"), b"s\0\0\x64"),
     ]
+
+
+def test_a_shard_without_slots_flushes_only_empty_ranges():
+    assert all(low == high for low, high in flushed_ranges(0, 100, 99))
 
 
 def test_scan_merges_overlay_and_engine_in_order(view, engine):

@@ -41,7 +41,7 @@ def test_a_database_that_has_lost_all_its_keys_can_be_flushed(shards, db, line):
 
 
 def test_a_flush_of_intact_empty_shards_rewrites_no_library(monkeypatch):
-    """A full disk might have no room for that."""
+    """A leader of an older release would do that, and its disk might have no room for it."""
     cluster = Cluster(1, shards=3)
     client, engine, written = Client(cluster, 1), cluster.engines[1], []
     client.ask("FUNCTION", "LOAD", LIBRARY)

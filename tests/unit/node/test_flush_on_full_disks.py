@@ -1,4 +1,4 @@
-"""A flush of database 0 writes each shard's libraries again, for which a full disk may lack the room."""
+"""A flush works on a full disk, however large the function libraries are."""
 
 import pytest
 
@@ -31,11 +31,11 @@ def full_store(shards, used, library_bytes, db=0, size=1):
 @pytest.mark.parametrize(
     ("size", "shard"), [(1, 0), (1, 2), (3, 2)], ids=["home", "other shard", "other node"]
 )
-def test_a_shard_refuses_a_flush_that_it_could_not_commit(size, shard):
+def test_a_flush_needs_no_room_for_the_libraries(size, shard):
     cluster, client, keys = full_store(3, [shard], 200_000, size=size)
-    assert client.ask("FLUSHALL").startswith(b"-DISKFULL")
+    assert client.ask("FLUSHALL") == OK
     assert settled(cluster)
-    assert client.ask("DEL", *keys) == b":1\r\n"
+    assert client.ask("EXISTS", *keys) == b":0\r\n"
 
 
 def test_libraries_need_no_room_if_database_0_is_empty():
@@ -45,15 +45,11 @@ def test_libraries_need_no_room_if_database_0_is_empty():
     assert client.ask("EXISTS", *keys) == b":0\r\n"
 
 
-def test_shards_stay_locked_if_their_libraries_do_not_fit_together():
-    """docs/explanation/storage-and-damage.md states this limit."""
+def test_a_flush_of_many_shards_leaves_no_locks():
     cluster, client, keys = full_store(16, range(16), 30_000)
     assert client.ask("FLUSHALL") == OK
-    ticket = client.send("GET", keys[-1])
-    cluster.pass_s(6)
-    assert client.replies[ticket].startswith(b"-BUSY an unfinished transaction")
-    cluster.disks[1].full(False)
-    cluster.pass_s(3)
     assert settled(cluster)
     assert client.ask("DBSIZE") == b":0\r\n"
+    cluster.disks[1].full(False)
+    cluster.pass_s(3)
     assert client.ask("FCALL", "one", "1", keys[-1]) == b":1\r\n"

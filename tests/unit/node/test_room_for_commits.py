@@ -1,8 +1,9 @@
-"""A shard that has voted for a transaction stays locked until its COMMIT fits into the log."""
+"""The shards of a node share the room in its log, and keep some for the transactions they have voted for."""
 
 import pytest
 
 from quoit.base import limits
+from quoit.node.services.participant import Participant
 from tests.unit.node.harness import Client, Cluster
 from tests.unit.node.held_letters import key_in
 from tests.unit.node.test_flush_on_full_disks import LIBRARY
@@ -27,35 +28,37 @@ def test_a_flush_that_just_fits_beside_many_functions_is_committed(monkeypatch):
     assert client.ask("STRLEN", other) == b":%d\r\n" % size
 
 
-@pytest.mark.parametrize("shards", [1, 2])
-def test_libraries_that_exceed_an_entry_prevent_flushes(shards, monkeypatch):
-    """docs/reference/limits.md states this limit."""
+@pytest.mark.parametrize("shards", [1, 8])
+def test_a_flush_keeps_the_libraries_without_logging_them(shards, monkeypatch):
     monkeypatch.setattr(limits, "ENTRY_BYTES_MAX", 200_000)
-    client = Client(Cluster(1, shards=shards), 1)
+    cluster = Cluster(1, shards=shards)
+    client, counters = Client(cluster, 1), cluster.nodes[1].counters
+    keys = [key_in(cluster, shard) for shard in range(shards)]
     for name in ("one", "two"):
         library = LIBRARY.replace("one", name) + "x" * 110_000
         assert client.ask("FUNCTION", "LOAD", library).startswith(b"$3")
-    assert client.ask("SET", "k", "v") == OK
-    assert client.ask("FLUSHALL").startswith(b"-ERR too much")
-    assert client.ask("FUNCTION", "DELETE", "two") == OK
+    for key in keys:
+        assert client.ask("SET", key, "v") == OK
+    before = counters["log_bytes"]
     assert client.ask("FLUSHALL") == OK
+    assert settled(cluster)
+    assert counters["log_bytes"] - before < 100_000
+    assert client.ask("DBSIZE") == b":0\r\n"
+    assert {client.ask("FCALL", "two", "1", key) for key in keys} == {b":1\r\n"}
 
 
-@pytest.mark.parametrize("words", [["FLUSHALL"], ["FUNCTION", "LOAD", "REPLACE"]])
-def test_the_libraries_of_all_shards_go_into_one_log_write(words):
+def test_the_libraries_of_all_shards_go_into_one_log_write():
     """Nothing spreads them out, so they hold up the node. docs/reference/limits.md states this limit."""
     cluster = Cluster(1, shards=8)
-    client, library = Client(cluster, 1), LIBRARY + "x" * 100_000
-    assert client.ask("FUNCTION", "LOAD", library).startswith(b"$3")
-    assert client.ask("SET", "k", "v") == OK
     sizes, persist = [], cluster.persist
     cluster.persist = lambda node: sizes.append(len(cluster.writes[node].data)) or persist(node)
-    assert not client.ask(*words, *[library + "y"] * (len(words) > 1)).startswith(b"-")
+    assert Client(cluster, 1).ask("FUNCTION", "LOAD", LIBRARY + "x" * 100_000).startswith(b"$3")
     assert max(sizes) > 7 * 100_000
 
 
-def test_a_node_hangs_if_the_libraries_of_its_shards_exceed_the_free_space(monkeypatch):
-    """docs/explanation/storage-and-damage.md states this limit."""
+@pytest.fixture
+def roomy(monkeypatch):
+    """A node with 16 shards and a library of 500 kB, whose disk has room for ten entries of that size."""
     monkeypatch.setattr(limits, "LOG_SEGMENT_BYTES", 1 << 20)
     monkeypatch.setattr(limits, "DISK_RESERVE_BYTES", 1 << 18)
     cluster = Cluster(1, shards=16)
@@ -67,31 +70,67 @@ def test_a_node_hangs_if_the_libraries_of_its_shards_exceed_the_free_space(monke
     cluster.disks[1].free_bytes = lambda: 5_000_000
     cluster.pass_ms(50)
     assert disk.is_ample
+    return cluster
+
+
+def test_a_flush_works_although_the_libraries_exceed_the_free_space(roomy):
+    client = Client(roomy, 1)
     assert client.ask("FLUSHALL") == OK
-    cluster.pass_s(15)
-    ticket = client.send("GET", "k")
-    cluster.pass_s(6)
-    assert client.replies[ticket].startswith(b"-CLUSTERDOWN")
-    del cluster.disks[1].free_bytes
-    cluster.pass_s(5)
+    assert settled(roomy)
     assert client.ask("DBSIZE") == b":0\r\n"
 
 
-def test_keys_stay_locked_if_their_deletions_do_not_fit_together():
-    """docs/explanation/storage-and-damage.md states this limit."""
-    cluster = Cluster(1, shards=16)
+def test_a_library_is_refused_if_its_copies_exceed_the_free_space(roomy):
+    client = Client(roomy, 1)
+    reply = client.ask("FUNCTION", "LOAD", "REPLACE", LIBRARY + "y" * 500_000)
+    assert reply.startswith(b"-DISKFULL")
+    assert settled(roomy)
+    roomy.pass_ms(50)
+    assert client.ask("SET", "k", "w" * 500_000) == OK
+
+
+def test_the_writes_of_all_shards_share_the_free_space(roomy):
+    clients = [Client(roomy, 1) for _ in range(16)]
+    sent = [
+        (client, client.send("SET", key_in(roomy, shard), "v" * 500_000))
+        for shard, client in enumerate(clients)
+    ]
+    roomy.pass_ms(500)
+    assert {client.replies.get(ticket, b"")[:9] for client, ticket in sent} == {OK, b"-DISKFULL"}
+
+
+def full_of_keys(shards, count):
+    """A node that has room only for deletions, a client, and its keys besides `big`."""
+    cluster = Cluster(1, shards=shards)
     cluster.pass_ms(500)
-    client, keys = Client(cluster, 1), [f"{number:0100}" for number in range(680)]
+    client, keys = Client(cluster, 1), [f"{number:0100}" for number in range(count)]
     assert client.ask("MSET", *[word for key in keys for word in (key, "v")]) == OK
     assert client.ask("SET", "big", "v" * 50_000) == OK
     assert settled(cluster)
     fill(cluster)
     while client.ask("EXPIRE", "big", "1000") == b":1\r\n":
         cluster.pass_ms(10)
-    assert client.ask("DEL", *keys) == b":680\r\n"
-    ticket = client.send("DBSIZE")
-    cluster.pass_s(6)
-    assert client.replies[ticket].startswith(b"-BUSY an unfinished transaction")
-    cluster.disks[1].full(False)
+    return cluster, client, keys
+
+
+@pytest.mark.parametrize("count", range(200, 1000, 80))
+def test_a_deletion_on_many_shards_of_a_full_disk_leaves_no_locks(count):
+    cluster, client, keys = full_of_keys(16, count)
+    reply = client.ask("DEL", *keys)
+    is_refused = reply.startswith(b"-DISKFULL") and count > 200
+    assert is_refused or reply == b":%d\r\n" % count
+    assert settled(cluster)
+    assert client.ask("DBSIZE") == b":%d\r\n" % (1 + count * is_refused)
+    cluster.pass_ms(50)
+    assert client.ask("FLUSHALL") == OK
+
+
+def test_other_commands_leave_the_room_for_a_commit(monkeypatch):
+    cluster, client, keys = full_of_keys(4, 2000)
+    with monkeypatch.context() as patch:
+        patch.setattr(Participant, "_commit", lambda *_: None)
+        assert client.ask("DEL", *keys[:300]) == b":300\r\n"
+        cluster.pass_ms(50)
+        assert any(client.ask("DEL", key).startswith(b"-DISKFULL") for key in keys[300:])
     cluster.pass_s(3)
-    assert client.ask("DBSIZE") == b":1\r\n"
+    assert client.ask("EXISTS", *keys[:300]) == b":0\r\n"

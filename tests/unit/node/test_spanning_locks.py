@@ -118,7 +118,7 @@ def test_commands_that_wait_for_a_lock_do_not_slow_others_down(monkeypatch):
     assert len(seen) < 50
 
 
-def test_a_flush_is_refused_if_a_shard_could_never_write_what_follows_it(monkeypatch):
+def test_libraries_take_no_room_from_the_writes_that_follow_a_flush(monkeypatch):
     monkeypatch.setattr(limits, "ENTRY_BYTES_MAX", 200_000)
     cluster = Cluster(shards=2)
     here, far = key_in(cluster, 0), key_in(cluster, another_leaders_shard(cluster))
@@ -130,8 +130,8 @@ def test_a_flush_is_refused_if_a_shard_could_never_write_what_follows_it(monkeyp
     assert client.ask("MSET", here, "old", far, "old") == OK
     large = "x" * 150_000
     reply = client.transact("FLUSHALL", f"SET {far} {large}", f"SET {here} new")
-    assert reply.startswith(b"-ERR")
-    assert client.ask("MGET", here, far) == b"*2\r\n$3\r\nold\r\n$3\r\nold\r\n"
+    assert reply == b"*3\r\n" + 3 * OK
+    assert client.ask("STRLEN", far) == b":150000\r\n"
     assert client.transact("FLUSHALL", f"SET {far} new", f"SET {here} new").startswith(b"*3\r\n+OK")
     assert client.ask("FCALL", "f", "0") == b":1\r\n"
 

@@ -11,7 +11,6 @@ from quoit.data.errors import INVALID_CURSOR, SLOTS_MOVED, SYNTAX, CommandError
 from quoit.data.glob import Glob
 from quoit.data.keys import CURSOR_END, HEAD_BYTES, blurred, parse_cursor, physical_key, position_of
 from quoit.data.record import TYPE, TYPE_NAMES
-from quoit.data.scripts.library import libraries_prefix
 from quoit.data.table import COMMANDS, INTERNAL, Context, Spec, command
 from quoit.data.view import View
 from quoit.wire import resp
@@ -19,7 +18,6 @@ from quoit.wire import resp
 __all__ = [
     "COUNTS",
     "WITHIN",
-    "flush",
     "scan",
     "scan_count",
     "scan_matches",
@@ -288,14 +286,6 @@ def _check_flush(args: list[bytes]) -> None:
         raise CommandError(SYNTAX)
 
 
-def flush(view: View, db: int) -> None:
-    """Delete all keys of a database but keep the function libraries, which are stored in database 0."""
-    kept = list(view.pages(libraries_prefix(view))) if db == 0 else []
-    view.flush_db(db)
-    for address, page in kept:
-        view.put_page(address, page)
-
-
 @command(
     "FLUSHDB",
     -1,
@@ -309,7 +299,7 @@ def flush(view: View, db: int) -> None:
 def flushdb(view: View, args: list[bytes], context: Context) -> bytes:
     """FLUSHDB [ASYNC | SYNC]. Both options do the same."""
     _check_flush(args)
-    flush(view, context.db)
+    view.flush_db(context.db)
     return resp.OK
 
 
@@ -327,5 +317,5 @@ def flushall(view: View, args: list[bytes], context: Context) -> bytes:
     """FLUSHALL [ASYNC | SYNC]. Both options do the same."""
     _check_flush(args)
     for db in range(DATABASES):
-        flush(view, db)
+        view.flush_db(db)
     return resp.OK

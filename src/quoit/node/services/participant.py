@@ -13,6 +13,7 @@ from functools import partial
 import msgspec
 
 from quoit.base import limits
+from quoit.data.errors import DISK_FULL
 from quoit.data.table import Spec
 from quoit.node.config import NodeConfig
 from quoit.node.dispatcher import UNKNOWN, Dispatcher
@@ -269,6 +270,11 @@ class Participant(Service):
         term, number = message.grant
         locks = replica.locks
         if term == replica.core.term and locks.use(message.id, number):
+            size = message.intent.commit_bytes
+            if not self.shards.disk.reserve_commit(size):
+                self._vote(replica, peer, message.id, resp.error(DISK_FULL))
+                return
+            locks.owe(message.id, size)
             note_moment(replica, message.moment_us)
             step = Change(replica.id, message.id, message.intent)
             run_step(
