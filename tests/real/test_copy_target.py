@@ -437,3 +437,29 @@ def test_a_database_that_a_store_lacks_is_refused_without_advice_to_repeat(old, 
         assert copy(source, target) == 2
         text = capsys.readouterr().err
         assert "has no database 16" in text and "continues" not in text
+
+
+@pytest.mark.parametrize(("option", "code"), [("--replace", 5), ("--delete", 0)])
+def test_an_interrupted_run_does_not_pass_its_option_on_to_the_next(
+    old, new, monkeypatch, option, code
+):
+    old.play("SET key old" if option == "--replace" else "SET other old")
+    new.play("SET key precious")
+    write = copier.write
+
+    def interrupted(store, db, values, *more):
+        return interrupt() if b"key" in values else write(store, db, values, *more)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(copier, "write", interrupted)
+        assert copy(old.url, new.url, option) == 130
+    assert (copy(old.url, new.url), new.call("GET", "key")) == (code, b"precious")
+    assert copy(old.url, new.url, option) == 0
+    assert snapshot(new) == snapshot(old)
+
+
+def test_a_key_that_replace_could_not_write_stays_somebody_elses(old, new):
+    new.play("SET key old")
+    old.play("SET key precious")
+    assert copy(new.url, limited(old, "%R~* ~quoit:copy:*"), "--replace") == 7
+    assert (copy(new.url, old.url), old.call("GET", "key")) == (5, b"precious")

@@ -344,8 +344,16 @@ class Copier:
                 f"{self._source.name} {self._source.how_lost()} and may have lost data; the target still "
                 "has what was copied. If the source's keys are the right ones, go on with --replace"
             )
-        self._ledger.claim(db, rows)
         values = {name: ours for name, (ours, theirs) in pairs.items() if ours != theirs}
+        # A value that only --replace or --delete may change must not become ours. The write may not happen,
+        # and the next run may lack that option.
+        foreign = {
+            name
+            for name, before, _ in rows
+            if before and name in values and not self._ledger.owns(db, name, before)
+        }
+        claims = [(name, b"" if name in foreign else before, after) for name, before, after in rows]
+        self._ledger.claim(db, claims)
         if db == _LIBRARIES:
             failures = _write_libraries(self._target, values)
         else:
