@@ -2,7 +2,7 @@
 
 from quoit.base.errors import QuoitError
 
-__all__ = ["Denied", "Refused", "Unreachable", "Unsuitable"]
+__all__ = ["Denied", "Refused", "TooLarge", "Unreachable", "Unsuitable"]
 
 
 class Unsuitable(QuoitError):
@@ -19,3 +19,7 @@ class Denied(QuoitError):
 
 class Refused(QuoitError):
     """A store has answered with an error."""
+
+
+class TooLarge(Refused):
+    """A node of quoit cannot pass on so large a reply from the shard's leader."""

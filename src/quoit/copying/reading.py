@@ -11,7 +11,7 @@ from typing import Any
 import redis
 
 from quoit.base.limits import COPY_BATCH_BYTES, COPY_PIECE_BYTES, COPY_PIECE_ELEMENTS
-from quoit.copying.errors import Denied, Refused
+from quoit.copying.errors import Denied, Refused, TooLarge
 from quoit.copying.store import Command, Store, facts
 from quoit.copying.value import Group, Stream, Value
 
@@ -49,7 +49,10 @@ def read_small(store: Store, db: int, keys: list[bytes]) -> list[Value | Unread 
     types = store.run(db, [("TYPE", key) for key in keys])
     known = [(key, type_) for key, type_ in zip(keys, types, strict=True) if type_ in _FIRST_PIECE]
     reads = {key: _with_expiry(store, _FIRST_PIECE[type_](key), key) for key, type_ in known}
-    replies = store.read(db, reads, COPY_BATCH_BYTES)
+    try:
+        replies = store.read(db, reads, COPY_BATCH_BYTES)
+    except TooLarge:
+        replies = dict.fromkeys(reads)  # The error does not name its key.
     values: dict[bytes, Value] = {}
     for key, type_ in known:
         reply = replies[key]
@@ -75,7 +78,7 @@ def read_large(store: Store, db: int, key: bytes) -> Value | None:
         if attempt:
             reply = store.read(db, {key: _with_expiry(store, _WHOLE[type_](key), key)})[key]
         else:
-            reply = _read_watched(store, db, key, type_)
+            reply = _read_watched(store, db, key, type_, COPY_PIECE_ELEMENTS)
         if _is_whole(reply):
             if type_ == b"hash" and not reply[0]:
                 return None  # All fields have expired, and the server has not deleted the key yet.
@@ -120,24 +123,27 @@ def _most_pending(info: dict[bytes, Any]) -> int:
     return max((facts(group)[b"pel-count"] for group in info[b"groups"]), default=0)
 
 
-def _read_watched(store: Store, db: int, key: bytes, type_: bytes) -> list[Any] | None:
+def _read_watched(store: Store, db: int, key: bytes, type_: bytes, step: int) -> list[Any] | None:
     """The value and the replies about its expiry, or None if the key has changed meanwhile or the user
-    may not read it in this way."""
+    may not read it in this way. A piece has `step` elements, or fewer if these are too large."""
     try:
         with store.watching(db, key) as pipeline:
-            data = _read_pieces(pipeline.execute_command, key, type_)
+            data = _read_pieces(pipeline.execute_command, key, type_, step)
             expiry = store.run(db, _expiry_commands(store, key))
             # The transaction stays empty, because a Redis 7.0 that is full would queue nothing.
             pipeline.multi()
             pipeline.execute()
             return [data, *expiry]
+    except TooLarge:
+        if step == 1:
+            raise
+        return _read_watched(store, db, key, type_, max(1, step // 16))
     except (redis.WatchError, Refused, Denied):
         return None
 
 
-def _read_pieces(call: Callable[..., Any], key: bytes, type_: bytes) -> Any:
+def _read_pieces(call: Callable[..., Any], key: bytes, type_: bytes, step: int) -> Any:
     """What `_WHOLE` would read, but SCAN may return an element twice."""
-    step = COPY_PIECE_ELEMENTS
     if type_ == b"string":
         starts = range(0, call("STRLEN", key), COPY_PIECE_BYTES)
         return b"".join(call("GETRANGE", key, at, at + COPY_PIECE_BYTES - 1) for at in starts)
@@ -149,7 +155,7 @@ def _read_pieces(call: Callable[..., Any], key: bytes, type_: bytes) -> Any:
         for at in range(0, call("ZCARD", key), step):
             found += call("ZRANGE", key, at, at + step - 1, "WITHSCORES")
     elif type_ == b"stream":
-        return _read_stream(call, key)
+        return _read_stream(call, key, step)
     else:
         cursor = None
         while cursor != b"0":
@@ -160,16 +166,16 @@ def _read_pieces(call: Callable[..., Any], key: bytes, type_: bytes) -> Any:
     return found
 
 
-def _read_stream(call: Callable[..., Any], key: bytes) -> list[Any]:
+def _read_stream(call: Callable[..., Any], key: bytes, step: int) -> list[Any]:
     # WATCH does not notice what happens in groups, so one reply must have all pending entries.
-    count = COPY_PIECE_ELEMENTS
+    count = step
     while (
         _most_pending(info := facts(call("XINFO", "STREAM", key, "FULL", "COUNT", count))) > count
     ):
         count = 2 * _most_pending(info)
     entries = info[b"entries"]
     while len(entries) < info[b"length"] and (
-        piece := call("XRANGE", key, b"(" + entries[-1][0], "+", "COUNT", COPY_PIECE_ELEMENTS)
+        piece := call("XRANGE", key, b"(" + entries[-1][0], "+", "COUNT", step)
     ):
         entries += piece
     return list(chain.from_iterable(info.items()))

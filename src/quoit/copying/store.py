@@ -23,7 +23,7 @@ from quoit.base.words import url_host
 from quoit.client import place as places
 from quoit.client.nodes import Hosts
 from quoit.client.pool import Pool
-from quoit.copying.errors import Denied, Refused, Unreachable, Unsuitable
+from quoit.copying.errors import Denied, Refused, TooLarge, Unreachable, Unsuitable
 
 __all__ = ["Command", "Store", "facts"]
 
@@ -36,6 +36,8 @@ _QUOIT_DATABASES = 16
 _REDIS_BULK_BYTES = 512 * 1024 * 1024
 _PASSING = (exceptions.ClusterDownError, exceptions.TryAgainError)
 _PASSING_WORDS = ("BUSY ", "UNKNOWN ", "MASTERDOWN ", "CLUSTERDOWN ")
+_TOO_LARGE = "too large to be forwarded"
+"""For a transaction, this comes as UNKNOWN even if it only reads (node/forwarding.py)."""
 _FATAL = (exceptions.NoPermissionError, exceptions.ReadOnlyError, exceptions.OutOfMemoryError)
 
 
@@ -393,6 +395,9 @@ class Store:
         except (redis.AuthenticationError, exceptions.NoPermissionError) as error:
             raise Denied(self.says(error)) from None
         except (redis.RedisError, OSError) as error:
+            if _TOO_LARGE in str(error):
+                advice = "name the node that leads its shard as the only host"
+                raise TooLarge(self.says(f"it is {_TOO_LARGE}; {advice}")) from None
             is_final = isinstance(error, redis.ResponseError) and not _is_passing(error)
             raise (Refused if is_final else Unreachable)(self.says(error)) from None
 
