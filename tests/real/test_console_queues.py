@@ -12,6 +12,13 @@ from tests.real.nodes import Cluster, client_at, port_of
 pytestmark = [pytest.mark.real, pytest.mark.slow]
 
 
+def arq_result(success, result, kwargs):
+    """What arq stores after a job of the queue `mail`."""
+    ms = 1_798_720_000_000
+    job = {"t": 1, "f": "send", "a": (), "k": kwargs, "et": ms, "s": success, "r": result}
+    return pickle.dumps(job | {"st": ms, "ft": ms, "q": "mail", "id": "job"}, 4)
+
+
 def test_queues_are_read_within_bounds_and_rights(tmp_path):
     with Cluster(tmp_path).started(1) as cluster, client_at(port_of(cluster.nodes[0])) as db:
         browser = Browser(cluster.nodes[0]["admin"])
@@ -42,7 +49,7 @@ def test_queues_are_read_within_bounds_and_rights(tmp_path):
 
 def test_a_result_with_many_false_beginnings_counts_for_its_queue(tmp_path):
     """A search that began again at each of them stopped the node for seconds."""
-    result = pickle.dumps({"s": False, "r": b"\x8c\x01q\x94\x8c" * 300, "q": "mail", "id": "a"}, 4)
+    result = arq_result(False, b"\x8c\x01q\x94\x8c" * 300, {})
     with Cluster(tmp_path).started(1) as cluster, client_at(port_of(cluster.nodes[0])) as db:
         db.set("arq:result:a", result)
         (queue,) = Browser(cluster.nodes[0]["admin"]).get("/v1/queues")["queues"]
@@ -162,3 +169,23 @@ def test_celery_tasks_count_by_their_routing_key_or_the_figures_are_incomplete(t
         db.sadd("_kombu.binding.tasks", "media.video\x06\x16\x06\x16archive")
         db.set("celery-task-meta-a", '{"status": "FAILURE", "queue": "media.video"}')
         assert failures() == ({}, False)
+
+
+def test_a_result_of_arq_counts_whatever_names_its_job_uses(tmp_path):
+    """Pickle writes a string once, and then refers to it with one byte, or with four after 256 objects."""
+    many = [str(number) for number in range(300)]
+    with Cluster(tmp_path).started(1) as cluster, client_at(port_of(cluster.nodes[0])) as db:
+        browser = Browser(cluster.nodes[0]["admin"])
+        for success in (True, False):
+            for kwargs, result in [
+                ({}, {"id": 5}), ({}, KeyError("id")), ({}, [many, "id", "q"]),
+                ({"s": False}, 1), ({"q": "tea", "r": 1}, {"q": "tea", "id": "b"}),
+            ]:  # fmt: skip
+                db.set("arq:result:a", arq_result(success, result, kwargs))
+                found = browser.get("/v1/queues")
+                assert [(q["name"], q["failed"]) for q in found["queues"]] == [
+                    ("mail", not success)
+                ]
+                assert found["complete"]
+        db.set("arq:result:a", arq_result(False, "e" * 3000, {"text": "t" * 3000}))
+        assert not browser.get("/v1/queues")["complete"]

@@ -44,10 +44,14 @@ _CELERY_QUEUE = re.compile(
 )
 """The queue's name in JSON, or the byte with its length. For short names, msgpack adds 0xA0 to that."""
 _ARQ_RUNNING, _ARQ_RESULT, _ARQ_HEALTH = b"arq:in-progress:", b"arq:result:", b":health-check"
-_ARQ_FAILED = b"\x8c\x01s\x94\x89"
-"""The key "s" with the value False, in a pickle of protocol 4 or 5."""
-_ARQ_QUEUE, _ARQ_ID = b"\x8c\x01q\x94\x8c", b"\x94\x8c\x02id\x94"
-"""Between the keys "q" and "id" are a byte with the length of the queue's name, and that name."""
+_ARQ_OUTCOME = re.compile(
+    rb"\x8c\x02et\x94(?:\x8a\x06.{6}|K\x00)(?:\x8c\x01s\x94|h.|j.{4})(?:\x88|(?P<failed>\x89))",
+    re.S,
+)
+"""The time "et" and the key "s" with True or False, in a pickle of protocol 4 or 5. If the job's data have
+the same string, a key is only a reference to that (`h` or `j`)."""
+_ARQ_QUEUE = re.compile(rb"\x8a\x06.{6}(?:\x8c\x01q\x94|h.|j.{4})(?:\x8c(.))?", re.S)
+"""The last time in a result, the key "q", and the byte with the length of the queue's name."""
 
 
 class Queue(msgspec.Struct):
@@ -281,12 +285,14 @@ class _Survey:
         results = [_ARQ_RESULT + rest for rest in self._after(_ARQ_RESULT, _JOBS_MAX)]
         heads, tails = await self._ends(results, first=True), await self._ends(results, first=False)
         named = [_arq_queue_of(tail) for tail in tails]
+        outcomes = [
+            _ARQ_OUTCOME.search(head) or _ARQ_OUTCOME.search(tail)
+            for head, tail in zip(heads, tails, strict=True)
+        ]
         failed = Counter(
-            name
-            for name, head, tail in zip(named, heads, tails, strict=True)
-            if _ARQ_FAILED in head or _ARQ_FAILED in tail
+            name for name, one in zip(named, outcomes, strict=True) if one and one["failed"]
         )
-        self.complete &= None not in named
+        self.complete &= None not in named and None not in outcomes
         checks = self._first(sorted(k for k in self._keys if k.endswith(_ARQ_HEALTH)), _QUEUES_MAX)
         known = set(filter(None, named)) | {
             key.removesuffix(_ARQ_HEALTH)
@@ -353,9 +359,11 @@ def _celery_queue_of(tail: bytes) -> bytes | None:
 
 
 def _arq_queue_of(tail: bytes) -> bytes | None:
-    """The queue that the end of a result names. A pattern would take quadratic time for some values."""
-    _, found, rest = tail.rpartition(_ARQ_ID)[0].rpartition(_ARQ_QUEUE)
-    return rest[1:] if found else None
+    """The queue that the end of a result names."""
+    found = list(_ARQ_QUEUE.finditer(tail))
+    if not found or found[-1][1] is None:
+        return None  # The name can be a reference, too.
+    return tail[found[-1].end() :][: found[-1][1][0]]
 
 
 def _time_s(text: str) -> float | None:
