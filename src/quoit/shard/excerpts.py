@@ -13,10 +13,19 @@ from typing import NamedTuple
 import msgspec
 
 from quoit.base import limits
-from quoit.data.collections.list import List
+from quoit.data.collections import List, open_collection
 from quoit.data.errors import TOO_MUCH_LENT, CommandError, KeyElsewhere
 from quoit.data.keys import GENERATION_BYTES, generation_prefix, split_physical
-from quoit.data.record import LIST, PAGED, STRING, TYPE, generation_of, version_of
+from quoit.data.record import (
+    LIST,
+    PAGED,
+    SORTED_SET,
+    STREAM,
+    STRING,
+    TYPE,
+    generation_of,
+    version_of,
+)
 from quoit.data.table import INTERNAL, Context, Spec, keys_of
 from quoit.data.view import View
 from quoit.shard.batch import Transaction
@@ -48,6 +57,9 @@ _WORDS_MAX = 32
 """A key is lent whole if such commands have more words for it, because each could take a round trip."""
 _LIST_PART = 16
 """A list gets an excerpt at this part of the usual size, because that seldom takes a further round trip."""
+_SCANNED_NUMBERS_MAX = 1024
+"""A scan is the fastest way to read pages, but it passes over the deleted ones that the engine still has. A
+queue leaves ever more of them, so a collection that has had more pages than this is not scanned."""
 _QUICK_COMMANDS = 256
 """Up to this many commands can run again without a noticeable delay, unless they are scripts."""
 _REPLY_BYTES = 4 << 20
@@ -99,23 +111,33 @@ class Lender:
 
     def lend(self, view: View, db: int, key: bytes) -> tuple[Iterable[tuple[bytes, bytes]], bool]:
         """What `View.lend` returns, but only the record of a large collection; and whether it is one."""
-        records: _Records = []
-        room = limits.WHOLE_BYTES_MAX
-        pairs = view.lend(db, key)
-        for physical, raw in pairs:
-            if records:
-                room -= len(physical) + len(raw)
-                self._left -= len(physical) + len(raw)
-            elif raw[0] & TYPE == STRING:
-                return chain(((physical, raw),), pairs), False
-            elif raw[0] & TYPE == LIST:
-                room //= _LIST_PART
-            records.append((physical, raw))
-            if min(room, self._left) < 0 and (head := records[0][1][0]) & PAGED:
-                if head & TYPE == LIST:
-                    self._lists.append((db, key))
-                return records[:1], True
-        return records, False
+        pages = view.lend(db, key)
+        record = next(pages, None)
+        if record is None:
+            return (), False
+        head = record[1][0]
+        type_ = head & TYPE
+        if type_ == STRING or not head & PAGED:
+            return chain((record,), pages), False
+        room = min(limits.WHOLE_BYTES_MAX // (_LIST_PART if type_ == LIST else 1), self._left)
+        if type_ in (LIST, SORTED_SET, STREAM):
+            collection = open_collection(view, db, key, type_)
+            if collection.least_bytes() > room:
+                room = -1
+            elif collection.numbers_used() > _SCANNED_NUMBERS_MAX:
+                pages = collection.stored_pages()
+        found: _Records = []
+        while room >= 0:
+            page = next(pages, None)
+            if page is None:
+                return [record, *sorted(found)], False
+            size = len(page[0]) + len(page[1])
+            room -= size
+            self._left -= size
+            found.append(page)
+        if type_ == LIST:
+            self._lists.append((db, key))
+        return [record], True
 
     def end_pages(self, view: View, room: int) -> _Records:
         """The pages at the ends of the large lists, or none if they take more than `room` bytes. The commands

@@ -114,6 +114,13 @@ class LinearHash(Generic[_Value]):
         """The size of the page that has, or would have, a name."""
         return _bytes(self._load(self._cover(crc32(name))[0]))
 
+    def stored_pages(self) -> Iterator[tuple[bytes, bytes]]:
+        """See Collection."""
+        for number in self._numbers():
+            address = self.pages.address(self.part, number)
+            if raw := self.pages.view.page(address):
+                yield address, raw
+
     def about_bytes(self) -> int:
         """About how many bytes all pages take."""
         return self.size + self.count * _HEADS_BYTES + self.width * PAGE_HEAD_BYTES

@@ -36,6 +36,14 @@ class List(Collection):
     def __len__(self) -> int:
         return len(self._tree)
 
+    def numbers_used(self) -> int:
+        """See Collection."""
+        return self._tree.next
+
+    def stored_pages(self) -> Iterator[tuple[bytes, bytes]]:
+        """See Collection."""
+        return self._tree.stored_pages()
+
     def about_bytes(self) -> int:
         """See Collection."""
         return self._tree.about_bytes()

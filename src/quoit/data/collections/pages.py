@@ -162,6 +162,19 @@ class Collection:
         """Write all changes."""
         raise NotImplementedError
 
+    def least_bytes(self) -> int:
+        """How many bytes the pages take at least, judging by the record alone."""
+        return 0
+
+    def numbers_used(self) -> int:
+        """How many page numbers the trees have used up, as far as the record shows it."""
+        return 0
+
+    def stored_pages(self) -> Iterator[tuple[bytes, bytes]]:
+        """(address, page) of all pages of an unchanged collection, in any order. Reads them one by one, so
+        unlike a scan it does not pass over deleted ones."""
+        raise NotImplementedError
+
     def about_bytes(self) -> int:
         """About how many bytes the pages take, judging by a few of them."""
         raise NotImplementedError

@@ -89,6 +89,21 @@ class SortedSet(Collection):
     def __len__(self) -> int:
         return len(self._small) if self._scores is None else self._scores.count
 
+    def least_bytes(self) -> int:
+        """See Collection."""
+        return 0 if self._scores is None else self._scores.size
+
+    def numbers_used(self) -> int:
+        """See Collection."""
+        return self._order.next
+
+    def stored_pages(self) -> Iterator[tuple[bytes, bytes]]:
+        """See Collection."""
+        # The order comes first. Callers may stop early, and the table can have many empty pages in a row.
+        yield from self._order.stored_pages()
+        if self._scores is not None:
+            yield from self._scores.stored_pages()
+
     def about_bytes(self) -> int:
         """See Collection."""
         return 0 if self._scores is None else self._scores.about_bytes() + self._order.about_bytes()

@@ -88,6 +88,21 @@ class Stream(Collection):
     def __len__(self) -> int:
         return len(self._tree)
 
+    def least_bytes(self) -> int:
+        """See Collection."""
+        return len(self) * ID_BYTES if isinstance(self._tree.root, Inner) else 0
+
+    def numbers_used(self) -> int:
+        """See Collection."""
+        return self._tree.next + self.numbers
+
+    def stored_pages(self) -> Iterator[tuple[bytes, bytes]]:
+        """See Collection."""
+        yield from self._tree.stored_pages()
+        yield from self.names.stored_pages()
+        for group in self.groups():
+            yield from group.pending.stored_pages()
+
     def about_bytes(self) -> int:
         """See Collection."""
         pending = sum(group.pending.about_bytes() for group in self.groups())

@@ -121,6 +121,16 @@ class Tree:
             return page.entries[at]
         return None
 
+    def stored_pages(self) -> Iterator[tuple[bytes, bytes]]:
+        """See Collection."""
+        numbers = self.root.numbers[:] if isinstance(self.root, Inner) else []
+        while numbers:
+            address = self.pages.address(self.part, numbers.pop())
+            if raw := self.pages.view.page(address):
+                yield address, raw
+                if isinstance(page := _decode(raw), Inner):
+                    numbers += page.numbers
+
     def about_bytes(self) -> int:
         """About how many bytes all entries take, judging by a few pages."""
         length = len(self)
