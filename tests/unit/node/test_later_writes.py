@@ -329,11 +329,29 @@ def test_a_transaction_whose_commit_was_lost_is_completed_before_later_writes():
     assert store.ask("MGET", "a", "b", "{a}2", "{b}2").split()[2::2] == [b"2", b"2", b"1", b"1"]
 
 
-def test_libraries_that_contradict_each_other_are_set_back():
-    def load(library, function):
-        body = f"redis.register_function('{function}', function() return 1 end)"
-        return "FUNCTION", "LOAD", "REPLACE", f"#!lua name={library}\n{body}"
+def load(library, function):
+    body = f"redis.register_function('{function}', function() return 1 end)"
+    return "FUNCTION", "LOAD", "REPLACE", f"#!lua name={library}\n{body}"
 
+
+@pytest.mark.parametrize("loads_again", [False, True])
+def test_a_flush_behind_the_gap_does_not_recover_a_library(loads_again):
+    """docs/explanation/storage-and-damage.md states this limit."""
+    store = Store()
+    store.ask(*load("one", "f"))
+    store.ask("SET", "a", "1")
+    lost = store.lose(*load("one", "g"))
+    store.ask("FLUSHALL")
+    if loads_again:
+        store.ask(*load("one", "h"))
+    assert store.repair(lost).libraries_set_back == loads_again
+    assert store.ask("DBSIZE") == b":0\r\n"
+    assert store.ask("FCALL", "f", "0") == b":1\r\n"
+    store.ask(*load("one", "g"))
+    assert store.ask("FCALL", "g", "0") == b":1\r\n"
+
+
+def test_libraries_that_contradict_each_other_are_set_back():
     store = Store()
     store.ask(*load("one", "f"))
     lost = store.lose(*load("one", "g"))
