@@ -602,4 +602,15 @@ TRANSACTION_MUTANTS = [
         test="tests/unit/node/test_room_for_commits.py"
         "::test_the_writes_of_all_shards_share_the_free_space",
     ),
+    Mutant(
+        id="xOWED4",
+        what="a COMMIT that does not fit prevents the deletions that would make room for it",
+        module="quoit.shard.locks",
+        function="Locks.owed_bytes",
+        old=" if size <= size_max",
+        new="",
+        checks="test",
+        test="tests/unit/node/test_room_for_commits.py"
+        "::test_a_commit_that_has_lost_its_room_does_not_prevent_deletions",
+    ),
 ]

@@ -12,6 +12,7 @@ from collections.abc import Callable
 
 from quoit.base import limits
 from quoit.base.seams import Clock
+from quoit.data.effects import HEAD_BYTES_MAX
 from quoit.node.compaction import Behind, Compaction
 from quoit.node.config import NodeConfig
 from quoit.node.frames import CoreMessage
@@ -57,7 +58,7 @@ class Disk:
     _claimed     how many bytes of the room for the log belong to entries that are not in a log write yet, or
                  in one whose new segment may not exist yet
     _owed        the size of the COMMITs that prepared transactions still have to write. It includes those
-                 that have ended since the last `look_for_room`
+                 that have ended since the last `look_for_room`, but not those that did not fit then
     _most_free   the most free space that the disk has had since the start
     _growth      how many bytes the log's next segment can have besides those that are reserved for it
     _spare       the room that the node does not need, with that of the history
@@ -258,7 +259,6 @@ class Disk:
         what is left. So new writes must end before the disk is full, and the engine is flushed early. It is
         also flushed soon after much was deleted, because the runtime then compacts it, and after
         `save_members`."""
-        self._owed = sum([one.locks.owed_bytes for one in replicas.values() if one.locks.active])
         keep = self._engine_bytes
         free = self.log.free_bytes(keep)
         self._most_free = max(self._most_free, free)
@@ -275,6 +275,7 @@ class Disk:
         self.can_renew = self.has_room or self.log.left_bytes >= 3 * self.log.scarce_bytes
         self._growth = max(0, free - keep) if self.has_room else 0
         self.is_ample = self.has_room and self._left >= limits.LOG_SEGMENT_BYTES
+        self._count_owed(replicas)
         compaction = self.compaction
         if now_us >= self._compact_us and self.engine.wants_compaction:
             self._compact_us = now_us + _COMPACT_US
@@ -291,6 +292,13 @@ class Disk:
         if may_flush and compaction.has_news(replicas):
             self._flush_us = now_us + _ROOM_RETRY_US
             compaction.want_flush()
+
+    def _count_owed(self, replicas: dict[int, Replica]) -> None:
+        """Keep no room for a COMMIT that does not fit anyway. It would hold back all shards of this node,
+        and even the deletions that could make room for it."""
+        size_max = self._left // _END_SHARE - HEAD_BYTES_MAX
+        active = [one.locks for one in replicas.values() if one.locks.active]
+        self._owed = sum([locks.owed_bytes(size_max) for locks in active])
 
     def takes(self, size: int, *, elects: bool = False) -> bool:
         """Whether the log can take entries of so many bytes from a leader. If not, treat them as lost on

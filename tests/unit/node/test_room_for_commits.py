@@ -134,3 +134,72 @@ def test_other_commands_leave_the_room_for_a_commit(monkeypatch):
         assert any(client.ask("DEL", key).startswith(b"-DISKFULL") for key in keys[300:])
     cluster.pass_s(3)
     assert client.ask("EXISTS", *keys[:300]) == b":0\r\n"
+
+
+def test_a_commit_that_has_lost_its_room_does_not_prevent_deletions(monkeypatch):
+    """Only deletions can make room for it again."""
+    cluster = Cluster(1, shards=3)
+    client = Client(cluster, 1)
+    home, large, other = (key_in(cluster, shard) for shard in range(3))
+    assert client.ask("SET", other, "v") == OK
+    with monkeypatch.context() as patch:
+        patch.setattr(Participant, "_commit", lambda *_: None)
+        assert client.ask("MSET", home, "v", large, "v" * 600_000) == OK
+        fill(cluster)
+    cluster.pass_s(3)
+    assert cluster.nodes[1].replicas[1].locks.intents
+    assert client.ask("DEL", other) == b":1\r\n"
+    cluster.disks[1].full(False)
+    cluster.pass_s(3)
+    assert client.ask("STRLEN", large) == b":600000\r\n"
+
+
+def test_a_follower_without_room_for_a_commit_serves_its_own_shards(monkeypatch):
+    monkeypatch.setattr(limits, "DISK_RESERVE_BYTES", 1 << 18)
+    cluster = Cluster(3, shards=3)
+    small = cluster.leader(2)
+    assert small not in (cluster.leader(0), cluster.leader(1))
+    client, node = Client(cluster, small), cluster.nodes[small]
+    home, large, other = (key_in(cluster, shard) for shard in range(3))
+    with monkeypatch.context() as patch:
+        patch.setattr(Participant, "_commit", lambda *_: None)
+        assert client.ask("MSET", home, "v", large, "v" * 3_000_000) == OK
+        cluster.pass_ms(200)
+        node.disk.compaction.want_flush()
+        cluster.pass_ms(200)
+        cluster.disks[small].free_bytes = lambda: 2_000_000
+        cluster.pass_ms(50)
+    cluster.pass_s(3)
+    assert node.disk.has_room
+    assert node.replicas[1].locks.intents
+    assert client.ask("SET", other, "v") == OK
+
+
+@pytest.mark.parametrize(("part", "reply"), [(5, b"-DISKFULL"), (7, OK)])
+def test_the_changes_for_one_other_shard_need_six_times_their_size(part, reply):
+    """docs/explanation/storage-and-damage.md states this limit."""
+    cluster, room = Cluster(1, shards=2), 10_000_000
+    cluster.disks[1].free_bytes = lambda: limits.DISK_RESERVE_BYTES + room
+    cluster.pass_ms(50)
+    words = key_in(cluster, 0), "v", key_in(cluster, 1), "v" * (room // part)
+    assert Client(cluster, 1).ask("MSET", *words).startswith(reply)
+    assert settled(cluster)
+
+
+def test_small_writes_are_refused_while_a_transaction_that_just_fits_ends():
+    """Its COMMITs count both as reserved and as written. The same document states this limit."""
+    cluster = Cluster(1, shards=16)
+    free, counters = limits.DISK_RESERVE_BYTES + 5_000_000, cluster.nodes[1].counters
+    cluster.disks[1].free_bytes = lambda: free - counters["log_bytes"]
+    cluster.pass_ms(50)
+    client, other = Client(cluster, 1), Client(cluster, 1)
+    words = [word for shard in range(16) for word in (key_in(cluster, shard), "v" * 80_000)]
+    ticket = client.send("MSET", *words)
+    for _ in range(40):
+        other.send("SET", "small", "v")
+        cluster.step()
+    assert settled(cluster)
+    assert client.replies[ticket] == OK
+    assert any(reply.startswith(b"-DISKFULL") for reply in other.replies.values())
+    cluster.pass_ms(50)
+    assert other.ask("SET", "small", "v") == OK
