@@ -228,6 +228,7 @@ def test_the_history_goes_before_a_write_is_refused(monkeypatch):
 def test_the_history_leaves_most_of_a_small_disk_free(monkeypatch):
     cluster = small(1)
     fill(cluster, 60)
+    cluster.pass_ms(50)  # Until its next tick, the node keeps room for writes that it has flushed.
     old = cluster.nodes[1].disk.log.old
     before = old.bytes_used
     needed = 2 * cluster.nodes[1].disk.log._segments.keep_free
