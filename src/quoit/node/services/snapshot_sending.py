@@ -24,7 +24,8 @@ __all__ = [
 
 KEEP_US = 60_000_000
 AGAIN_US = 3_000_000
-"""A chunk is sent again if it is not acknowledged in this time. The time doubles with each attempt."""
+"""A chunk is sent again if it is not acknowledged in this time, or later if it is large or the link is slow
+(`Sending.take`). The time doubles with each attempt."""
 ASK_US = 1_000_000
 """How often the leader asks a follower that has all chunks whether they are durable."""
 _AGAIN_US_MAX = 30_000_000
@@ -127,6 +128,8 @@ class Sending(msgspec.Struct, kw_only=True):
     size      size of the data in all chunks so far
     total     CRC32C of the data in all chunks so far
     connected whether the follower is connected. If not, the transfer waits and leaves its place to another
+    taken_us  when `chunk` was first sent
+    took_us   how long the last acknowledged chunk has needed from then on
     again_us  when to send `chunk` again
     wait_us   how long to wait for an acknowledgement after that
     ends_us   when to give up if the transfer makes no progress
@@ -151,6 +154,8 @@ class Sending(msgspec.Struct, kw_only=True):
     ready: bool = True
     handed: bool = False
     connected: bool = True
+    taken_us: int = 0
+    took_us: int = 0
     again_us: int = 0
     wait_us: int = AGAIN_US
 
@@ -163,6 +168,14 @@ class Sending(msgspec.Struct, kw_only=True):
         """Whether the transfer has stood still for so long that both ends will soon give it up."""
         return now_us >= self.ends_us - KEEP_US // 2
 
+    def take(self, chunk: SnapshotChunk, now_us: int) -> None:
+        """Go on with this chunk, and allow it the time that it may need on a slow link. Repetitions of a
+        chunk that is still on its way would hold up the next one, perhaps beyond KEEP_US."""
+        self.chunk = chunk
+        self.taken_us = now_us
+        mibs = max(1, len(chunk.data) >> 20)
+        self.wait_us = min(mibs * max(AGAIN_US, 2 * self.took_us), _AGAIN_US_MAX)
+
     def sent(self, now_us: int) -> None:
         """`chunk` was sent, for the first time or again."""
         self.ready = False
@@ -170,6 +183,8 @@ class Sending(msgspec.Struct, kw_only=True):
 
     def acknowledged(self, now_us: int) -> None:
         """The follower has acknowledged `chunk`."""
+        if not self.ready:
+            self.took_us = now_us - self.taken_us
         self.ready = True
         self.wait_us = AGAIN_US
         self.ends_us = now_us + KEEP_US

@@ -209,10 +209,10 @@ class Snapshots(Service):
                 # Move this transfer to the end, so that the others get their turn.
                 del self.sending[sending.shard, sending.peer]
                 self.sending[sending.shard, sending.peer] = sending
-                self._make_next(sending)
+                sending.take(self._make_next(sending), now_us)
                 self._send(sending, now_us)
 
-    def _make_next(self, sending: Sending) -> None:
+    def _make_next(self, sending: Sending) -> SnapshotChunk:
         items: list[tuple[bytes, bytes]] = []
         size = 0
         for pair in islice(sending.items, self.chunk_records):
@@ -233,7 +233,7 @@ class Snapshots(Service):
             sending.slots, data, b"" if items else sending.state, sending.records, sending.total, 0,
             sending.epoch,
         )  # fmt: skip
-        sending.chunk = msgspec.structs.replace(chunk, check=checksum_of(chunk))
+        return msgspec.structs.replace(chunk, check=checksum_of(chunk))
 
     def _send(self, sending: Sending, now_us: int) -> None:
         chunk = sending.chunk
