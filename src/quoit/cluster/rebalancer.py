@@ -9,6 +9,7 @@ replica too many until the next job.
 
 import msgspec
 
+from quoit.base import limits
 from quoit.base.seams import Trace
 from quoit.base.slots import META_SHARD
 from quoit.cluster import decide
@@ -63,7 +64,8 @@ class Rebalancer(Service):
     report_cause  what made the last report urgent; if it changes, the next one is sent at once
     left_out      the shards with a running operation that the last report could not include. The next one is
                   sent as soon as it can, or a quick move would end unseen, and nobody would finish it
-    lost          node -> since when it has been unreachable, while this node could reach half of them
+    lost          node -> since when it has been unreachable, while this node could reach half of them;
+                  long pauses of this node postpone it
     job_us        when this node last saw a job running
 
     The other fields are reset whenever this node begins or ceases to lead the meta shard:
@@ -147,6 +149,7 @@ class Rebalancer(Service):
         return not (state.running() or state.splits or state.merges)
 
     def tick(self, now_us: int) -> None:
+        self._skip_pause(now_us)
         leads = self.cluster.leads
         if leads != self.leading:
             self.leading = leads
@@ -174,6 +177,14 @@ class Rebalancer(Service):
             each_us = _DECIDE_IDLE_SHARD_US if self.may_rest else _DECIDE_SHARD_US
             self.decide_us = now_us + max(_DECIDE_US, each_us * shards)
             self._decide(now_us)
+
+    def _skip_pause(self, now_us: int) -> None:
+        """Do not count a long pause of this node against those that were away before it. They may have
+        returned meanwhile. Short ones count, or a busy leader would rebuild lost replicas much later."""
+        paused_us = now_us - self.report_us
+        if self.lost and paused_us > limits.LONG_WORK_US:
+            self.lost = {node: since + paused_us for node, since in self.lost.items()}
+            self.job_us += paused_us  # decide.py compares the two.
 
     def _watch_nodes(self, now_us: int) -> None:
         """Note since when nodes have been unreachable. While most of them are, this node may be the one that
