@@ -72,6 +72,7 @@ class Detector:
 
     def add_peer(self, peer: NodeId, now_us: int) -> None:
         """Start to watch a peer, as if it had just been heard. Does nothing if it is already watched."""
+        self._note_pause(now_us)
         if peer == self.node_id or peer in self.peers:
             return
         settings = self.settings
@@ -84,6 +85,7 @@ class Detector:
     def set_near(self, near: Container[NodeId], now_us: int) -> None:
         """Ping the peers in `near` every `interval_us`, and all others every `distant_interval_us`. At first,
         all peers are near. One that moves from one group to the other counts as just heard."""
+        self._note_pause(now_us)
         settings = self.settings
         for peer in self.peers.values():
             is_near = peer.id in near
@@ -114,6 +116,7 @@ class Detector:
 
     def readmit(self, peer: NodeId, now_us: int) -> None:
         """Treat a dead peer as a member again, after its old data were brought up to date or deleted."""
+        self._note_pause(now_us)
         known = self.peers.get(peer)
         if known is not None and known.state is PeerState.DEAD:
             known.window.restart(now_us)
@@ -242,6 +245,7 @@ class Detector:
     # Suspicion
 
     def _note_pause(self, now_us: int) -> None:
+        """Call this before `now_us` is stored for a peer, or a pause would shift it into the future."""
         paused = self.health.awake(now_us)
         if paused:
             self._tick_us += paused

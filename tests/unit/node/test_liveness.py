@@ -195,3 +195,14 @@ def test_a_node_alone_says_so_and_declares_nobody_dead(cluster):
     assert cluster.members[2].liveness.dead() == [1]
     kinds = [event.kind for event in cluster.members[1].liveness.recent]
     assert EventKind.DEAD not in kinds
+
+
+def test_a_peer_is_watched_although_it_changed_its_group_during_a_pause():
+    cluster = Cluster(4, founders=(1, 2, 3))
+    cluster.stop(4)
+    cluster.start(4)
+    # Only its first tick finds that it shares no shard with node 1.
+    cluster.clock.us += 60_000_000
+    cluster.cut = {(1, peer) for peer in (2, 3, 4)}
+    cluster.pass_s(15)
+    assert cluster.members[4].liveness.state_of(1) is not PeerState.LIVE
