@@ -306,3 +306,23 @@ def test_input_counts_while_it_waits_for_the_next_pass(
     assert node.gateway.room.total == len(pipeline) and client.connection.waits
     client.connection.go_on()
     assert node.gateway.room.total == 0 and client.transport.reading
+
+
+def test_commands_that_a_transaction_refuses_take_no_room() -> None:
+    node = Node(all_bytes_max=48 * MB)
+    loader, listener, writer = (node.client() for _ in range(3))
+    listener.run("SUBSCRIBE", *range(100))
+    loader.run("MULTI")
+    command = encode("SET", "a", b"x" * MB)
+    replies = [loader.raw(command) for _ in range(40)]
+    assert replies.count(b"+QUEUED\r\n") == 31 and b"too big" in replies[-1]
+    # If room seemed scarce, the second large request would wait, and idle clients would have to go.
+    rest = _begin(loader, MB)
+    _begin(writer, MB)
+    loader.raw(rest)
+    node.wait()
+    assert not listener.transport.aborted
+    for _ in range(20):
+        assert b"too big" in loader.raw(command)
+    assert b"too big" in loader.run("SET", "a", 1)
+    assert loader.run("EXEC").startswith(b"-EXECABORT") and not node.evicted

@@ -16,9 +16,9 @@ from quoit.data.commands.parse import integer_or_none
 from quoit.data.rights import Denial, Rights
 from quoit.data.table import Spec, subcommand_error
 from quoit.gateways.resp.own import run_own
+from quoit.gateways.resp.sizes import memory_of
 from quoit.gateways.resp.splice import elements
 from quoit.wire import resp
-from quoit.wire.requests import ARGUMENT_BYTES
 
 if TYPE_CHECKING:
     from quoit.gateways.resp.connection import RespConnection
@@ -28,8 +28,6 @@ __all__ = ["Transaction"]
 _MESSAGES = ("PUBLISH", "SPUBLISH")
 _QUEUED = b"+QUEUED\r\n"
 _BYTES_MAX = 2 * limits.BULK_BYTES_DEFAULT
-_COMMAND_BYTES = 150
-"""What a queued command takes besides its arguments."""
 _REVOKED = "NOPERM the rights have changed since MULTI, so nothing was run: "
 _TOO_BIG = "ERR this transaction is too big and will be discarded"
 _NO_ROOM = b"-ERR this command ran, but the replies of the transaction are too large together\r\n"
@@ -40,26 +38,22 @@ class Transaction:
     """The commands between MULTI and EXEC.
 
     dirty  whether a command was refused, so that EXEC must discard all of them
-    size   the bytes of all arguments so far; _arguments: their number
+    size   the bytes of all arguments so far, including those of refused commands
+    memory about how much memory the queue takes
     db     the database for the next command, after the queued SELECTs
     _commands  (database, spec, arguments) of each queued command
     _holds     whether the client's next commands wait for the reply
     """
 
-    __slots__ = ("_arguments", "_commands", "_connection", "_holds", "db", "dirty", "size")
+    __slots__ = ("_commands", "_connection", "_holds", "db", "dirty", "memory", "size")
 
     def __init__(self, connection: "RespConnection") -> None:
         self._connection = connection
         self._commands: list[tuple[int, Spec, list[bytes]]] = []
         self._holds = False
-        self.size = self._arguments = 0
+        self.size = self.memory = 0
         self.db = connection.session.db
         self.dirty = False
-
-    @property
-    def memory(self) -> int:
-        """About how much memory the queue takes."""
-        return self.size + _COMMAND_BYTES * len(self._commands) + ARGUMENT_BYTES * self._arguments
 
     def __len__(self) -> int:
         return len(self._commands)
@@ -75,6 +69,7 @@ class Transaction:
             self.dirty = True
             return resp.error(problem)
         self._commands.append((self.db, spec, args))
+        self.memory += memory_of(args)
         if spec.name == "SELECT":
             number = integer_or_none(args[1])
             if number is not None and 0 <= number < DATABASES:
@@ -83,7 +78,6 @@ class Transaction:
 
     def _problem(self, spec: Spec, args: list[bytes]) -> str:
         self.size += sum(map(len, args))
-        self._arguments += len(args)
         if self.size > _BYTES_MAX or len(self) >= limits.TRANSACTION_COMMANDS_MAX:
             return _TOO_BIG
         problem = subcommand_error(spec, args)
