@@ -1,8 +1,12 @@
 """Subscriptions to the channels of Redis Sentinel: what is confirmed, and when a message is sent."""
 
+from unittest.mock import Mock
+
 import msgspec
 import pytest
 
+from quoit.data.glob import Glob
+from quoit.gateways.resp import sentinel_events
 from tests.unit.gateways.harness import Client, Place
 from tests.unit.gateways.test_cluster_map import SHARD
 
@@ -142,3 +146,13 @@ def test_only_the_name_quoit_outlasts_a_hundred_other_names(cluster: Cluster) ->
     assert b"quoit " in news
     assert b"name0 " in news
     assert b"mymaster " not in news
+
+
+def test_a_pattern_is_compiled_once_for_all_of_sentinels_channels(
+    cluster: Cluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """All other clients wait meanwhile, and one PSUBSCRIBE may have 100,000 patterns."""
+    glob = Mock(wraps=Glob)
+    monkeypatch.setattr(sentinel_events, "Glob", glob)
+    cluster.place.client().run("PSUBSCRIBE", "user:1:*", "user:2:*")
+    assert glob.call_count == 2

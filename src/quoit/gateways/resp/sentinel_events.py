@@ -148,4 +148,4 @@ def _concerns(verb: bytes, word: bytes) -> bool:
     """Whether Sentinel sends anything to this channel, or to one that matches this pattern."""
     if verb == b"subscribe":
         return word in _CHANNELS
-    return verb == b"psubscribe" and any(Glob(word).matches(one) for one in _CHANNELS)
+    return verb == b"psubscribe" and any(map(Glob(word).matches, _CHANNELS))
