@@ -268,6 +268,13 @@ class Outlet:
             self.session.blocked = True
             self._pause_reading()
 
+    def unsent_bytes(self) -> int:
+        """The bytes of the replies and messages that this process still holds for the client."""
+        if self._phase == CLOSED:
+            return 0
+        written: int = self._transport.get_write_buffer_size() if self._congested else 0
+        return written + self._held + self._following.total
+
     def _set_unread(self, size: int) -> None:
         self.gateway.unread_bytes += size - self._unread
         self._unread = size

@@ -88,7 +88,7 @@ def describe(connection: "RespConnection") -> str:
     names = connection.subscriptions.names if connection.subscriptions is not None else ()
     kinds = [name[:1] for name in names]
     options = connection.caching.options if connection.caching is not None else None
-    incomplete, waiting, held = connection.buffered()
+    incomplete, waiting, _ = connection.buffered()
     states = {
         "O": session.id in connection.gateway.monitors.clients,
         "x": multi is not None, "r": session.readonly, "e": connection.no_evict,
@@ -121,7 +121,7 @@ def describe(connection: "RespConnection") -> str:
         "rbp": 0,
         "obl": 0,
         "oll": waiting,
-        "omem": held,
+        "omem": connection.unsent_bytes(),
         "tot-mem": connection.measure(),
         "events": "r",
         "cmd": client.last.lower() or "NULL",
