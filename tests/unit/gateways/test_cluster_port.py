@@ -55,7 +55,7 @@ class ClusterClient:
             self.transports[number] = FakeTransport()
             self.connections[number].connection_made(self.transports[number])
 
-    def send(self, node: int, *words: str | int) -> None:
+    def send(self, node: int, *words: str | bytes | int) -> None:
         self.connections[node].data_received(encode(*words))
 
     def replies(self, node: int) -> bytes:
@@ -280,6 +280,25 @@ def test_a_client_can_delete_a_library_at_every_master() -> None:
         for node in client.connections:
             client.send(node, *words)
             assert not client.replies(node).startswith(b"-")
+
+
+@pytest.mark.parametrize("policy", ["APPEND", "REPLACE", "FLUSH"])
+def test_only_the_first_master_can_append_a_dump_of_libraries(policy: str) -> None:
+    """This limit is in docs/how-to/connect-redis-clients.md."""
+    client = ClusterClient(Cluster(shards=3))
+    code = "#!lua name=l\nredis.register_function('f', function() return 1 end)"
+    client.ask(1, "FUNCTION", "LOAD", code)
+    client.send(1, "FUNCTION", "DUMP")
+    dump = client.replies(1).partition(b"\r\n")[2][:-2]
+    client.send(1, "FUNCTION", "FLUSH")
+    assert client.replies(1) == b"+OK\r\n"
+    for node in client.connections:
+        client.send(node, "FUNCTION", "RESTORE", dump, policy)
+        is_refused = policy == "APPEND" and node != 1
+        assert client.replies(node) == (
+            b"-ERR Library l already exists\r\n" if is_refused else b"+OK\r\n"
+        )
+    assert client.ask_all("FCALL", "f", 0) == [1, 1, 1]
 
 
 def test_only_this_port_says_that_it_belongs_to_a_cluster() -> None:
