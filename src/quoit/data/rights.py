@@ -250,6 +250,15 @@ class Rights:
             one.allowed("xread") is True and one.may_use(key, "R") for one in self._selectors
         )
 
+    def is_kept_from(self, db: int) -> bool:
+        """Whether the rules name SELECT, and do not allow it for this database. Every connection begins in
+        database 0, so no rule keeps a user from that."""
+        rules = (rule for one in self._selectors for rule in one.commands)
+        if not db or not any(rule[1:].partition("|")[0] == "select" for rule in rules):
+            return False
+        allowed = (one.allowed("select") for one in self._selectors)
+        return not any(one is True or b"%d" % db in (one or ()) for one in allowed)
+
     def may_hear(self, channel: bytes, *, is_pattern: bool = False) -> bool:
         """Whether the user may be subscribed to the channel or pattern."""
         return any(one.may_hear(channel, is_pattern=is_pattern) for one in self._selectors)

@@ -6,6 +6,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import TYPE_CHECKING
 
+from quoit.data.commands.streams.reading import FEED_NAME
 from quoit.data.rights import LISTS_KEYS, Denial, Rights, rights_of
 from quoit.data.table import COMMANDS, Spec, keys_of, subcommand_error
 from quoit.data.users import DEFAULT, User
@@ -165,6 +166,8 @@ class Access:
     def refusal(self, connection: "RespConnection", spec: Spec, args: list[bytes]) -> bytes | None:
         """The error if the client may not run this command."""
         denial = connection.rights.denial(spec, args) if connection.rights is not None else None
+        if spec.name == "XREAD" and _avoids_select(connection, args):
+            denial = Denial("command", b"select")
         if denial is None:
             return None
         is_direct = spec.name == "XREAD" and connection.multi is None
@@ -376,6 +379,15 @@ def _maybe_replaced(before: dict[str, User], after: dict[str, User]) -> set[str]
         if not (new.on and (new.nopass or only_certificates)):
             found.add(name)
     return found
+
+
+def _avoids_select(client: "RespConnection", args: list[bytes]) -> bool:
+    """Whether this XREAD asks for the changes of another database, from which its user is kept."""
+    found = FEED_NAME.fullmatch(args[-2])
+    if found is None or client.rights is None or not reads_changes(args):
+        return False
+    db = int(found[1])
+    return db != client.session.db and client.rights.is_kept_from(db)
 
 
 def _has_commands(session: Session) -> bool:
