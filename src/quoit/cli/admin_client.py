@@ -10,6 +10,7 @@ import http.client
 import ipaddress
 import json
 import os
+import re
 import ssl
 from http import HTTPStatus
 from typing import Any
@@ -26,6 +27,7 @@ __all__ = [
 ]  # fmt: skip
 
 _ASKS_FOR_MORE = (HTTPStatus.UNAUTHORIZED, HTTPStatus.UPGRADE_REQUIRED)
+_UNFIT_FOR_A_HEADER = re.compile(r"[\x00-\x08\x0a-\x1f\x7f]|[ \t]\Z")
 
 _OTHER_CLUSTER = (
     "that node may belong to another cluster; check the address, the secret and cluster_id"
@@ -172,8 +174,8 @@ def _login(password: str) -> bytes:
     """The Authorization header. As text, http.client would send it in Latin-1."""
     user = user_from_environment()
     # Older releases know only the first form. But a header cannot have control characters, and the error
-    # would show the password.
-    if user == "default" and min(password.replace("\t", " ")) >= " ":
+    # would show the password. The node's parser also drops the spaces at the end of a header.
+    if user == "default" and not _UNFIT_FOR_A_HEADER.search(password):
         return b"Bearer " + password.encode("utf-8", "surrogateescape")
     return b"Basic " + base64.b64encode(f"{user}:{password}".encode("utf-8", "surrogateescape"))
 
