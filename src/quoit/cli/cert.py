@@ -101,7 +101,7 @@ def client(
         fail(USAGE, "USAGE", str(error), as_json=json)
     status = _status(admin, json)
     # Nodes that have got the file's content in a variable have not trimmed it.
-    for text in (pem.trimmed(data), data.strip()):
+    for text in (pem.trimmed(data), data.strip(), data):
         authority = Authority(secrets_in(text)[0], status["cluster_id"])
         if authority.fingerprint in status["tls"]["authorities"]:
             _print(authority.for_user(name).decode(), json)

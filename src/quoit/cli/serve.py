@@ -21,6 +21,7 @@ from quoit.cli.shared import CONNECT, FAILED, USAGE, new_app, run_app
 from quoit.cli.shown_settings import shown_settings
 from quoit.cli.worker_settings import check_directory, check_files, check_free, workers_of
 from quoit.runtime.foreign_data import keep_foreign_data
+from quoit.wire.handshake import secrets_in
 
 __all__ = ["main"]
 
@@ -73,6 +74,7 @@ def serve(
         settings = settled(values)
         if not settings.password and os.path.isfile(settings.password_file):
             _warn(f"{settings.password_file} is empty, so it sets no password")
+        _warn_of_white_space(settings)
         if settings.join and settings.zone and not (settings.node_id or values.get("zone")):
             _warn(
                 f"without node_id, the zone {settings.zone} comes from entry 1 of peers; if that is wrong, "
@@ -107,6 +109,18 @@ def serve(
     from quoit.cli.process import run_node
 
     return run_node(options, settings, sockets, protection)
+
+
+def _warn_of_white_space(settings: ServeConfig) -> None:
+    """A node cannot trim these values, because its peers and programs use them as they are."""
+    first = secrets_in(settings.secret.encode("utf-8", "surrogateescape"))[0]
+    texts = {"secret": first.decode("utf-8", "surrogateescape"), "password": settings.password}
+    for name, text in texts.items():
+        if text != text.strip():
+            _warn(
+                f"the {name} begins or ends with white space, which does not count in a file; give every "
+                f"node the same QUOIT_{name.upper()} at each start, even one that has joined with a token"
+            )
 
 
 def _warn_without_secret(settings: ServeConfig) -> None:

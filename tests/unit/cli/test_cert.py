@@ -35,7 +35,7 @@ def test_the_flag_counts_before_the_variable_wherever_it_stands(
     assert capsys.readouterr().out == asked
 
 
-@pytest.mark.parametrize("source", ["file", "variable", "other"])
+@pytest.mark.parametrize("source", ["file", "variable", "whole", "other"])
 @pytest.mark.parametrize("end", ["\n", "\r\nshort\r\n", "\N{NO-BREAK SPACE}\n"])
 def test_the_file_that_gives_nodes_their_secret_signs_certificates(
     source: str, end: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
@@ -45,6 +45,7 @@ def test_the_file_that_gives_nodes_their_secret_signs_certificates(
     secret = {
         "file": typed({"secret_file": str(file)}).secret.encode(),
         "variable": file.read_bytes().strip(),
+        "whole": file.read_bytes(),
         "other": b"o" * 32,
     }[source]
     tls = {"enabled": True, "authorities": [Authority(secret, "c").fingerprint]}
