@@ -147,6 +147,9 @@ def scan(view: View, args: list[bytes], context: Context) -> bytes:
     glob, count, type_name = scan_options(args[2:], b"TYPE")
     db = context.db
     _require_home(view, db)
+    if not db and view.slot_high < start >> 32 < SLOTS:
+        # The cursor would go back to the first slot that this shard has given away.
+        raise CommandError(SLOTS_MOVED)
     found: list[bytes] = []
     seen = expired = 0
     last = b""
