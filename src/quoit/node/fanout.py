@@ -9,13 +9,17 @@ from typing import Protocol
 
 from msgspec.structs import replace
 
+from quoit.base import limits
 from quoit.base.seams import Clock, Rng
-from quoit.data.commands.functions import CHANGES_LIBRARIES, FUNCTION_ALL
+from quoit.data.commands.functions import CHANGES_LIBRARIES, FUNCTION_ALL, check_library_length
 from quoit.data.commands.keyspace import WITHIN, scan_count, within
-from quoit.data.errors import SLOTS_MOVED
+from quoit.data.commands.scripting import check_script_length
+from quoit.data.errors import SLOTS_MOVED, CommandError
+from quoit.data.glob import Glob
 from quoit.data.keys import cursor_slot, parse_cursor
 from quoit.data.own_keys import OwnPage
 from quoit.data.rights import Rights, decode_rights
+from quoit.data.scripts.cache import source_in
 from quoit.data.table import Spec
 from quoit.node.config import NodeConfig
 from quoit.node.router import Router
@@ -517,6 +521,21 @@ class _OwnScan(_Scan):
         return self.page.reply(int(self.cursor))
 
 
+def _length_error(spec: Spec, args: list[bytes]) -> bytes | None:
+    """The error that every shard would answer to a pattern, script or library that is too long. Their
+    copies of it could fill this node's memory and its queues to the other nodes."""
+    try:
+        if spec.name == "KEYS" and len(args[1]) > limits.PATTERN_BYTES_MAX:
+            Glob(args[1])
+        elif spec.name == "SCRIPT" and (source := source_in(args)) is not None:
+            check_script_length(source)
+        elif spec.name == "FUNCTION" and args[1].upper() == b"LOAD":
+            check_library_length(args[-1])
+    except CommandError as error:
+        return resp.error(str(error))
+    return None
+
+
 def fan_out(
     dispatcher: Dispatcher, session: Session, ticket: int, spec: Spec, args: list[bytes]
 ) -> bytes | None:
@@ -534,6 +553,8 @@ def fan_out(
         transaction = Transaction({}, [(db, spec, args)], alone=True)
         shards = router.transaction({}, transaction.commands)
         return dispatcher.submit_on(session, ticket, transaction, shards)
+    if (error := _length_error(spec, args)) is not None:
+        return error
     if spec.name == "KEYS" and any(byte in args[1] for byte in b"*?[\\"):
         transaction = Transaction({}, [(db, spec, args)], alone=True)
         item = Item(session, ticket, MOMENT, transaction, db, session.proto)

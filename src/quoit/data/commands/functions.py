@@ -17,7 +17,7 @@ from quoit.data.errors import CommandError
 from quoit.data.glob import Glob
 from quoit.data.scripts.cache import Usage, digest
 from quoit.data.scripts.contracts import CONTRACTS_MAX, LEVEL
-from quoit.data.scripts.interpreter import FLAGS, check_branches, interpreter
+from quoit.data.scripts.interpreter import FLAGS, check_branches, check_length, interpreter
 from quoit.data.scripts.library import (
     Contract,
     Library,
@@ -34,7 +34,7 @@ from quoit.data.table import COMMANDS, INTERNAL, Context, Spec, command, subcomm
 from quoit.data.view import View
 from quoit.wire import resp
 
-__all__ = ["CHANGES_LIBRARIES", "FUNCTION_ALL", "LOADED", "fcall"]
+__all__ = ["CHANGES_LIBRARIES", "FUNCTION_ALL", "LOADED", "check_library_length", "fcall"]
 
 CHANGES_LIBRARIES = (b"LOAD", b"DELETE", b"FLUSH", b"RESTORE")
 """Subcommands of FUNCTION."""
@@ -96,6 +96,13 @@ def _library_name(source: bytes) -> bytes:
     return name
 
 
+def check_library_length(source: bytes) -> None:
+    """Raise CommandError if the library is too long. Only a valid first line does not count."""
+    if len(source) > limits.SCRIPT_BYTES_MAX:
+        _library_name(source)
+        check_length(body(source))
+
+
 def _check_contracts(view: View, name: bytes, own: list[Contract], context: Context) -> None:
     """Raise CommandError unless the library `name` may have these contracts."""
     if context.level < LEVEL:
@@ -124,6 +131,7 @@ def _load(view: View, options: list[bytes], context: Context) -> bytes:
         # Loading the same source again is no error, unlike in Redis, because an earlier attempt may have been
         # applied although its reply was lost.
         raise CommandError(f"ERR Library '{_plain(name)}' already exists")
+    check_library_length(source)  # Counting the branches in many megabytes takes seconds.
     check_branches(source)
     known = digest(source)
     lua, copy = interpreter(context.scripts), known + context.scripts.token

@@ -9,13 +9,14 @@ import re
 from quoit.data.commands.parse import integer
 from quoit.data.errors import CommandError, KeyElsewhere
 from quoit.data.scripts.cache import digest
-from quoit.data.scripts.interpreter import FLAGS, interpreter
+from quoit.data.scripts.interpreter import FLAGS, check_length, interpreter
 from quoit.data.table import COMMANDS, Context, command, numbered_keys, subcommand_error
 from quoit.data.view import View
 from quoit.wire import resp
 
 __all__ = [
     "FLAGS_OF_CALLS",
+    "check_script_length",
     "eval_",
     "first_line",
     "give_way",
@@ -86,6 +87,11 @@ def _shebang(source: bytes) -> set[str] | None:
 def _body(source: bytes) -> bytes:
     """The script without its shebang. An empty line replaces it, so that line numbers stay correct."""
     return source[len(source.split(b"\n", 1)[0]) :] if source[:2] == b"#!" else source
+
+
+def check_script_length(source: bytes) -> None:
+    """Raise CommandError if the script is too long."""
+    check_length(_body(source))
 
 
 def _define(context: Context, source: bytes) -> bytes:
