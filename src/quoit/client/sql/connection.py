@@ -316,7 +316,7 @@ class Connection:
     def interrupt(self) -> None:
         """End the statement that another thread runs."""
         if self._session is not None:
-            self._session.sqlite.interrupt()
+            self._session.interrupt()
 
     def _open(self) -> Session:
         if self._thread not in (None, threading.get_ident()):

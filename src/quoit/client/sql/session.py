@@ -82,6 +82,7 @@ class Session:
     _explicit    the program had a transaction open when that call began, or has opened one in it
     _committing  the store may have got the commit of that call
     _has_temporary  there may be temporary tables. Their changes stay if the store refuses a commit
+    _interrupted  the program has called `interrupt` since the latest statement began
     """
 
     def __init__(self, shared: Shared, timeout_s: float, cached_statements: int) -> None:
@@ -97,7 +98,7 @@ class Session:
         self._snapshot: Snapshot | None = None
         self._writer: Writer | None = None
         self._epoch = -1
-        self._has_temporary = False
+        self._has_temporary = self._interrupted = False
         self._failure: Callable[[], Exception] | None = None
         self._unfinished = self._explicit = self._committing = False
 
@@ -134,6 +135,12 @@ class Session:
     def queue(self, task: Task) -> None:
         """Add a Redis command to the open transaction, which becomes the writer."""
         self._call(partial(self._queue, task))
+
+    def interrupt(self) -> None:
+        """End the present statement. Any thread may call this."""
+        # SQLite forgets an interruption from before it runs the statement, which may wait for the store.
+        self._interrupted = True
+        self.sqlite.interrupt()
 
     def close(self) -> None:
         """Roll back, and close SQLite."""
@@ -200,6 +207,7 @@ class Session:
         return result
 
     def _execute(self, sql: str, word: str, bindings: Any) -> Result:
+        self._interrupted = False
         is_rollback = word == "ROLLBACK" and "TO" not in map(str.upper, text.words(sql))
         if self._failure is not None:
             if not is_rollback:
@@ -291,6 +299,8 @@ class Session:
             nonlocal columns, statement
             if text.stripped(sql[len(first) :]):
                 raise sqlite3.ProgrammingError(SEVERAL)
+            if self._interrupted and word not in _CONTROL:
+                raise _error("interrupted", apsw.SQLITE_INTERRUPT)
             # Not `get_description`, which would return the same again later.
             columns = [one[:2] for one in cursor.description]
             statement, self.has_run = first, True
@@ -504,8 +514,12 @@ def _authorize(action: int, name: str | None, value: str | None, *_: object) -> 
 
 
 def _locked() -> sqlite3.OperationalError:
-    error = sqlite3.OperationalError("database is locked")
-    error.sqlite_errorcode, error.sqlite_errorname = apsw.SQLITE_BUSY, "SQLITE_BUSY"
+    return _error("database is locked", apsw.SQLITE_BUSY)
+
+
+def _error(message: str, code: int) -> sqlite3.OperationalError:
+    error = sqlite3.OperationalError(message)
+    error.sqlite_errorcode, error.sqlite_errorname = code, str(apsw.mapping_result_codes[code])
     return error
 
 
