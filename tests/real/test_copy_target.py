@@ -463,3 +463,25 @@ def test_a_key_that_replace_could_not_write_stays_somebody_elses(old, new):
     old.play("SET key precious")
     assert copy(new.url, limited(old, "%R~* ~quoit:copy:*"), "--replace") == 7
     assert (copy(new.url, old.url), old.call("GET", "key")) == (5, b"precious")
+
+
+@pytest.mark.parametrize("into_redis", [False, True])
+def test_a_string_whose_first_pieces_were_evicted_does_not_replace_the_key(
+    old, new, small_pieces, monkeypatch, into_redis
+):
+    source, target = (new, old) if into_redis else (old, new)
+    source.call("SET", "key", "x" * 70_000)
+    target.play("SET key before")
+    run, evicted = Store.run, []
+
+    def run_and_evict(store, db, commands):
+        replies = run(store, db, commands)
+        if commands and commands[-1][0] == "PEXPIRE" and not evicted:
+            evicted.append(target.call("DEL", commands[-1][1]))
+        return replies
+
+    monkeypatch.setattr(Store, "run", run_and_evict)
+    assert copy(source.url, target.url, "--replace") == 1
+    assert (evicted, target.call("GET", "key")[:10]) == ([1], b"before")
+    assert copy(source.url, target.url, "--replace") == 0
+    assert snapshot(target) == snapshot(source)

@@ -210,8 +210,9 @@ def _building(key: bytes, value: Value) -> Iterator[Command]:
     """The commands that build a value under a free name."""
     data = value.data
     if value.type == b"string":
+        # SETRANGE would replace evicted pieces with zeros, and the length would not show the loss.
         for at in range(0, len(data), COPY_PIECE_BYTES):
-            yield "SETRANGE", key, at, data[at : at + COPY_PIECE_BYTES]
+            yield "APPEND", key, data[at : at + COPY_PIECE_BYTES]
         return
     if value.type == b"stream":
         yield from _building_stream(key, data)
