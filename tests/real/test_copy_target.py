@@ -485,3 +485,14 @@ def test_a_string_whose_first_pieces_were_evicted_does_not_replace_the_key(
     assert (evicted, target.call("GET", "key")[:10]) == ([1], b"before")
     assert copy(source.url, target.url, "--replace") == 0
     assert snapshot(target) == snapshot(source)
+
+
+@pytest.mark.parametrize("options", [(), ("--replace",)])
+def test_a_hash_whose_field_expires_too_late_for_the_target_is_not_written_in_part(
+    old, new, unusual, options
+):
+    old.play("HSET key a 1 b 2 | HEXPIREAT key 253402300799 FIELDS 1 a")
+    assert copy(old.url, new.url, *options) == 1
+    assert new.call("KEYS", "*") == []
+    assert copy(old.url, unusual.url, *options) == 0
+    assert snapshot(unusual) == snapshot(old)

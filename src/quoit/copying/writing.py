@@ -23,6 +23,8 @@ __all__ = ["is_scratch", "scratch_prefix", "write"]
 
 _SCRATCH = re.compile(rb"quoit:copy:[0-9a-f]{32}:")
 _SCRATCH_MS = 24 * 3600 * 1000
+_FIELD_MS_MAX = (1 << 46) - 1
+"""The latest expiry time of a field that every target accepts. Valkey allows later ones."""
 _WORD_BYTES = 64
 """Each argument counts as this much more than its length, which limits the number of arguments, too."""
 _LENGTH = {
@@ -99,11 +101,13 @@ def _expiry(key: bytes, value: Value) -> Command:
 
 
 def _at_once(store: Store, key: bytes, value: Value | None) -> list[Command]:
-    """The commands that replace a key, or none if the value is too large for one transaction."""
+    """The commands that replace a key, or none if the value must be built under a scratch name."""
     if value is None:
         return [("UNLINK", key)]
     if value.fields_ms and not store.has_field_expiry:
         raise Refused(store.says("fields of hashes cannot expire there"))
+    if max(value.fields_ms.values(), default=0) > _FIELD_MS_MAX:
+        return []  # A transaction would keep the hash although its expiry times were refused.
     if value.type == b"string":
         if len(value.data) > store.bulk_bytes_max:
             raise Refused(store.says(f"a string has at most {store.bulk_bytes_max} bytes there"))
