@@ -61,3 +61,14 @@ def test_a_stream_is_copied_with_a_pending_entry_that_has_no_consumer(old, new, 
     monkeypatch.setattr(reading, "_stream", released)
     assert copy(old.url, new.url) == 0
     assert new.call("XAUTOCLAIM", "jobs", "g", "bob", 0, 0, "JUSTID")[1] == [b"1-1"]
+
+
+@pytest.mark.parametrize(("fields", "size"), [(3, 11 * 2**20), (2**19, 1)])
+def test_an_entry_that_exceeds_a_command_of_quoit_is_named_and_the_other_keys_are_copied(
+    old, new, capsys, fields, size
+):
+    old.call("XADD", "jobs", "1-1", *[b"f", b"x" * size] * fields)
+    old.play("SELECT 1 | SET other 1")
+    assert copy(old.url, new.url) == 1
+    assert "too large for one command" in capsys.readouterr().err
+    assert list(snapshot(new)) == ["libraries", (1, b"other")]

@@ -13,7 +13,7 @@ from itertools import chain, count
 
 from redis.crc import key_slot
 
-from quoit.base.limits import COPY_PIECE_BYTES, COPY_PIECE_ELEMENTS, SLOTS
+from quoit.base.limits import BULK_BYTES_DEFAULT, COPY_PIECE_BYTES, COPY_PIECE_ELEMENTS, SLOTS
 from quoit.copying.errors import Refused
 from quoit.copying.guarding import CHANGED, Expected, Writes, create, first_error, write_watched
 from quoit.copying.store import Command, Store
@@ -25,6 +25,8 @@ _SCRATCH = re.compile(rb"quoit:copy:[0-9a-f]{32}:")
 _SCRATCH_MS = 24 * 3600 * 1000
 _FIELD_MS_MAX = (1 << 46) - 1
 """The latest expiry time of a field that every target accepts. Valkey allows later ones."""
+_COMMAND_BYTES_MAX, _COMMAND_WORDS_MAX = 2 * BULK_BYTES_DEFAULT, 1024 * 1024
+"""What a node of quoit accepts in one command (gateways/resp/gateway.py)."""
 _WORD_BYTES = 64
 """Each argument counts as this much more than its length, which limits the number of arguments, too."""
 _LENGTH = {
@@ -204,10 +206,18 @@ def _runs(items: Iterable[Command], most: int) -> Iterator[list[Command]]:
 def _parts(store: Store, commands: Iterable[Command]) -> Iterator[list[Command]]:
     """The commands in lists that each fit into a transaction."""
     for part in _runs(commands, COPY_PIECE_ELEMENTS):
-        # A server would answer a longer argument by closing the connection.
+        # A server would answer a longer argument or command by closing the connection.
         if any(isinstance(w, bytes) and len(w) > store.bulk_bytes_max for w in chain(*part)):
             raise Refused(store.says(f"an element has at most {store.bulk_bytes_max} bytes there"))
+        # A command that is larger than a piece is alone in its part.
+        if store.is_quoit and _exceeds_quoit(part[0]):
+            raise Refused(store.says("an element is too large for one command there"))
         yield part
+
+
+def _exceeds_quoit(command: Command) -> bool:
+    size = sum(len(word if isinstance(word, bytes) else str(word)) for word in command)
+    return size > _COMMAND_BYTES_MAX or len(command) > _COMMAND_WORDS_MAX
 
 
 def _building(key: bytes, value: Value) -> Iterator[Command]:
