@@ -189,3 +189,71 @@ def test_a_result_of_arq_counts_whatever_names_its_job_uses(tmp_path):
                 assert found["complete"]
         db.set("arq:result:a", arq_result(False, "e" * 3000, {"text": "t" * 3000}))
         assert not browser.get("/v1/queues")["complete"]
+
+
+@pytest.fixture(scope="module")
+def node(tmp_path_factory):
+    with Cluster(tmp_path_factory.mktemp("node")).started(1) as cluster:
+        yield cluster.nodes[0]
+
+
+@pytest.fixture
+def db(node):
+    with client_at(port_of(node)) as client:
+        client.flushall()
+        yield client
+
+
+def figures(node, column):
+    """One figure of each queue, and whether the figures are complete."""
+    found = Browser(node["admin"]).get("/v1/queues")
+    return {queue["name"]: queue[column] for queue in found["queues"]}, found["complete"]
+
+
+@pytest.mark.parametrize("jobs", [1, 600])
+def test_jobs_of_arq_in_a_queue_that_nothing_names_make_the_figures_incomplete(node, db, jobs):
+    db.mset({f"arq:job:{job}": "job" for job in ("due", "later", "busy", *range(jobs))})
+    db.zadd("arq:queue", {"due": 1, "later": "inf", "busy": 1})
+    db.set("arq:in-progress:busy", 1)
+    db.zadd("mail", dict.fromkeys(range(jobs), 1))
+    assert figures(node, "waiting") == ({"arq:queue": 1}, False)
+    db.set("mail:health-check", "Dec-31 j_ongoing=0")
+    assert figures(node, "waiting") == ({"arq:queue": 1, "mail": jobs}, True)
+
+
+def test_a_result_of_arq_counts_wherever_pickle_begins_a_new_frame(node, db):
+    sizes = range(65_380, 65_560)
+    for size in sizes:
+        db.set(f"arq:result:{size}", arq_result(size % 2 == 0, "error", {"text": "t" * size}))
+    assert figures(node, "failed") == ({"mail": len(sizes) // 2}, True)
+
+
+def test_failed_jobs_of_rq_count_only_until_they_expire(node, db):
+    db.sadd("rq:queues", "rq:queue:mail")
+    db.zadd("rq:failed:mail", {"expired": 1, "kept": 1e12, "for ever": -1})
+    assert figures(node, "failed") == ({"mail": 2}, True)
+
+
+def test_a_fetched_task_of_celery_does_not_count_for_another_queue_with_its_routing_key(node, db):
+    for name in ("audit", "mail", "stock"):
+        db.sadd("_kombu.binding.shop", f"order\x06\x16^order$\x06\x16{name}")
+    db.hset("unacked", "a", '[{"headers":{}},"","mail"]')
+    assert figures(node, "running") == ({"audit": 0, "mail": 1, "stock": 0}, True)
+    db.hset("unacked", "b", '[{"headers":{}},"shop","order"]')
+    assert figures(node, "running") == ({"audit": 0, "mail": 1, "stock": 0}, False)
+
+
+def test_other_keys_and_serializers_of_celery_and_arq_are_not_understood(node, db):
+    """console.md states these limits of `unacked_key`, `health_check_key` and `job_serializer`."""
+    db.sadd("_kombu.binding.celery", "celery\x06\x16\x06\x16celery")
+    db.hset("shop:unacked", "a", '[{"headers":{}},"","celery"]')
+    db.set("shop:health-check", "Dec-31 j_ongoing=0")
+    assert figures(node, "running") == ({"celery": 0, "shop": 0}, True)
+    db.set("arq:result:a", msgspec.msgpack.encode({"s": False, "q": "shop"}))
+    assert figures(node, "failed") == ({"celery": None, "shop": 0}, False)
+
+
+def test_a_result_of_arq_that_contains_the_name_of_its_queue_is_left_out(node, db):
+    """console.md states this limit."""
+    db.set("arq:result:a", arq_result(False, KeyError("mail"), {}))
+    assert figures(node, "failed") == ({}, False)

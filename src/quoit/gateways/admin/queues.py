@@ -44,13 +44,19 @@ _CELERY_QUEUE = re.compile(
 )
 """The queue's name in JSON, or the byte with its length. For short names, msgpack adds 0xA0 to that."""
 _ARQ_RUNNING, _ARQ_RESULT, _ARQ_HEALTH = b"arq:in-progress:", b"arq:result:", b":health-check"
+_ARQ_JOB = b"arq:job:"
+_FRAME = rb"(?:\x95.{8})?"
+"""After about 64 KiB, pickle begins a new frame between any two values."""
 _ARQ_OUTCOME = re.compile(
-    rb"\x8c\x02et\x94(?:\x8a\x06.{6}|K\x00)(?:\x8c\x01s\x94|h.|j.{4})(?:\x88|(?P<failed>\x89))",
+    rb"\x8c\x02et\x94%b(?:\x8a\x06.{6}|K\x00)%b(?:\x8c\x01s\x94|h.|j.{4})%b(?:\x88|(?P<failed>\x89))"
+    % (_FRAME, _FRAME, _FRAME),
     re.S,
 )
 """The time "et" and the key "s" with True or False, in a pickle of protocol 4 or 5. If the job's data have
 the same string, a key is only a reference to that (`h` or `j`)."""
-_ARQ_QUEUE = re.compile(rb"\x8a\x06.{6}(?:\x8c\x01q\x94|h.|j.{4})(?:\x8c(.))?", re.S)
+_ARQ_QUEUE = re.compile(
+    rb"\x8a\x06.{6}%b(?:\x8c\x01q\x94|h.|j.{4})%b(?:\x8c(.))?" % (_FRAME, _FRAME), re.S
+)
 """The last time in a result, the key "q", and the byte with the length of the queue's name."""
 
 
@@ -186,10 +192,13 @@ class _Survey:
                     continue
                 routing_key, separator, name = parts
                 separators.setdefault(name, set()).add(separator)
-                routes[exchange, routing_key] = routes[b"", name] = name
+                # A fetched message does not say from which of several such queues it has come.
+                is_shared = routes.get((exchange, routing_key), name) != name
+                routes[exchange, routing_key] = b"" if is_shared else name
+                routes[b"", name] = name
                 by_key[routing_key] = name if by_key.get(routing_key, name) == name else b""
         found = {}
-        for name in self._first(sorted(set(routes.values())), _QUEUES_MAX):
+        for name in self._first(sorted(separators), _QUEUES_MAX):
             lists = [b"%b%b%d" % (name, sep, n) for sep in separators[name] for n in _PRIORITIES]
             lengths = await self._each([("LLEN", key) for key in (name, *lists)])
             waiting = None if lengths[0] is None else sum(filter(None, lengths))
@@ -253,13 +262,16 @@ class _Survey:
         for key in self._first(sorted(keys), _QUEUES_MAX):
             name = key.removeprefix(b"rq:queue:")
             registries = (b"rq:wip:", b"rq:scheduled:", b"rq:failed:")
-            *counts, job = await self._each(
+            *counts, job, expired = await self._each(
                 [
                     ("LLEN", key), *(("ZCARD", prefix + name) for prefix in registries),
                     ("SCARD", b"rq:workers:" + name), ("LINDEX", key, 0),
+                    ("ZCOUNT", b"rq:failed:" + name, 0, int(self._now_s)),
                 ]
             )  # fmt: skip
             queue = Queue("rq", shown(name), shown(key), *counts)
+            if queue.failed and expired:  # They stay listed until RQ cleans up.
+                queue.failed = max(0, queue.failed - expired)
             if queue.workers:
                 gone = await self._rq_workers_gone(name, max(1, _JOBS_MAX // len(keys)))
                 queue.workers = max(0, queue.workers - gone)
@@ -307,7 +319,18 @@ class _Survey:
             if name in known or queue.waiting or queue.running or queue.scheduled:
                 queue.failed = failed[name]
                 found.append(queue)
+        if self.complete and await self._arq_may_have_other_queues(found):
+            self.complete = False
         return found
+
+    async def _arq_may_have_other_queues(self, found: list[Queue]) -> bool:
+        """Whether there seem to be more jobs than these queues have. A job does not name its queue."""
+        counted = sum(n or 0 for one in found for n in (one.waiting, one.running, one.scheduled))
+        jobs = sorted(key for key in self._keys if key.startswith(_ARQ_JOB))
+        if counted < len(jobs) <= _JOBS_MAX:
+            # Some may have ended since the scan.
+            return (await self._each([("EXISTS", key) for key in jobs])).count(1) > counted
+        return len(jobs) > counted
 
     async def _arq_queue(self, name: bytes, running: list[bytes]) -> tuple[Queue, list[bytes]]:
         """The queue, and those of the `running` jobs that belong to others."""
