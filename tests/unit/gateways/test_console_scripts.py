@@ -915,3 +915,22 @@ def test_the_page_of_a_node_puts_its_ipv6_address_in_brackets(tab):
     """
     (text,) = tab(CHRONICLE + script, {"frame": frame_at(100), "events": []})
     assert "[fd00::1]:7379" in text
+
+
+def test_next_does_not_continue_a_new_search_at_the_cursor_of_the_old_one(tab):
+    script = """
+    const tags = (all) => all.flat(Infinity).flatMap((p) => (p?.children ? [p, ...tags(p.children)] : []));
+    function next() {
+      tags(DataView()).find((tag) => tag.props.onclick && textOf(tag) === 'Next').props.onclick();
+      say(ui.form.search.cursors ?? []);
+    }
+    answers['/v1/keys'] = (query) => ({ keys: [], cursor: query.get('match') ? 'new' : 'old' });
+    DataView();
+    await answered();
+    ui.form.search = { match: 'user:' };
+    next();
+    await answered();
+    next();
+    next();
+    """
+    assert tab(script) == [[], ["new"], ["new"]]

@@ -58,7 +58,10 @@ export function DataView() {
   const search = { match: '', db: +chosenDb || '', cursors: [], ...ui.form.search }, { match, db, cursors } = search;
   const look = (changes) => edit({ search: { ...search, cursors: [], ...changes } });
   const pattern = match && (/[*?[]/.test(match) ? match : `${match.replaceAll('\\', '\\\\')}*`);
-  const { data, error } = ask('keys', `/v1/keys?${query({ match: pattern, db, cursor: cursors.at(-1), count: 50 })}`, 30, db);
+  const wanted = `/v1/keys?${query({ match: pattern, db, cursor: cursors.at(-1), count: 50 })}`;
+  const { data, error, path } = ask('keys', wanted, 30, db);
+  // Until the answer arrives, the cursor may be that of another search. A disabled Next would lose the focus.
+  const turn = (places) => (path === wanted || places.length < cursors.length) && look({ cursors: places });
   const move = (e) => {
     const way = { ArrowDown: 'nextSibling', ArrowUp: 'previousSibling' }[e.key];
     if (!way) return;
@@ -71,7 +74,7 @@ export function DataView() {
       <ul onkeydown=${move}>${data?.keys.map((k) => html`<li key=${k.id}><a class=${ui.id === `${+db}.${k.id}` ? 'on' : null} href=${k.id && link('data', `${+db}.${k.id}`)}>
         <bdi>${k.key}</bdi><small>${k.type}${k.ttl > 0 && `, ${span(k.ttl)}`}</small></a></li>`)}</ul>
       ${data?.keys.length === 0 && html`<p class="soft">${data.cursor ? 'None so far. Next looks further.' : `No ${cursors.length ? 'further' : 'such'} key that you may read.`}</p>`}
-      ${Pager(cursors, data?.cursor, (places) => look({ cursors: places }))}</div>
+      ${Pager(cursors, data?.cursor, turn)}</div>
     <div class="value">${id === undefined ? html`<p class="soft wide">Choose a key to see its value, type and time to live.</p>`
     : html`<a class="back" href=${link('data')} onclick=${() => edit({ search })}>All keys</a>${Value(chosenDb, id)}`}</div></div>`;
 }
