@@ -102,8 +102,8 @@ def test_sqlite_keeps_copies_of_a_deleted_value_until_they_are_renewed(db, proce
 
 @pytest.mark.real
 @pytest.mark.usefixtures("patience", "unused_ports")
-def test_only_separate_clients_keep_the_caches_of_database_numbers_apart(tmp_path):
-    """docs/how-to/sql.md warns of `select`. The shards of one node begin with the same versions."""
+def test_cached_pages_do_not_pass_for_those_of_another_database_number(tmp_path):
+    """The two numbers are in different shards, which must not begin with the same versions."""
     with Cluster(tmp_path / "cluster").started(nodes=1, shards=4) as cluster:
         address = f"redis://{cluster.nodes[0]['resp']}"
         with quoit.connect(address, db=1) as first, quoit.connect(address, db=2) as second:
@@ -112,6 +112,6 @@ def test_only_separate_clients_keep_the_caches_of_database_numbers_apart(tmp_pat
                 assert column(quoit.sql.connect(client, "shop")) == [value]
             first.select(2)
             with quoit.sql.connect(first, "shop") as con:
-                assert column(con) == ["first"]
+                assert column(con) == ["second"]
                 con.execute("insert into t values ('new')")
-            assert column(quoit.sql.connect(f"{address}/2", "shop")) == ["first", "new"]
+            assert column(quoit.sql.connect(f"{address}/2", "shop")) == ["new", "second"]

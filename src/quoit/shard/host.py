@@ -33,8 +33,7 @@ class Settings(Protocol):
         """While a batch is in flight, the next one waits for this many commands."""
         ...
 
-    @property
-    def skipped_versions(self) -> int:
+    def version_gap(self, shard: int) -> int:
         """How many versions a replica leaves out before its first write."""
         ...
 
