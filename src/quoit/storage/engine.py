@@ -25,6 +25,7 @@ This adapter relies on the following facts. Tests check each of them:
 Writes hold the GIL, so they should be small. `flush` releases it.
 """
 
+from collections import Counter
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager
 from pathlib import Path
@@ -42,6 +43,9 @@ from quoit.storage.room import DELETION_BYTES, Room
 __all__ = ["RocksEngine"]
 
 _MEMTABLES_BEHIND = 6
+_NESTED_MAX = 50_000
+"""A memtable has about this many pairs of a deleted collection and a repeated deletion of a range, at most.
+If the range contains the collection, the flush needs about 300 bytes for the pair, and reads get slower."""
 _OWN_END = b'"'
 """The keys of the node's own records are less than this."""
 _BEHIND_ALL = b"y"
@@ -55,6 +59,9 @@ class RocksEngine:
 
     _greatest  the greatest key that was written since the last batch with a record of the node. For an
               earlier process, the greatest key with which one of its new tables begins
+    _ranges    range -> how often it was deleted since `_limit_nesting` last began a memtable
+    _repeats   the greatest of these numbers, minus one
+    _drops     how many collections were deleted in that time
     """
 
     def __init__(
@@ -76,6 +83,8 @@ class RocksEngine:
         self._compactor = Compactor(self._rocks, self._room, now_s)
         self._closed = False
         self._greatest = max(self._new_starts(), default=b"!")
+        self._ranges: Counter[tuple[bytes, bytes]] = Counter()
+        self._repeats = self._drops = 0
         if not read_only:
             self._room.look_ahead()
             # Otherwise the blocks of tables that compaction has replaced stay in the cache, and even a small
@@ -109,9 +118,13 @@ class RocksEngine:
         """See Engine."""
         batch: Any = WriteBatch(raw_mode=True)
         put, delete = batch.put, batch.delete
-        for ranges, items in groups:
+        # The batch is atomic, so only the last deletion of each range matters.
+        last = {pair: place for place, (ranges, _) in enumerate(groups) for pair in ranges}
+        drops = 0
+        for place, (ranges, items) in enumerate(groups):
             for low, high in ranges:
-                batch.delete_range(low, high)
+                if last[low, high] == place:
+                    batch.delete_range(low, high)
                 self._compactor.note_dropped(low, high)
                 self._greatest = max(self._greatest, low)
             for key, value in items.items():
@@ -123,6 +136,7 @@ class RocksEngine:
                         delete(key)
                     else:
                         batch.delete_range(*dropped)
+                        drops += 1
                 else:
                     put(key, value)
             if items:
@@ -133,10 +147,22 @@ class RocksEngine:
         size = batch.size_in_bytes()
         self._room.written += size
         self._room.hold_back(size)
+        if last or drops:
+            self._limit_nesting(list(last), drops)
         try:
             self._rocks.db.write(batch, self._rocks.write_options)
         except Exception as error:
             raise translated(error, "a write failed") from error
+
+    def _limit_nesting(self, ranges: list[tuple[bytes, bytes]], drops: int) -> None:
+        """Begin a new memtable if the present one should not get the deletions of these ranges and of `drops`
+        collections. A replica that catches up applies thousands of them before the node can flush."""
+        self._repeats = max([self._repeats, *(self._ranges[pair] for pair in ranges)])
+        self._drops += drops
+        if self._repeats * self._drops > _NESTED_MAX and self._room.begin_flush():
+            self._ranges.clear()
+            self._repeats, self._drops = 0, drops
+        self._ranges.update(ranges)
 
     def fill(self, items: dict[bytes, bytes | None]) -> None:
         """See Engine."""

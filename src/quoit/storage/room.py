@@ -33,6 +33,8 @@ _RESERVE_SHARE = 8
 """The room for compactions is this part of the disk at most, unless they have fallen behind."""
 _CROWDED = 4
 """New tables are merged early if the disk has less free space than this many times the room for it."""
+_WAITING_MAX = 32
+"""No flush begins early while so many memtables wait for the disk. With twice as many, writes would block."""
 _FILES_BYTES = 64 * 1024
 """Room for what a flush writes besides the data."""
 
@@ -81,6 +83,15 @@ class Room:
         self._flushed = max(self._flushed, written)
         self._deleted_before = max(self._deleted_before, deleted)
         self.look_ahead()
+
+    def begin_flush(self) -> bool:
+        """Let RocksDB flush in the background, as if its memtable were full. Returns False, and does nothing,
+        if the disk is nearly full or far behind."""
+        if self._holds or self._rocks.number("rocksdb.num-immutable-mem-table") >= _WAITING_MAX:
+            return False
+        with contextlib.suppress(Exception):  # The next write or flush reports it.
+            self._rocks.db.flush(False)
+        return True
 
     def look_ahead(self) -> None:
         """Find out how much room the next compaction needs."""
