@@ -119,4 +119,15 @@ DATA_MUTANTS = [
         new="",
         checks="node",
     ),
+    Mutant(
+        id="xBUSY1",
+        what="a busy stream is lent without its pending entries",
+        module="quoit.data.collections.stream",
+        function="Stream.stored_pages",
+        old="yield from group.pending.stored_pages()",
+        new="pass",
+        checks="test",
+        test="tests/unit/data/test_busy_queues.py"
+        "::test_pending_entries_alone_can_make_a_stream_busy",
+    ),
 ]

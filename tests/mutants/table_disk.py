@@ -1285,4 +1285,26 @@ DISK_MUTANTS = [
         test="tests/unit/runtime/test_spares_in_compactions.py"
         "::test_a_compaction_leaves_the_spare_copies_to_the_thread_that_flushes",
     ),
+    Mutant(
+        id="xRANGES1",
+        what="of several deletions of a range in one write, only the first is applied",
+        module="quoit.storage.engine",
+        function="RocksEngine.write",
+        old="in enumerate(groups) for pair",
+        new="in [*enumerate(groups)][::-1] for pair",
+        checks="test",
+        test="tests/unit/storage/test_nested_deletions.py"
+        "::test_writes_between_repeated_flushes_have_the_same_result_as_in_memory",
+    ),
+    Mutant(
+        id="xRANGES2",
+        what="an early flush begins without room",
+        module="quoit.storage.room",
+        function="Room.begin_flush",
+        old="self._holds or ",
+        new="",
+        checks="test",
+        test="tests/unit/storage/test_nested_deletions.py"
+        "::test_a_full_disk_keeps_the_deletions_in_one_memtable_until_it_has_room",
+    ),
 ]

@@ -302,4 +302,15 @@ FEED_MUTANTS = [
         test="tests/client/test_stale_offsets.py"
         "::test_a_consumer_with_max_age_begins_again_without_its_offset",
     ),
+    Mutant(
+        id="xFOREIGN1",
+        what="an interrupted copy passes --replace on to the next one",
+        module="quoit.copying.copier",
+        function="Copier._write",
+        old="claim(db, claims)",
+        new="claim(db, rows)",
+        checks="test",
+        test="tests/real/test_copy_target.py"
+        "::test_an_interrupted_run_does_not_pass_its_option_on_to_the_next",
+    ),
 ]

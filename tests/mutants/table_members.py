@@ -303,4 +303,15 @@ MEMBER_MUTANTS = [
         test="tests/unit/cluster/test_interruptions.py::"
         "test_a_node_that_dies_after_its_decommission_was_taken_back_is_rebuilt",
     ),
+    Mutant(
+        id="xAWAKE1",
+        what="a leader counts its own pause against a node that has returned",
+        module="quoit.cluster.rebalancer",
+        function="Rebalancer.tick",
+        old="self._skip_pause(now_us)",
+        new="pass",
+        checks="test",
+        test="tests/unit/cluster/test_paused_leader.py"
+        "::test_a_leader_that_wakes_up_does_not_declare_a_node_dead_that_has_returned",
+    ),
 ]

@@ -280,4 +280,26 @@ SQL_MUTANTS = [
         test="tests/sql/test_rtree.py"
         "::test_a_write_after_a_failed_constraint_keeps_the_commits_of_others",
     ),
+    Mutant(
+        id="xCANCEL1",
+        what="a statement runs although it was interrupted while it waited",
+        module="quoit.client.sql.session",
+        function="Session.interrupt",
+        old="self._interrupted = True",
+        new="pass",
+        checks="test",
+        test="tests/sql/test_interrupt.py"
+        "::test_a_statement_that_is_interrupted_while_it_waits_does_not_run",
+    ),
+    Mutant(
+        id="xFINAL1",
+        what="a window function reports an error after its commit",
+        module="quoit.client.sql.connection",
+        function="_Aggregate.value",
+        old="self._has_given_value = True",
+        new="pass",
+        checks="test",
+        test="tests/sql/test_aggregates.py"
+        "::test_a_window_ignores_an_error_after_its_last_value_as_in_sqlite3",
+    ),
 ]

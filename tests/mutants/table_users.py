@@ -230,4 +230,15 @@ USER_MUTANTS = [
         "not all(map(source.sees, keys))", "False",
         _CACHES + "test_a_redirected_cache_forgets_a_reply_that_comes_after_the_right_was_lost",
     ),
+    Mutant(
+        id="xOTHERDB",
+        what="a user who may not select a database reads its changes",
+        module="quoit.gateways.resp.access",
+        function="_avoids_select",
+        old="client.rights.is_kept_from(db)",
+        new="False",
+        checks="test",
+        test="tests/users/test_changes_of_other_databases.py"
+        "::test_rules_for_select_keep_a_user_from_the_changes_of_other_databases",
+    ),
 ]  # fmt: skip
