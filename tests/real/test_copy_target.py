@@ -1,10 +1,13 @@
 """`quoit copy` into a target that clients are using."""
 
+from random import Random
+
 import pytest
 import redis
 
 import quoit
 from quoit.copying import copier, guarding
+from quoit.copying.errors import Unreachable
 from quoit.copying.store import Store
 from tests.compare.real import FAR_S
 from tests.real.nodes import sure, until
@@ -496,3 +499,48 @@ def test_a_hash_whose_field_expires_too_late_for_the_target_is_not_written_in_pa
     assert new.call("KEYS", "*") == []
     assert copy(old.url, unusual.url, *options) == 0
     assert snapshot(unusual) == snapshot(old)
+
+
+def test_a_large_string_needs_no_right_to_append(old, new, small_pieces):
+    new.call("SET", "key", Random(1).randbytes(70_000))
+    assert copy(new.url, limited(old, "~* -append")) == 0
+    assert snapshot(old) == snapshot(new)
+
+
+def delay_first_piece(monkeypatch, target, until):
+    """Let the copy give up its first piece, which then arrives just before the command `until`."""
+    run, delayed, arrived = Store.run, [], []
+
+    def run_late(store, db, commands):
+        names = [command[0] for command in commands]
+        if "PEXPIRE" in names and not delayed:
+            delayed.extend(commands)
+            raise Unreachable("no answer")
+        if until in names and "PEXPIRE" not in names and not arrived:
+            arrived.extend(target.all(delayed))
+        return run(store, db, commands)
+
+    monkeypatch.setattr(Store, "run", run_late)
+    return arrived
+
+
+@pytest.mark.parametrize("until", ["STRLEN", "RENAMENX"])
+def test_a_piece_of_a_string_that_arrives_after_its_repetition_does_no_harm(
+    old, new, small_pieces, monkeypatch, until
+):
+    new.call("SET", "key", Random(1).randbytes(70_000))
+    arrived = delay_first_piece(monkeypatch, old, until)
+    assert copy(new.url, old.url) == 0
+    assert arrived and snapshot(old) == snapshot(new)
+
+
+def test_a_piece_of_a_list_that_arrives_just_before_the_renaming_is_doubled(
+    old, new, small_pieces, monkeypatch
+):
+    """move-from-redis.md states this limit."""
+    new.call("RPUSH", "key", *range(500))
+    delay_first_piece(monkeypatch, old, "RENAMENX")
+    assert copy(new.url, old.url) == 5
+    assert old.call("LLEN", "key") > 500
+    assert copy(new.url, old.url, "--replace") == 0
+    assert snapshot(old) == snapshot(new)

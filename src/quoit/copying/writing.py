@@ -10,6 +10,7 @@ import re
 from collections.abc import Iterable, Iterator
 from functools import cache
 from itertools import chain, count
+from typing import Any
 
 from redis.crc import key_slot
 
@@ -23,6 +24,7 @@ __all__ = ["is_scratch", "scratch_prefix", "write"]
 
 _SCRATCH = re.compile(rb"quoit:copy:[0-9a-f]{32}:")
 _SCRATCH_MS = 24 * 3600 * 1000
+_EVICTED = "it was evicted or deleted there while it was written"
 _FIELD_MS_MAX = (1 << 46) - 1
 """The latest expiry time of a field that every target accepts. Valkey allows later ones."""
 _COMMAND_BYTES_MAX, _COMMAND_WORDS_MAX = 2 * BULK_BYTES_DEFAULT, 1024 * 1024
@@ -126,19 +128,28 @@ def _at_once(store: Store, key: bytes, value: Value | None) -> list[Command]:
 def _write_large(
     store: Store, db: int, key: bytes, value: Value, scratch: bytes, expected: Expected
 ) -> None:
-    def run(commands: list[Command]) -> None:
-        for reply in store.run(db, commands):
+    def run(commands: list[Command]) -> list[Any]:
+        replies = store.run(db, commands)
+        for reply in replies:
             if error := first_error(reply):
                 raise Refused(store.says(error))
+        return replies
 
     lease = ("PEXPIRE", scratch, _SCRATCH_MS)
     try:
         run([("UNLINK", scratch)])
         for part in _parts(store, _building(scratch, value)):
-            run([*part, lease])
+            if value.type != b"string":
+                run([*part, lease])
+                continue
+            # SETRANGE replaces evicted pieces with zeros, so only the length before it shows the loss.
+            *_, lengths, _ = run([("MULTI",), ("STRLEN", scratch), *part, ("EXEC",), lease])
+            offset = part[0][2]
+            if lengths[0] < offset:
+                raise Refused(store.says(_EVICTED))
         length = len(value.data.entries if value.type == b"stream" else value.data)
         if store.call(db, _LENGTH[value.type], scratch) != length:
-            raise Refused(store.says("it was evicted or deleted there while it was written"))
+            raise Refused(store.says(_EVICTED))
         for part in _parts(store, _field_expiry(scratch, value)):
             run(part)
         if expected.get(key) == b"":
@@ -224,9 +235,9 @@ def _building(key: bytes, value: Value) -> Iterator[Command]:
     """The commands that build a value under a free name."""
     data = value.data
     if value.type == b"string":
-        # SETRANGE would replace evicted pieces with zeros, and the length would not show the loss.
+        # Unlike APPEND, this does no harm if it arrives after the copy has begun the key again.
         for at in range(0, len(data), COPY_PIECE_BYTES):
-            yield "APPEND", key, data[at : at + COPY_PIECE_BYTES]
+            yield "SETRANGE", key, at, data[at : at + COPY_PIECE_BYTES]
         return
     if value.type == b"stream":
         yield from _building_stream(key, data)
