@@ -934,3 +934,22 @@ def test_next_does_not_continue_a_new_search_at_the_cursor_of_the_old_one(tab):
     next();
     """
     assert tab(script) == [[], ["new"], ["new"]]
+
+
+def test_fast_clicks_neither_skip_nor_repeat_a_part_of_a_value(tab):
+    script = """
+    const tags = (all) => all.flat(Infinity).flatMap((p) => (p?.children ? [p, ...tags(p.children)] : []));
+    answers[`/v1/keys/${idOf('k')}`] = (query) => (
+      { key: 'k', type: 'list', count: 9, ttl: -1, shard: 1, next: +query.get('offset') + 1 });
+    await visit(`#/data/0.${idOf('k')}`);
+    for (const clicks of given) {
+      DataView();
+      await answered();
+      for (const text of clicks) {
+        tags(DataView()).find((tag) => tag.props.onclick && textOf(tag) === text).props.onclick();
+      }
+      say(ui.form.parts);
+    }
+    """
+    clicks = [["Next"], ["Next"], ["Previous", "Next"], ["Next", "Next"], ["Previous", "Previous"]]
+    assert tab(script, clicks) == [[1], [1, 2], [1], [1, 2], []]

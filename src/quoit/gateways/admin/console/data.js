@@ -12,9 +12,10 @@ const Database = (db, take) => Field('Database', db, take, '0');
 export const database = () => +(ui.view === 'data' ? ui.form.search?.db ?? ui.id.split('.')[0] : ui.form.db) || 0;
 const past = () => ui.at !== null && 'Only the cluster has a past here: the data are those of now.';
 
-/** Buttons for a list of which only the next place is known. `places` are those that led here. */
-const Pager = (places, next, take) => (places.length > 0 || !!next) && html`<p class="pager">
-  ${Button('Previous', () => take(places.slice(0, -1)), !places.length)}${Button('Next', () => take([...places, next]), !next)}</p>`;
+/** Buttons for a list of which only the next place is known. `places` are those that led here.
+ * Unless `isCurrent`, `next` belongs to another page. A disabled Next would lose the focus. */
+const Pager = (places, next, isCurrent, take) => (places.length > 0 || !!next) && html`<p class="pager">
+  ${Button('Previous', () => take(places.slice(0, -1)), !places.length)}${Button('Next', () => isCurrent && take([...places, next]), !next)}</p>`;
 
 const dump = (hex, offset) => (hex.match(/.{1,32}/g) ?? []).map((line, row) => {
   const pairs = line.match(/../g), letters = pairs.map((pair) => String.fromCharCode(parseInt(pair, 16))).join('');
@@ -40,14 +41,14 @@ const CONTROL = /\p{Cc}/u;
 const COLUMNS = { hash: ['field', 'value'], zset: ['member', 'score'], list: ['index', 'value'], set: ['member'], stream: ['id', 'fields'] };
 function Value(db, id) {
   const { parts = [], raw } = ui.form, path = `/v1/keys/${encodeURIComponent(id)}?${query({ db, offset: parts.at(-1) })}`;
-  const { data: k, error, t } = ask('value', path, Infinity, ui.id);
+  const { data: k, error, t, path: shown } = ask('value', path, Infinity, ui.id);
   if (!k) return Problem(error);
   const columns = COLUMNS[k.type] ?? ['name', 'value'], typed = k.type === 'string' && !+db && idOf(k.key) === id.replaceAll('=', '');
   return html`<h2 class="key"><bdi>${k.key}</bdi></h2>${Facts({ type: k.type, size: k.type === 'string' ? bytes(k.size) : count(k.count, 'element'),
     expires: k.ttl < 0 ? 'never' : k.ttl ? `in ${span(k.ttl)}` : '–', database: db, 'lives in': Shard(k.shard), 'read at': t && dated(t) }, 'line')}
     ${k.type === 'string' ? html`<pre tabindex="0" role="group" aria-label="Value" class=${k.hex ? null : 'text'}>${k.hex ? dump(k.hex, +parts.at(-1) || 0) : raw ? k.text : pretty(k.text ?? '')}</pre>`
     : Table('Elements', columns.map((title) => `${title}|mono text`), (k.rows ?? []).map((row) => ({ cells: columns.map((_, i) => html`<bdi>${row[i]}</bdi>`) })))}
-    ${Pager(parts, k.next, (places) => edit({ parts: places }))}
+    ${Pager(parts, k.next, shown === path, (places) => edit({ parts: places }))}
     <p class="pager">${Button('Read again', () => { expire('value', 'keys'); change(); })}
       ${!!k.text && pretty(k.text) !== k.text && Button(raw ? 'Show as JSON' : 'Show as stored', () => edit({ raw: !raw }))}</p>
     ${typed && !CONTROL.test(k.key) && Command(`quoit kv get ${k.key[0] === '-' ? '-- ' : ''}${quoted(k.key)}`)}`;
@@ -60,8 +61,6 @@ export function DataView() {
   const pattern = match && (/[*?[]/.test(match) ? match : `${match.replaceAll('\\', '\\\\')}*`);
   const wanted = `/v1/keys?${query({ match: pattern, db, cursor: cursors.at(-1), count: 50 })}`;
   const { data, error, path } = ask('keys', wanted, 30, db);
-  // Until the answer arrives, the cursor may be that of another search. A disabled Next would lose the focus.
-  const turn = (places) => (path === wanted || places.length < cursors.length) && look({ cursors: places });
   const move = (e) => {
     const way = { ArrowDown: 'nextSibling', ArrowUp: 'previousSibling' }[e.key];
     if (!way) return;
@@ -74,7 +73,7 @@ export function DataView() {
       <ul onkeydown=${move}>${data?.keys.map((k) => html`<li key=${k.id}><a class=${ui.id === `${+db}.${k.id}` ? 'on' : null} href=${k.id && link('data', `${+db}.${k.id}`)}>
         <bdi>${k.key}</bdi><small>${k.type}${k.ttl > 0 && `, ${span(k.ttl)}`}</small></a></li>`)}</ul>
       ${data?.keys.length === 0 && html`<p class="soft">${data.cursor ? 'None so far. Next looks further.' : `No ${cursors.length ? 'further' : 'such'} key that you may read.`}</p>`}
-      ${Pager(cursors, data?.cursor, turn)}</div>
+      ${Pager(cursors, data?.cursor, path === wanted, (places) => look({ cursors: places }))}</div>
     <div class="value">${id === undefined ? html`<p class="soft wide">Choose a key to see its value, type and time to live.</p>`
     : html`<a class="back" href=${link('data')} onclick=${() => edit({ search })}>All keys</a>${Value(chosenDb, id)}`}</div></div>`;
 }
