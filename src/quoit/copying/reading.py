@@ -4,7 +4,7 @@ Small values are read many at a time. A large one is read in pieces under WATCH,
 others in between. If it changes meanwhile, it is read with one command, or a busy key would never be copied.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from itertools import chain
 from typing import Any
 
@@ -224,6 +224,16 @@ def _consumers(group: dict[bytes, Any]) -> list[bytes]:
     return sorted(listed | {row[1] for row in group[b"pending"]})
 
 
+def _in_commands(names: list[bytes]) -> Iterator[list[bytes]]:
+    """The names in lists that each fit into one command."""
+    for at in range(0, len(names), COPY_PIECE_ELEMENTS):
+        piece = names[at : at + COPY_PIECE_ELEMENTS]
+        if sum(map(len, piece)) <= COPY_BATCH_BYTES:
+            yield piece
+        else:
+            yield from ([name] for name in piece)
+
+
 def _add_field_expiry(
     store: Store, db: int, values: dict[bytes, Value], earlier_ms: dict[bytes, int]
 ) -> set[bytes]:
@@ -234,12 +244,14 @@ def _add_field_expiry(
     if not store.has_field_expiry:
         return set()
     asked = [
-        (key, [name for name, _ in value.data[at : at + COPY_PIECE_ELEMENTS]])
+        (key, names)
         for key, value in values.items()
         if value.type == b"hash"
-        for at in range(0, len(value.data), COPY_PIECE_ELEMENTS)
+        for names in _in_commands([name for name, _ in value.data])
     ]
-    commands = [("HPEXPIRETIME", key, "FIELDS", len(names), *names) for key, names in asked]
+    commands: list[Command] = [
+        ("HPEXPIRETIME", key, "FIELDS", len(names), *names) for key, names in asked
+    ]
     changed = set()
     for (key, names), times in zip(asked, store.run(db, commands), strict=True):
         if not isinstance(times, list) or len(times) != len(names):
