@@ -46,3 +46,9 @@ def test_such_a_rule_ends_a_wait_unless_the_client_has_selected_the_database(clu
     assert admin("ACL SETUSER shop -select") == admin("SET key newer") == b"OK"
     assert str(outside.take()).startswith("NOPERM")
     assert b"newer" in inside.take()[0][1][0][1]
+
+
+def test_a_dry_run_takes_a_stream_of_changes_for_an_ordinary_key(cluster, admin):
+    """users.md states this limit."""
+    cluster.add("shop", "~* +@all -select")
+    assert admin(f"ACL DRYRUN shop {READ}") == b"OK"
