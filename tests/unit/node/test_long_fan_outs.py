@@ -43,6 +43,20 @@ def test_a_long_file_that_is_no_library_is_not_copied_for_each_shard():
     assert (reply, other) == (b"-ERR Missing library metadata\r\n", resp.OK)
 
 
+@pytest.mark.parametrize("head", [b"#!lua ", b"#!lua\r", b"#!lua flags=", b"#!"])
+def test_a_long_script_in_the_line_of_its_shebang_is_not_copied_for_each_shard(head):
+    reply, other = beside_a_write("SCRIPT", "LOAD", head + LONGEST)
+    assert b"shebang" in reply[:100]
+    assert other == resp.OK
+
+
+def test_a_valid_shebang_is_copied_however_long_it_is():
+    """limits.md states this."""
+    reply, other = beside_a_write("SCRIPT", "LOAD", b"#!lua" + b" " * len(LONGEST) + b"\nreturn 1")
+    assert reply.startswith(b"$40")
+    assert other == BUSY
+
+
 def test_the_branches_of_a_library_that_is_too_long_are_not_counted():
     source = b"#!lua name=a\n" + b"or " * len(LONGEST)
     args = [b"FUNCTION", b"LOAD", source]

@@ -6,6 +6,7 @@ command. Unlike in Redis, a script that fails changes nothing.
 
 import re
 
+from quoit.base import limits
 from quoit.data.commands.parse import integer
 from quoit.data.errors import CommandError, KeyElsewhere
 from quoit.data.scripts.cache import digest
@@ -90,8 +91,10 @@ def _body(source: bytes) -> bytes:
 
 
 def check_script_length(source: bytes) -> None:
-    """Raise CommandError if the script is too long."""
-    check_length(_body(source))
+    """Raise CommandError if the script is too long. Only a valid shebang does not count."""
+    if len(source) > limits.SCRIPT_BYTES_MAX:
+        _shebang(source)
+        check_length(_body(source))
 
 
 def _define(context: Context, source: bytes) -> bytes:
