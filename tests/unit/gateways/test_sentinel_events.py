@@ -156,3 +156,20 @@ def test_a_pattern_is_compiled_once_for_all_of_sentinels_channels(
     monkeypatch.setattr(sentinel_events, "Glob", glob)
     cluster.place.client().run("PSUBSCRIBE", "user:1:*", "user:2:*")
     assert glob.call_count == 2
+
+
+def test_a_pattern_is_compiled_once_for_all_names_of_the_master(
+    cluster: Cluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A long pause just after a change of the master could cause the next one."""
+    client = cluster.place.client()
+    for number in range(9):
+        client.run("SENTINEL", "GET-MASTER-ADDR-BY-NAME", f"name{number}")
+    client.run("PSUBSCRIBE", "user:1:*", "+*")
+    client.run("SUBSCRIBE", "+switch-master")
+    glob = Mock(wraps=Glob)
+    monkeypatch.setattr(sentinel_events, "Glob", glob)
+    cluster.lead(1)
+    news = cluster.news(client)
+    assert news.count(b"\npmessage") == news.count(b"\nmessage") == 10
+    assert glob.call_count == 2

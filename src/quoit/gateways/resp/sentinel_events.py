@@ -122,20 +122,23 @@ class SentinelEvents:
             before = listener.told or now
             places = b"%b %d %b %d" % (before[0].encode(), before[1], now[0].encode(), now[1])
             listener.told = self.told = now
-            for name in (MASTER_NAME, *self._names):
-                self._send(client, b"%b %b" % (name, places))
+            self._send(client, [b"%b %b" % (name, places) for name in (MASTER_NAME, *self._names)])
 
     @staticmethod
-    def _send(client: "RespConnection", text: bytes) -> None:
-        """The message on `+switch-master`, once for each subscription that includes this channel."""
+    def _send(client: "RespConnection", texts: list[bytes]) -> None:
+        """Send these messages on `+switch-master`, once for each subscription that includes this channel."""
         found = client.subscriptions
         if found is None:
             return
+        patterns: list[bytes | None] = []
         for name in found.names:
             if name == CHANNEL + _SWITCH:
-                found.receive(None, name, text)
+                patterns.append(None)
             elif name[:1] == PATTERN and Glob(name[1:]).matches(_SWITCH):
-                found.receive(name[1:], CHANNEL + _SWITCH, text)
+                patterns.append(name[1:])
+        for text in texts:
+            for pattern in patterns:
+                found.receive(pattern, CHANNEL + _SWITCH, text)
 
 
 def _is_one_word(name: bytes) -> bool:
