@@ -1,0 +1,74 @@
+"""Limits of `quoit.once` and `quoit.changes` that react-to-changes.md states."""
+
+import asyncio
+from typing import Any
+
+import pytest
+
+import quoit
+from quoit.client.simulated import SimulatedCluster
+from quoit.client.testing import MemoryStore
+
+
+def test_a_pipeline_of_the_task_writes_in_each_attempt(quoit_memory: MemoryStore) -> None:
+    db = quoit_memory.client()
+
+    def count(tx: Any) -> None:
+        if tx.get("n") == b"20":
+            return  # Each write causes a conflict, and so another attempt.
+        tx.multi()
+        tx.pipeline().incr("n").execute()
+
+    assert quoit.once(db, 1, count, "n")
+    assert db.get("n") == b"20"
+
+
+def test_a_message_before_multi_is_sent_in_each_attempt(quoit_memory: MemoryStore) -> None:
+    db = quoit_memory.client()
+    receivers = []
+
+    def announce(tx: Any) -> None:
+        receivers.append(tx.publish("news", "done"))
+        db.setnx("watched", 1)
+
+    with db.pubsub() as subscriber:
+        subscriber.subscribe("news")
+        assert quoit.once(db, 1, announce, "watched")
+    assert receivers == [1, 1]
+
+
+def test_a_task_counts_as_done_without_the_work_that_it_returns(quoit_memory: MemoryStore) -> None:
+    unawaited = []
+
+    async def count(tx: Any) -> None:
+        tx.incr("n")
+
+    def in_a_list(tx: Any) -> list[Any]:
+        unawaited.append(count(tx))
+        return unawaited[-1:]
+
+    async def without_await(tx: Any) -> Any:
+        return in_a_list(tx)[0]
+
+    async def main() -> None:
+        db = quoit_memory.async_client()
+        assert await quoit.once(db, 1, lambda tx: map(tx.incr, ["n"]))
+        assert await quoit.once(db, 2, in_a_list)
+        assert await quoit.once(db, 3, without_await)
+        assert await db.get("n") is None
+
+    asyncio.run(main())
+    for coroutine in unawaited:
+        coroutine.close()
+
+
+def test_a_text_pattern_ignores_the_encoding_of_the_client(quoit_cluster: SimulatedCluster) -> None:
+    async def main() -> None:
+        db = quoit_cluster.async_client(encoding="latin-1", decode_responses=True)
+        await db.set("bücher:1".encode("latin-1"), 1)
+        for pattern, keys in ("bücher:*", []), ("bücher:*".encode("latin-1"), ["bücher:1"]):
+            assert [one.key async for one in quoit.changes(db, pattern, block=False)] == keys
+
+    asyncio.run(main())
+    with pytest.raises(UnicodeEncodeError):
+        quoit.changes(quoit_cluster.client(encoding_errors="surrogateescape"), "\udcff*")
