@@ -53,3 +53,17 @@ def test_a_copy_of_large_values_soon_begins_again_after_the_follower_has_restart
     connect_leader_first(cluster)
     cluster.pass_s(8)
     assert cluster.nodes[2].counters["snapshots_installed"] == 1
+
+
+@pytest.mark.parametrize("dialer, acceptor", [(1, 2), (2, 1)])
+def test_new_connections_do_not_end_a_copy_that_waits_for_the_rate_limit(dialer, acceptor):
+    cluster = Cluster(2, founders=(1,), replication_factor=1, snapshot_bytes_per_s=10_000)
+    assert Client(cluster, 1).ask("SET", "a", "v" * (1 << 20)) == b"+OK\r\n"
+    cluster.members[1].membership.begin(Request(kind="add-replica", shard=0, node=2))
+    for _ in range(2):
+        cluster.pass_s(20)
+        cluster.nodes[dialer].on_peer(acceptor, False)
+        cluster.nodes[dialer].on_peer(acceptor, True)
+    cluster.pass_s(35)
+    assert cluster.nodes[2].counters["snapshots_installed"] == 1
+    assert cluster.nodes[1].counters["snapshots_sent"] == 1
