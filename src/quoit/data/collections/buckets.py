@@ -156,11 +156,15 @@ class LinearHash(Generic[_Value]):
             place = number + covers
         return place % PLACES, found
 
-    def sample(self, count: int, *, distinct: bool) -> list[tuple[bytes, _Value]] | None:
-        """`count` random names with their values. The table must have more names than that.
+    def sample(
+        self, count: int, is_live: Callable[[_Value], bool], *, distinct: bool
+    ) -> list[tuple[bytes, _Value]] | None:
+        """`count` random names with their values, among those that `is_live` accepts. The table must have
+        more of them than that.
 
-        Returns None after too many attempts. That happens only if a few pages contain nearly all names,
-        because a client has chosen names with similar CRC32s. The caller should then read all names.
+        Returns None after too many attempts. That happens only if nearly all names have expired, or if a few
+        pages contain nearly all names, because a client has chosen names with similar CRC32s. The caller
+        should then read all names.
         """
         draw = self.pages.view.draw
         widest = PLACES >> (self.width.bit_length() - 1)
@@ -175,7 +179,7 @@ class LinearHash(Generic[_Value]):
             if at >= len(page):
                 continue
             name, value = list(page.items())[at]
-            if distinct and name in seen:
+            if (distinct and name in seen) or not is_live(value):
                 continue
             seen.add(name)
             found.append((name, value))

@@ -134,9 +134,11 @@ class Map(Collection):
 
     def _draw_few(self, count: int, *, distinct: bool) -> list[tuple[bytes, bytes]] | None:
         """`count` random names with their values, or None if reading all names is faster."""
-        if self._large is None or self._due or count * _NAMES_PER_DRAW >= len(self):
+        if self._large is None or count * _NAMES_PER_DRAW >= len(self):
             return None
-        found = self._large.sample(count, distinct=distinct)
+        found = self._large.sample(
+            count, lambda one: self._live(one) is not None, distinct=distinct
+        )
         return None if found is None else list(self._live_items(found))
 
     # Writing
