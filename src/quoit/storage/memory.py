@@ -4,31 +4,28 @@ The data are in a dict, and a sorted list contains its keys. New and deleted key
 only when a scan needs the order, so reads and writes are as fast as those of a dict.
 """
 
-from bisect import bisect_left, insort
 from collections.abc import Iterator
 from weakref import ReferenceType, ref
 
 from quoit.base.check import invariant
 from quoit.storage.api import Group, dropped_range
+from quoit.storage.sorted_keys import SortedKeys
 
 __all__ = ["MemoryEngine"]
 
-_FEW = 32
-"""Up to this many changed keys are merged into the list one by one, more of them together."""
+_FEW_PART = 32
+"""Changed keys are merged into the list one by one if they are at most this part of all keys."""
 
 
 class _Scan:
     """An iterator over a range of the sorted list that reads the store lazily. Before the store changes,
     `detach` copies the remaining pairs, so the result never changes."""
 
-    __slots__ = ("__weakref__", "_at", "_data", "_end", "_keys", "_step", "_taken")
+    __slots__ = ("__weakref__", "_data", "_keys", "_taken")
 
-    def __init__(
-        self, engine: "MemoryEngine", keys: list[bytes], low: int, high: int, *, reverse: bool
-    ) -> None:
-        self._data = engine.data
+    def __init__(self, data: dict[bytes, bytes], keys: Iterator[bytes]) -> None:
+        self._data = data
         self._keys = keys
-        self._at, self._end, self._step = (high - 1, low - 1, -1) if reverse else (low, high, 1)
         self._taken: Iterator[tuple[bytes, bytes]] | None = None
 
     def __iter__(self) -> "_Scan":
@@ -37,26 +34,22 @@ class _Scan:
     def __next__(self) -> tuple[bytes, bytes]:
         if self._taken is not None:
             return next(self._taken)
-        if self._at == self._end:
-            raise StopIteration
-        key = self._keys[self._at]
-        self._at += self._step
+        key = next(self._keys)
         return key, self._data[key]
 
     def detach(self) -> None:
         """Copy the remaining pairs."""
         if self._taken is None:
             data = self._data
-            places = range(self._at, self._end, self._step)
-            keys = [self._keys[place] for place in places]
-            self._taken = iter([(key, data[key]) for key in keys])
-            self._keys = []
+            self._taken = iter([(key, data[key]) for key in self._keys])
 
 
 class MemoryEngine:
     """An implementation of storage.api.Engine.
 
     data      the pairs
+    _keys     the keys with which a copy of another engine begins, until `_order` has them
+    _order    the sorted list, without the changes in `_added` and `_removed`
     _durable  with `crashable`, the pairs that certainly survive a crash
     _pending  with `crashable`, the writes since then
     """
@@ -65,6 +58,7 @@ class MemoryEngine:
         self.data: dict[bytes, bytes] = {}
         self.get = self.read = self.data.get
         self._keys: list[bytes] = []
+        self._order = SortedKeys()
         self._added: dict[bytes, None] = {}
         self._removed: dict[bytes, None] = {}
         self._scans: list[ReferenceType[_Scan]] = []
@@ -104,30 +98,25 @@ class MemoryEngine:
 
     def _delete_range(self, low: bytes, high: bytes) -> None:
         self._sort()
-        keys = self._keys
-        start, end = bisect_left(keys, low), bisect_left(keys, high)
-        for key in keys[start:end]:
+        for key in self._order.between(low, high):
             del self.data[key]
-        del keys[start:end]
+        self._order.remove_between(low, high)
 
     def _sort(self) -> None:
         """Merge the changed keys into the sorted list."""
-        keys, added, removed = self._keys, self._added, self._removed
-        if removed:
-            if len(removed) <= _FEW:
-                for key in removed:
-                    del keys[bisect_left(keys, key)]
-            else:
-                keys[:] = [key for key in keys if key not in removed]
-            removed.clear()
-        if added:
-            if len(added) <= _FEW:
-                for key in added:
-                    insort(keys, key)
-            else:
-                keys += sorted(added)
-                keys.sort()
-            added.clear()
+        if self._keys:
+            self._order, self._keys = SortedKeys(self._keys), []
+        keys, added, removed = self._order, self._added, self._removed
+        if (len(added) + len(removed)) * _FEW_PART <= len(self.data):
+            for key in removed:
+                keys.remove(key)
+            for key in added:
+                keys.add(key)
+        else:
+            kept = [key for key in keys if key not in removed] if removed else keys
+            self._order = SortedKeys([*kept, *added])
+        removed.clear()
+        added.clear()
 
     def fill(self, items: dict[bytes, bytes | None]) -> None:
         """See Engine."""
@@ -137,13 +126,11 @@ class MemoryEngine:
         self, low: bytes, high: bytes, *, reverse: bool = False
     ) -> Iterator[tuple[bytes, bytes]]:
         """See Engine."""
-        if self._added or self._removed:
+        if self._added or self._removed or self._keys:
             # Sorting changes the positions that active scans refer to.
             self._detach()
             self._sort()
-        keys = self._keys
-        start, end = bisect_left(keys, low), bisect_left(keys, high)
-        scan = _Scan(self, keys, start, max(start, end), reverse=reverse)
+        scan = _Scan(self.data, self._order.between(low, high, reverse=reverse))
         # A store that is only read never detaches its scans, so drop the finished ones here.
         self._scans = [one for one in self._scans if one() is not None]
         self._scans.append(ref(scan))
