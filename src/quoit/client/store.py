@@ -35,6 +35,7 @@ from quoit.shard.state import ShardState, encode_state
 from quoit.storage.api import Group, Recovery
 from quoit.storage.log import Log
 from quoit.storage.memory import MemoryEngine
+from quoit.storage.sorted_keys import SortedKeys
 from quoit.storage.volatile import VolatileLog
 
 __all__ = ["Pipe", "Store", "forget", "store_named"]
@@ -152,7 +153,7 @@ class _Engine(MemoryEngine):
         # Python completes every single change of a dict, but the order of the keys may be wrong.
         twin.data = self.data
         twin.get = twin.read = self.data.get
-        twin._keys = sorted(self.data)
+        twin._order = SortedKeys(self.data)
         twin.write(self.unfinished)
         return twin
 

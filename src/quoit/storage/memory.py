@@ -48,7 +48,6 @@ class MemoryEngine:
     """An implementation of storage.api.Engine.
 
     data      the pairs
-    _keys     the keys with which a copy of another engine begins, until `_order` has them
     _order    the sorted list, without the changes in `_added` and `_removed`
     _durable  with `crashable`, the pairs that certainly survive a crash
     _pending  with `crashable`, the writes since then
@@ -57,7 +56,6 @@ class MemoryEngine:
     def __init__(self, *, crashable: bool = False) -> None:
         self.data: dict[bytes, bytes] = {}
         self.get = self.read = self.data.get
-        self._keys: list[bytes] = []
         self._order = SortedKeys()
         self._added: dict[bytes, None] = {}
         self._removed: dict[bytes, None] = {}
@@ -104,8 +102,6 @@ class MemoryEngine:
 
     def _sort(self) -> None:
         """Merge the changed keys into the sorted list."""
-        if self._keys:
-            self._order, self._keys = SortedKeys(self._keys), []
         keys, added, removed = self._order, self._added, self._removed
         if (len(added) + len(removed)) * _FEW_PART <= len(self.data):
             for key in removed:
@@ -126,7 +122,7 @@ class MemoryEngine:
         self, low: bytes, high: bytes, *, reverse: bool = False
     ) -> Iterator[tuple[bytes, bytes]]:
         """See Engine."""
-        if self._added or self._removed or self._keys:
+        if self._added or self._removed:
             # Sorting changes the positions that active scans refer to.
             self._detach()
             self._sort()
@@ -195,7 +191,7 @@ class MemoryEngine:
         twin = MemoryEngine(crashable=True)
         twin._durable = self._survivors(kept)
         twin.data.update(twin._durable)
-        twin._keys = sorted(twin._durable)
+        twin._order = SortedKeys(twin._durable)
         return twin
 
     @property
