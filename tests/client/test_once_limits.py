@@ -6,11 +6,13 @@ from typing import Any
 import pytest
 
 import quoit
+from quoit.client import once_guards
 from quoit.client.simulated import SimulatedCluster
 from quoit.client.testing import MemoryStore
 
 
-def test_a_pipeline_of_the_task_writes_in_each_attempt(quoit_memory: MemoryStore) -> None:
+def test_a_pipeline_of_the_task_writes_in_each_attempt(quoit_memory: MemoryStore, caplog) -> None:
+    once_guards._warn_of_pipeline.cache_clear()
     db = quoit_memory.client()
 
     def count(tx: Any) -> None:
@@ -21,6 +23,7 @@ def test_a_pipeline_of_the_task_writes_in_each_attempt(quoit_memory: MemoryStore
 
     assert quoit.once(db, 1, count, "n")
     assert db.get("n") == b"20"
+    assert caplog.text.count("tx.pipeline() does not belong") == 1
 
 
 def test_a_message_before_multi_is_sent_in_each_attempt(quoit_memory: MemoryStore) -> None:

@@ -2,6 +2,7 @@
 
 import functools
 import inspect
+import logging
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import Any
@@ -50,6 +51,10 @@ def _lent(pipeline_class: Any) -> Any:
     class Lent(pipeline_class):  # type: ignore[misc]
         has_closed_writes = False
 
+        def pipeline(self, *args: Any, **options: Any) -> Any:
+            _warn_of_pipeline()
+            return super().pipeline(*args, **options)
+
         if hasattr(pipeline_class, "__aexit__"):
 
             async def __aexit__(self, kind: object, *rest: object) -> None:
@@ -71,6 +76,15 @@ def _lent(pipeline_class: Any) -> Any:
                 super().close()
 
     return Lent
+
+
+@functools.cache
+def _warn_of_pipeline() -> None:
+    """Warn once in a process. An error would break the tasks that only read in this way."""
+    logging.getLogger("quoit").warning(
+        "tx.pipeline() does not belong to the task's commit, so its writes can take effect several times; "
+        "queue them in tx itself"
+    )
 
 
 def _check_queued(commands: list[Any]) -> None:
