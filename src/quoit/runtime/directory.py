@@ -47,10 +47,11 @@ def network_file_system(directory: Path) -> str:
     device = directory.stat().st_dev
     number = f"{os.major(device)}:{os.minor(device)}"
     try:
-        lines = MOUNTS.read_text(errors="replace").splitlines()
+        # The kernel escapes line feeds in names, but not the other characters at which Python ends a line.
+        lines = MOUNTS.read_bytes().decode(errors="replace").split("\n")
     except OSError:
         return ""
-    for line in lines:
+    for line in filter(None, lines):
         place, _, kind = line.partition(" - ")
         if place.split()[2] == number and _NETWORK.fullmatch(kind.split()[0]):
             return kind.split()[0]
