@@ -15,6 +15,7 @@ import redis
 import quoit
 from quoit.client.store import Store
 from quoit.runtime.directory import take_over
+from quoit.storage.memory import MemoryEngine
 
 Arm = Callable[..., None]
 
@@ -151,3 +152,31 @@ def test_an_interrupted_subscriber_in_memory_gets_no_message_twice(tmp_path: Pat
     with pytest.raises(KeyboardInterrupt):
         subscriber.get_message()
     assert [one["data"] for one in iter(subscriber.get_message, None)] == [b"a", b"b", b"c"]
+
+
+@pytest.mark.parametrize(
+    ("name", "waits"), [("SIGUSR2", True), ("SIGCONT", False), ("SIGTSTP", False)]
+)
+def test_only_handlers_of_common_signals_wait_for_a_command_in_memory(
+    memory: str, monkeypatch: pytest.MonkeyPatch, name: str, waits: bool
+) -> None:
+    db, number, seen = quoit.connect(memory), signal.Signals[name], []
+    db.set("n", 0)
+    write = MemoryEngine.write
+
+    def handler(*_: Any) -> None:
+        with suppress(redis.ConnectionError):
+            seen.append(db.ping())
+
+    def signalled(*args: Any) -> None:
+        monkeypatch.setattr(MemoryEngine, "write", write)
+        signal.raise_signal(number)
+        write(*args)
+
+    before = signal.signal(number, handler)
+    try:
+        monkeypatch.setattr(MemoryEngine, "write", signalled)
+        assert db.incr("n") == 1
+    finally:
+        signal.signal(number, before)
+    assert seen == ([True] if waits else [])

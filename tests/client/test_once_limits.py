@@ -4,6 +4,7 @@ import asyncio
 from typing import Any
 
 import pytest
+import redis
 
 import quoit
 from quoit.client import once_guards
@@ -75,3 +76,24 @@ def test_a_text_pattern_ignores_the_encoding_of_the_client(quoit_cluster: Simula
     asyncio.run(main())
     with pytest.raises(UnicodeEncodeError):
         quoit.changes(quoit_cluster.client(encoding_errors="surrogateescape"), "\udcff*")
+
+
+def test_a_consumer_commits_nothing_while_its_offset_is_empty(
+    quoit_cluster: SimulatedCluster,
+) -> None:
+    db = quoit_cluster.client()
+    db.mset({"orders:1": 1, "changes:sum": ""})
+    consumer = quoit.changes(db, "orders:*", name="sum", block=False)
+    for _ in range(3):
+        assert not next(consumer).commit(lambda tx: tx.incr("sum"))
+    db.delete("changes:sum")
+    assert [one.commit(lambda tx: tx.incr("sum")) for one in consumer] == [True]
+    assert db.get("sum") == b"1"
+
+
+def test_a_short_time_out_of_a_plain_client_ends_an_idle_consumer(quoit_server: Any) -> None:
+    with (
+        redis.Redis.from_url(quoit_server.url, socket_timeout=0.2) as db,
+        pytest.raises(redis.TimeoutError),
+    ):
+        next(quoit.changes(db, "never-written:*", start="$"))
