@@ -4,7 +4,6 @@ import asyncio
 from typing import Any
 
 import pytest
-import redis
 
 import quoit
 from quoit.client import once_guards
@@ -89,11 +88,3 @@ def test_a_consumer_commits_nothing_while_its_offset_is_empty(
     db.delete("changes:sum")
     assert [one.commit(lambda tx: tx.incr("sum")) for one in consumer] == [True]
     assert db.get("sum") == b"1"
-
-
-def test_a_short_time_out_of_a_plain_client_ends_an_idle_consumer(quoit_server: Any) -> None:
-    with (
-        redis.Redis.from_url(quoit_server.url, socket_timeout=0.2) as db,
-        pytest.raises(redis.TimeoutError),
-    ):
-        next(quoit.changes(db, "never-written:*", start="$"))

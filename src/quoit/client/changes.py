@@ -22,6 +22,7 @@ from quoit.client.errors import ChangesGone
 from quoit.client.kinds import is_word
 from quoit.client.once import Writes, commit_if, commit_if_async
 from quoit.client.plain_cache import uncached
+from quoit.client.pool import AsyncPool, Pool
 from quoit.client.versions import AsyncPoolBase, without_decoding
 
 __all__ = ["Change", "Changes", "changes"]
@@ -163,7 +164,7 @@ class Changes:
     """
 
     def __init__(self, db: Any, pattern: bytes, name: str | None, start: str, block: bool) -> None:
-        self._db, self._block = db, _BLOCK_MS if block else None
+        self._db, self._block = db, _block_ms(db.connection_pool) if block else None
         self._is_async = isinstance(db, redis.asyncio.Redis)
         options = db.connection_pool.connection_kwargs
         number = int(options.get("db") or 0)
@@ -444,6 +445,14 @@ def changes(
     pattern = pattern.encode() if isinstance(pattern, str) else pattern
     # None comes from a program that has not saved an ID yet.
     return Changes(db, pattern, name, "0" if start is None else start, block)
+
+
+def _block_ms(pool: Any) -> int:
+    """How long one read waits for changes. Unlike our pools, redis-py counts that towards its time-out."""
+    timeout_s = pool.connection_kwargs.get("socket_timeout")
+    if not timeout_s or isinstance(pool, Pool | AsyncPool):
+        return _BLOCK_MS
+    return max(1, min(_BLOCK_MS, int(timeout_s * 1000) // 2))
 
 
 def _text(word: str | bytes) -> str:
