@@ -1,7 +1,11 @@
 """A consumer of changes that has nothing to do must not run into its client's time-out."""
 
+import asyncio
+import math
+
 import pytest
 import redis
+import redis.asyncio
 
 import quoit
 
@@ -25,3 +29,16 @@ def test_a_read_ends_before_plain_redis_py_gives_up(
         monkeypatch.setattr(db, "xread", xread)
         with pytest.raises(InterruptedError, match=f"^{block_ms}$"):
             next(quoit.changes(db, "orders:*"))
+
+
+def test_a_plain_client_for_asyncio_may_have_an_infinite_time_out(quoit_server, monkeypatch):
+    async def xread(streams, count, block):
+        raise InterruptedError(block)
+
+    async def main():
+        async with redis.asyncio.from_url(quoit_server.url, socket_timeout=math.inf) as db:
+            monkeypatch.setattr(db, "xread", xread)
+            await anext(quoit.changes(db, "orders:*"))
+
+    with pytest.raises(InterruptedError, match=r"^2000$"):
+        asyncio.run(main())

@@ -452,7 +452,7 @@ def _block_ms(pool: Any) -> int:
     timeout_s = pool.connection_kwargs.get("socket_timeout")
     if not timeout_s or isinstance(pool, Pool | AsyncPool):
         return _BLOCK_MS
-    return max(1, min(_BLOCK_MS, int(timeout_s * 1000) // 2))
+    return max(1, int(min(_BLOCK_MS, timeout_s * 1000 / 2)))
 
 
 def _text(word: str | bytes) -> str:
