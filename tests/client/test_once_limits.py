@@ -88,3 +88,23 @@ def test_a_consumer_commits_nothing_while_its_offset_is_empty(
     db.delete("changes:sum")
     assert [one.commit(lambda tx: tx.incr("sum")) for one in consumer] == [True]
     assert db.get("sum") == b"1"
+
+
+@pytest.mark.parametrize(("is_stopped", "total"), [(True, b"11"), (False, b"10")])
+def test_deleting_the_offset_resets_only_a_stopped_consumer(
+    quoit_cluster: SimulatedCluster, is_stopped: bool, total: bytes
+) -> None:
+    def add_up(consumer: Any) -> None:
+        for one in consumer:
+            one.commit(lambda tx, one=one: tx.incrby("sum", int(one.value)))
+
+    db = quoit_cluster.client()
+    db.set("orders:1", 1)
+    first = quoit.changes(db, "orders:*", name="sum", block=False)
+    add_up(first)
+    db.delete("changes:sum", "sum")
+    db.set("orders:2", 10)
+    if not is_stopped:
+        add_up(first)
+    add_up(quoit.changes(db, "orders:*", name="sum", block=False))
+    assert db.get("sum") == total
