@@ -3,6 +3,8 @@
 import pytest
 
 from tests.unit.node.harness import Client, Cluster
+from tests.unit.node.held_letters import key_in
+from tests.unit.node.test_receipts import count
 
 
 def pipeline_without_replies(**settings):
@@ -153,3 +155,18 @@ def test_a_write_without_effect_runs_after_a_later_read_only_if_its_lost_reply_w
     cluster.pass_ms(400)
     assert client.replies[read] == b":%d\r\n" % size
     assert (client.replies[write] == b"$-1\r\n") == (size > 1024)
+
+
+def test_a_repeated_pop_of_one_key_can_take_what_a_later_move_between_shards_has_added():
+    """This limit is documented. The receipt of the move is in the other shard."""
+    cluster = Cluster(1, shards=2)
+    source, target = key_in(cluster, 0), key_in(cluster, 1)
+    Client(cluster, 1).ask("RPUSH", source, "job")
+    for again, popped in ((0, b"*-1"), (2, b"job")):
+        client = Client(cluster, 1)
+        count(client, 1, depth=2, again=again)
+        pop = client.send("BLPOP", target, "0.1")
+        move = client.send("LMOVE", source, target, "LEFT", "LEFT")
+        cluster.pass_ms(500)
+        assert [client.replies[one].split()[-1] for one in (pop, move)] == [popped, b"job"]
+    assert client.ask("EXISTS", source, target) == b":0\r\n"
