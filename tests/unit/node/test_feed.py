@@ -656,6 +656,18 @@ def test_changes_come_from_old_segments_across_a_split_a_merge_and_restarts(monk
     assert consumer.read_all() == Consumer(cluster, 2).read_all() == written
 
 
+@pytest.mark.parametrize("block_ms", ["1", "100"])
+def test_a_reader_with_short_waits_learns_that_changes_are_gone(block_ms):
+    cluster = small(1)
+    consumer = Consumer(cluster, after="+")
+    consumer.read()
+    written = [change for number in range(40) for change in write(cluster, f"{number:020}")]
+    cluster.disks[1].flip_at(old_files(cluster)[3], 2000)
+    replies = [consumer.read("BLOCK", block_ms) for _ in range(5)]
+    assert any(str(reply).startswith("GONE") for reply in replies)
+    assert consumer.seen == written[: len(consumer.seen)]
+
+
 def test_a_damaged_old_segment_is_gone_and_not_a_wait_for_ever():
     cluster = small(1)
     consumer = Consumer(cluster, after="+")
@@ -666,3 +678,15 @@ def test_a_damaged_old_segment_is_gone_and_not_a_wait_for_ever():
         pass
     assert reply is not ... and reply.startswith("GONE")
     assert consumer.seen == written[: len(consumer.seen)]
+
+
+def test_short_waits_from_0_do_not_learn_of_damage_before_the_first_change():
+    """This limit is documented. A node keeps no reader for a client without an ID."""
+    cluster = small(1)
+    Consumer(cluster, after="+").read()
+    for number in range(40):
+        write(cluster, f"{number:020}")
+    cluster.disks[1].flip_at(old_files(cluster)[0], 2000)
+    consumer = Consumer(cluster)
+    assert [consumer.read("BLOCK", "50") for _ in range(3)] == [None] * 3
+    assert consumer.read("BLOCK", "2000").startswith("GONE")

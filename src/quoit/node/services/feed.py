@@ -402,7 +402,8 @@ class Feed(Service):
         del self.reads[read]
         read.work = None
         request: _Request = read.attempt.args
-        if keeps and read.reader.cursors and read.reader.told[0]:
+        # Only the second look that misses entries says GONE, and a short wait may end before it.
+        if keeps and (read.reader.cursors or read.reader.missed) and read.reader.told[0]:
             self._keep((request.names[0], request.rights, read.reader.told), read.reader)
         self._answer(read.attempt, reply)
 
