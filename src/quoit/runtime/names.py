@@ -39,8 +39,9 @@ def own_names() -> list[str]:
     with suppress(OSError):
         found += re.findall(r"(\S+)\s+/32 host LOCAL", Path("/proc/net/fib_trie").read_text())
     with suppress(OSError):
-        lines = Path("/proc/net/if_inet6").read_text().splitlines()
-        addresses = (ipaddress.IPv6Address(bytes.fromhex(line[:32])) for line in lines)
+        # Each line ends with the name of an interface, which need not be valid text.
+        lines = Path("/proc/net/if_inet6").read_bytes().splitlines()
+        addresses = (ipaddress.IPv6Address(int(line[:32], 16)) for line in lines)
         found += [str(one) for one in addresses if not one.is_link_local]
     return list(dict.fromkeys(found))[:_OWN_NAMES_MAX]
 

@@ -5,6 +5,7 @@ import socket
 import threading
 from collections.abc import Callable, Coroutine
 from functools import partial
+from pathlib import Path
 from typing import Any
 
 import msgspec
@@ -140,3 +141,13 @@ def test_addresses_at_which_another_node_answers_keep_nobody_apart(
         assert sender.links == [(1, True)]
 
     run(test)
+
+
+@pytest.mark.parametrize("name", [b"eth0", b"b\xfcro", "lan\u2028x".encode()])
+def test_a_node_finds_its_addresses_whatever_their_interface_is_called(
+    name: bytes, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    line = b"20010db8000000000000000000000001 02 40 00 80 %8b\n" % name
+    (tmp_path / "if_inet6").write_bytes(line)
+    monkeypatch.setattr(names, "Path", lambda path: tmp_path / Path(path).name)
+    assert "2001:db8::1" in names.own_names()
