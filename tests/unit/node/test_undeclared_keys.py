@@ -6,7 +6,7 @@ from quoit.base import limits
 from quoit.node.services import coordinator, participant
 from quoit.node.services.participant import Vote
 from quoit.shard.borrowed import Borrowed
-from quoit.shard.guesses import Guesses
+from quoit.shard.guesses import Guesses, elements
 from tests.unit.node.harness import Client, Cluster
 from tests.unit.node.held_letters import HeldLetters
 from tests.unit.node.test_spanning import key_in, settled
@@ -474,7 +474,13 @@ def test_nothing_is_guessed_from_a_name_that_is_too_long_for_a_key():
 
 
 def test_a_search_that_has_gathered_too_many_names_still_looks_at_the_keys_that_it_has(monkeypatch):
-    """It reads them for its guesses, outside of any command. An error there would stop the node."""
+    """It reads them for its guesses, outside of any command. The limit must not apply to that."""
+
+    def checked(view, db, key):
+        assert view.get(db, key) is not None  # The real function would hide an error.
+        return elements(view, db, key)
+
+    monkeypatch.setattr("quoit.shard.borrowed.elements", checked)
     monkeypatch.setattr(limits, "LENT_BYTES_MAX", 20_000)
     cluster = Cluster(shards=2)
     client = Client(cluster, cluster.leader())
