@@ -468,8 +468,8 @@ ONCE_MUTANTS = [
     Mutant(
         id="xPOP3",
         what="queued deletions use the last bytes of the log",
-        module="quoit.node.disk",
-        function="Disk.entry_bytes_max",
+        module="quoit.node.space",
+        function="Space.entry_bytes_max",
         old="left - kept",
         new="left",
         checks="test",
@@ -518,8 +518,8 @@ ONCE_MUTANTS = [
     Mutant(
         id="xPOP4",
         what="a follower takes entries until its log overflows",
-        module="quoit.node.disk",
-        function="Disk.takes",
+        module="quoit.node.space",
+        function="Space.takes",
         old="left - kept",
         new="left",
         checks="test",

@@ -572,8 +572,8 @@ TRANSACTION_MUTANTS = [
     Mutant(
         id="xOWED1",
         what="shards vote for more than their log can commit",
-        module="quoit.node.disk",
-        function="Disk.reserve_commit",
+        module="quoit.node.space",
+        function="Space.reserve_commit",
         old="self._owed += size",
         new="pass",
         checks="test",
@@ -594,8 +594,8 @@ TRANSACTION_MUTANTS = [
     Mutant(
         id="xOWED3",
         what="each shard counts on all the room of a disk that is not full",
-        module="quoit.node.disk",
-        function="Disk._fits_any_entry",
+        module="quoit.node.space",
+        function="Space._fits_any_entry",
         old=" and left >= limits.LOG_SEGMENT_BYTES",
         new="",
         checks="test",

@@ -131,9 +131,9 @@ class Leadership(Service):
                 # A candidate's requests for votes have waited for the disk, and leave only now.
                 self._campaign(now_us, anew=False)
         self.disk.look_for_room(self.shards.replicas, now_us)
-        has_room = self.disk.has_room
-        self.commands.can_delete = self.disk.can_delete
-        self.commands.can_renew = self.disk.can_renew
+        has_room = self.disk.space.has_room
+        self.commands.can_delete = self.disk.space.can_delete
+        self.commands.can_renew = self.disk.space.can_renew
         if has_room != self.commands.has_room:
             self.commands.has_room = has_room
             self.trace("disk_has_room" if has_room else "disk_full")

@@ -570,7 +570,7 @@ class Membership(Service):
         disk = self.shards.disk
         # A node that only waits for its first copy writes nothing to the log.
         waited_us = max(disk.writing_us(now_us), self.incoming.flushing_us(message.shard, now_us))
-        is_blocked = not disk.has_room or waited_us > self.config.disk_hang_us
+        is_blocked = not disk.space.has_room or waited_us > self.config.disk_hang_us
         reply = ReplicaReply(message.shard, message.operation, applied, is_blocked)
         self.links.send(peer, self.number, reply)
 

@@ -80,7 +80,7 @@ class Reports(Service):
 
     def measure(self, now_us: int) -> None:
         """Measure the load and rates of the last second."""
-        is_full = not self.disk.has_room
+        is_full = not self.disk.space.has_room
         sync_us = self.disk.take_slowest_us(now_us)
         for shard in (*self.incoming.incoming, *self.incoming.paused):
             # A node that only waits for its first copy has no log write that could show a hang.

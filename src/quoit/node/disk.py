@@ -12,11 +12,11 @@ from collections.abc import Callable
 
 from quoit.base import limits
 from quoit.base.seams import Clock
-from quoit.data.effects import HEAD_BYTES_MAX
 from quoit.node.compaction import Behind, Compaction
 from quoit.node.config import NodeConfig
 from quoit.node.frames import CoreMessage
 from quoit.node.links import Links
+from quoit.node.space import Space
 from quoit.quorum.agreement import Entry, HardState, Ready
 from quoit.shard.replica import Replica
 from quoit.storage.api import Engine, ShardUpdate
@@ -35,10 +35,6 @@ _COMPACT_US = 10_000_000
 _MEMBERS_US = 1_000_000
 """The least time between two flushes that only save the members of shards."""
 _SEGMENTS_KEPT = 4
-_END_SHARE = 2
-"""An entry that ends a transaction takes at most this part of the log's room, so that followers take it."""
-_HISTORY_SHARE = 4
-"""The history takes at most this part of the room that the node does not need."""
 
 
 class Disk:
@@ -48,57 +44,39 @@ class Disk:
     stuck    shards that hold old segments, because entries of theirs can be neither applied nor removed
     ends_segment  whether the log should begin a new segment, and has not done so yet
     _removes     whether a write is wanted even without updates, because it removes old segments
-    has_room     whether the disk has room for new writes
-    can_delete   whether it has at least room for commands that only delete
-    can_renew    whether changes of expiry times would leave enough of that room
-    is_ample     whether the log certainly has room for a whole segment, and so for any single entry
+    space        how much room the disk has, and what is promised of it
     _compact_us  when the engine may be flushed again only because much was deleted
     _owes_members  whether a shard has lost its other voters, and no flush was asked for since
     _members_us  when the engine may be flushed again only because of that
-    _claimed     how many bytes of the room for the log belong to entries that are not in a log write yet, or
-                 in one whose new segment may not exist yet
-    _owed        the size of the COMMITs that prepared transactions still have to write. It includes those
-                 that have ended since the last `look_for_room`, but not those that did not fit then
-    _most_free   the most free space that the disk has had since the start
-    _growth      how many bytes the log's next segment can have besides those that are reserved for it
-    _spare       the room that the node does not need, with that of the history
     _replays     shard -> the last index that earlier processes have written, until the replica has got there
     _retired     removed replica -> (index, term) up to which its log on the disk is committed
     """
 
     __slots__ = (
         "_ask_for_room_us",
-        "_claimed",
         "_compact_us",
         "_flush_us",
-        "_growth",
         "_listeners",
         "_members_us",
-        "_most_free",
-        "_owed",
         "_owes_members",
         "_removes",
         "_replays",
         "_retired",
         "_slowest_us",
-        "_spare",
         "_started_us",
         "_submitted_us",
         "_waiting",
         "after",
-        "can_delete",
-        "can_renew",
         "clock",
         "compaction",
         "counters",
         "ends_segment",
         "engine",
-        "has_room",
-        "is_ample",
         "is_withheld",
         "links",
         "log",
         "marks",
+        "space",
         "stuck",
         "updates",
         "write",
@@ -120,6 +98,7 @@ class Disk:
         self.clock = clock
         self.links = links
         self.compaction = Compaction(config, self._followers)
+        self.space = Space(log, engine, self.compaction)
         self.counters = counters
         self.updates: list[ShardUpdate] = []
         self.marks: list[Mark] = []
@@ -129,7 +108,6 @@ class Disk:
         self.write_after: list[Message] = []
         self.stuck: list[int] = []
         self.ends_segment = self._removes = self.is_withheld = False
-        self.has_room = self.can_delete = self.can_renew = self.is_ample = True
         self._started_us = self._submitted_us = 0
         self._slowest_us = 0
         self._ask_for_room_us = 0
@@ -137,10 +115,6 @@ class Disk:
         self._compact_us = 0
         self._owes_members = False
         self._members_us = 0
-        self._claimed = self._owed = 0
-        self._growth = 1 << 62
-        self._most_free = 0
-        self._spare = 1 << 62
         self._replays = log.last_indexes()
         self._retired: dict[int, tuple[int, int]] = {}
         self._listeners: list[Callable[[int], None]] = []
@@ -202,11 +176,12 @@ class Disk:
         """The log write to start now, if there is something to write and nothing under way."""
         if self.write is not None:
             return self._hand_out(self.write) if self.is_withheld else None
-        self._claimed = 0
+        space = self.space
+        space.end_claims()
         # On a small disk, entries may have counted on the rest of the present segment.
-        ends = self.ends_segment and self.has_room and (self.is_ample or not self.updates)
+        ends = self.ends_segment and space.has_room and (space.is_ample or not self.updates)
         if not (self.updates or ends or self._removes) and (
-            self.is_ample or not self._asks_for_room()
+            space.is_ample or not self._asks_for_room()
         ):
             return None
         self._removes = False
@@ -225,7 +200,7 @@ class Disk:
         self.counters["log_bytes"] += size
         self.compaction.logged(size)
         if write.new_segment:
-            self.claim(size)
+            space.claim(size)
         return self._hand_out(write)
 
     def _hand_out(self, write: Write) -> Write | None:
@@ -238,7 +213,7 @@ class Disk:
         """Write the entries of stuck shards again. Otherwise a shard without a quorum would keep the segments
         of all others, until the disk is full."""
         stuck, self.stuck = self.stuck, []
-        if not self.has_room:
+        if not self.space.has_room:
             return []
         changed = {update.shard for update in updates}
         moved = [self.log.move(one, limits.FRAME_BYTES_MAX) for one in stuck if one not in changed]
@@ -254,28 +229,9 @@ class Disk:
         return True
 
     def look_for_room(self, replicas: dict[int, Replica], now_us: int) -> None:
-        """Find out whether the disk has room. The engine cannot do without it: its data have to be written
-        before the log can be shortened, and it gives the room of deleted data back only after it has written
-        what is left. So new writes must end before the disk is full, and the engine is flushed early. It is
-        also flushed soon after much was deleted, because the runtime then compacts it, and after
-        `save_members`."""
-        keep = self._engine_bytes
-        free = self.log.free_bytes(keep)
-        self._most_free = max(self._most_free, free)
-        # Without a second reserve, the node would refuse and take writes in turns. A disk of 64 MB never has
-        # room for the whole one.
-        more = min(limits.DISK_RESERVE_BYTES, self._most_free // 8)
-        needed = keep if self.has_room else keep + more
-        if not self.log.volatile:
-            if free < needed and self.log.old.discard():
-                free = self.log.free_bytes(keep)
-            self._spare = max(0, free + self.log.old.bytes_used - 2 * keep)
-        self.has_room = self.log.has_room and free >= needed
-        self.can_delete = self.has_room or not self.log.is_scarce
-        self.can_renew = self.has_room or self.log.left_bytes >= 3 * self.log.scarce_bytes
-        self._growth = max(0, free - keep) if self.has_room else 0
-        self.is_ample = self.has_room and self._left >= limits.LOG_SEGMENT_BYTES
-        self._count_owed(replicas)
+        """Find out whether the disk has room, and flush the engine early if it has little. It is also flushed
+        soon after much was deleted, because the runtime then compacts it, and after `save_members`."""
+        free = self.space.measure(replicas)
         compaction = self.compaction
         if now_us >= self._compact_us and self.engine.wants_compaction:
             self._compact_us = now_us + _COMPACT_US
@@ -284,78 +240,14 @@ class Disk:
             self._owes_members = False
             self._members_us = now_us + _MEMBERS_US
             compaction.want_flush()
-        if free >= 2 * keep or compaction.settling or compaction.flushing:
+        if free >= 2 * self.space.engine_bytes or compaction.settling or compaction.flushing:
             return
         # A little is flushed only to make room, and then not all the time.
         many = compaction.new_bytes >= min(limits.DISK_RESERVE_BYTES, free // 8)
-        may_flush = many or (not self.has_room and now_us >= self._flush_us)
+        may_flush = many or (not self.space.has_room and now_us >= self._flush_us)
         if may_flush and compaction.has_news(replicas):
             self._flush_us = now_us + _ROOM_RETRY_US
             compaction.want_flush()
-
-    def _count_owed(self, replicas: dict[int, Replica]) -> None:
-        """Keep no room for a COMMIT that does not fit anyway. It would hold back all shards of this node,
-        and even the deletions that could make room for it."""
-        size_max = self._left // _END_SHARE - HEAD_BYTES_MAX
-        active = [one.locks for one in replicas.values() if one.locks.active]
-        self._owed = sum([locks.owed_bytes(size_max) for locks in active])
-
-    def takes(self, size: int, *, elects: bool = False) -> bool:
-        """Whether the log can take entries of so many bytes from a leader. If not, treat them as lost on
-        their way. The leader sends them again, and this node does not have to stop. If they end with
-        the entry that a new leader needs before it serves reads, they may use the last room."""
-        left = self._unclaimed
-        # This must be more than the share that a leader takes, or it would wait for ever.
-        kept = 0 if self.has_room or elects else self.log.scarce_bytes // 4
-        if not self._fits_any_entry(left) and size > max(0, left - kept) * 3 // 4:
-            return False
-        self.claim(size)
-        return True
-
-    @property
-    def _left(self) -> int:
-        """How many bytes the next log write can have for certain."""
-        return self.log.left_bytes + self._growth
-
-    @property
-    def _engine_bytes(self) -> int:
-        """The free space that the log leaves to the engine."""
-        unflushed = self.compaction.unflushed_bytes
-        return unflushed + limits.DISK_RESERVE_BYTES + self.engine.reserve_bytes
-
-    @property
-    def _unclaimed(self) -> int:
-        """The room for further entries of all shards. What the log takes from the free space counts twice,
-        because the engine then needs as much."""
-        return self._left - self._claimed - min(self._claimed, self._growth)
-
-    def _fits_any_entry(self, left: int) -> bool:
-        return self.is_ample and left >= limits.LOG_SEGMENT_BYTES
-
-    def reserve_commit(self, size: int) -> bool:
-        """Keep room for a COMMIT of so many bytes, without which its keys would stay locked. Returns False,
-        and keeps nothing, if that would take more than half of the room that other commands have."""
-        if 2 * _END_SHARE * size > self._unclaimed - _END_SHARE * self._owed:
-            return False
-        self._owed += size
-        return True
-
-    def claim(self, size: int) -> None:
-        """Note that the next log writes will contain an entry of so many bytes."""
-        self._claimed += size
-
-    def entry_bytes_max(self, *, ends: bool) -> int:
-        """How large the next entry that a replica proposes may be. On a disk that is small or full, the log
-        must have room for it here and on the followers, and then for more deletions. If the entry `ends` a
-        transaction, it may have twice as much, and may use the room that `reserve_commit` has kept."""
-        left = self._unclaimed - (0 if ends else _END_SHARE * self._owed)
-        if self._fits_any_entry(left):
-            return limits.ENTRY_BYTES_MAX
-        if ends:
-            return min(max(0, left) // _END_SHARE, limits.ENTRY_BYTES_MAX)
-        # Commands that were let in earlier must leave room for elections, too.
-        kept = 0 if self.has_room else self.log.scarce_bytes // 2
-        return min(max(0, left - kept) // 4, limits.ENTRY_BYTES_MAX // 2)
 
     def persisted(self, write: Write) -> None:
         """The log write is durable."""
@@ -366,10 +258,7 @@ class Disk:
             listener(took_us)
         self.log.publish(write)
         if write.new_segment:
-            # The segment has taken free space, and more entries may come before the next `look_for_room`.
-            keep = self._engine_bytes
-            self._growth = max(0, self.log.free_bytes(keep) - keep) if self.has_room else 0
-            self._claimed -= len(write.data)
+            self.space.segment_written(len(write.data))
         self.links.synced = self.links.guard.own.synced = write.sequence
         marks, after = self.write_marks, self.write_after
         self.write = None
@@ -461,12 +350,12 @@ class Disk:
         followers that get a snapshot have to do without them."""
         holding = self.log.holding(_SEGMENTS_KEPT)
         aged = self.log.aged(self.compaction.config.log_tail_bytes)
-        most = limits.LOG_SEGMENTS_MAX if self.has_room else _SEGMENTS_KEPT
+        most = limits.LOG_SEGMENTS_MAX if self.space.has_room else _SEGMENTS_KEPT
         crowding = self.log.holding(most)
         self.stuck = [shard for shard in holding if shard not in replicas]
         for replica in replicas.values():
             # Without followers, nobody needs the tail, and on a small disk it takes the room of new writes.
-            useful = self.is_ample or len(replica.core.members.everyone) > 1
+            useful = self.space.is_ample or len(replica.core.members.everyone) > 1
             update = self.compaction.compact(
                 replica,
                 tail=useful and replica.id not in holding,
@@ -490,8 +379,8 @@ class Disk:
     def limit_history(self, bytes_max: int, since_ms: int) -> None:
         """See `OldSegments.limit`. The history gets less if the disk has little room."""
         old = self.log.old
-        old.limit(min(bytes_max, self._spare // _HISTORY_SHARE), since_ms)
-        self._removes = self._removes or (old.has_chores and self.has_room)
+        old.limit(min(bytes_max, self.space.history_bytes_max), since_ms)
+        self._removes = self._removes or (old.has_chores and self.space.has_room)
 
     # Erasing deleted data (runtime/erasure.py)
 
@@ -515,7 +404,7 @@ class Disk:
             elif shard in holding and not replica.core.leader and shard not in self.stuck:
                 if self.compaction.is_stuck(replica):
                     self.stuck.append(shard)
-        self._removes = self.has_room
+        self._removes = self.space.has_room
 
     def _followers(self, replica: Replica) -> list[Behind]:
         """The followers that get a snapshot from this node, and the connected ones if it leads the shard. The

@@ -1,4 +1,4 @@
-"""Decides which writes may run on a full disk. disk.py knows how full it is."""
+"""Decides which writes may run on a full disk. space.py knows how full it is."""
 
 from quoit.data.commands.parse import integer_or_none
 from quoit.data.table import Spec

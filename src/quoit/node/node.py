@@ -213,7 +213,7 @@ class Node:
         if not entries:
             return True
         size = sum(len(entry.data) + _ENTRY_HEAD_BYTES for entry in entries)
-        return self.disk.takes(size, elects=entries[-1].kind == EMPTY)
+        return self.disk.space.takes(size, elects=entries[-1].kind == EMPTY)
 
     def _deliver(self, peer: int, letters: list[tuple[int, bytes]], now: int) -> None:
         for number, letter in letters:

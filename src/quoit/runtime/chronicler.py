@@ -249,7 +249,7 @@ class Chronicler:
         for record in records:
             self.chronicle.add(record)
         # The last room on a disk is for clients' data.
-        if self._member.disk.is_ample:
+        if self._member.disk.space.is_ample:
             self._aside(partial(self._write, records))
 
     def _restore(self, earlier: Chronicle) -> None:

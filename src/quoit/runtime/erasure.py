@@ -171,7 +171,7 @@ class Erasure:
             lambda: has_caught_up() and not self._has_expired_keys(), _CATCH_UP_S
         ):
             missing = _EXPIRED if has_caught_up() else _BEHIND
-        if not disk.has_room:
+        if not disk.space.has_room:
             raise _Unfinished("the disk is full")
         segments = await asyncio.to_thread(self._segments)
         disk.end_segment()
@@ -253,7 +253,7 @@ class Erasure:
             for replica in self._member.shards.serving.values():
                 found.append(replica.drop_replies(_REPLY_MS, self._member.clock.now_us()))
 
-        if self._member.disk.has_room:
+        if self._member.disk.space.has_room:
             self._runner.run(drop)
         return any(found)
 

@@ -77,11 +77,11 @@ class Host(Protocol):
         ...
 
     def entry_bytes_max(self, *, ends: bool) -> int:
-        """How large the next entry may be. See Disk.entry_bytes_max."""
+        """How large the next entry may be. See Space.entry_bytes_max."""
         ...
 
     def claim(self, size: int) -> None:
-        """An entry of so many bytes is proposed. See Disk.claim."""
+        """An entry of so many bytes is proposed. See Space.claim."""
         ...
 
     def span(self, replica: "Replica", item: Item, more: list[tuple[int, bytes]]) -> None:

@@ -127,7 +127,7 @@ class Model:
         membership = SimpleNamespace(operations={}, changes=0)
         reports = Reports(
             SimpleNamespace(node_id=own, longest_tick_us=TICK_US),
-            SimpleNamespace(take_slowest_us=lambda now_us: 0, has_room=True),
+            SimpleNamespace(take_slowest_us=lambda now_us: 0, space=SimpleNamespace(has_room=True)),
             shards,
             membership,
             SimpleNamespace(costs=list, job=0),

@@ -92,8 +92,8 @@ def test_a_full_log_need_not_record_that_a_lent_field_has_expired(monkeypatch):
     client, key, other = Client(cluster, 1), key_in(cluster, 0), key_in(cluster, 1)
     fill(client, key, 2, expiring=1, life_ms=5)
     cluster.clock.us += 10_000
-    monkeypatch.setattr(client.node.disk, "is_ample", False)
-    monkeypatch.setattr(type(client.node.disk), "_left", 0)
+    monkeypatch.setattr(client.node.disk.space, "is_ample", False)
+    monkeypatch.setattr(type(client.node.disk.space), "_left", 0)
     state = client.node.replicas[0].state
     before = state.applied_index
     assert client.transact(f"HLEN {key}", f"HLEN {other}") == b"*2\r\n:1\r\n:0\r\n"

@@ -95,13 +95,13 @@ def test_the_engine_is_flushed_while_the_disk_still_has_room_for_it():
     flushes = cluster.nodes[1].counters["flushes"]
     cluster.disks[1].free_bytes = lambda: limits.DISK_RESERVE_BYTES - 1
     cluster.pass_ms(50)
-    assert not cluster.nodes[1].disk.has_room
+    assert not cluster.nodes[1].disk.space.has_room
     assert cluster.nodes[1].counters["flushes"] == flushes + 1
     cluster.pass_s(5)
     assert cluster.nodes[1].counters["flushes"] <= flushes + 2, "nothing was written since"
     del cluster.disks[1].free_bytes
     cluster.pass_ms(50)
-    assert cluster.nodes[1].disk.has_room
+    assert cluster.nodes[1].disk.space.has_room
 
 
 def test_a_disk_of_64_mb_gets_out_of_being_full():
@@ -114,7 +114,7 @@ def test_a_disk_of_64_mb_gets_out_of_being_full():
     for free, has_room in ((30, True), (15, False), (17, False), (22, True), (17, True)):
         disk.free_bytes = lambda free=free: free << 20
         cluster.pass_ms(2_000)
-        assert cluster.nodes[1].disk.has_room == has_room, free
+        assert cluster.nodes[1].disk.space.has_room == has_room, free
 
 
 def test_large_changes_on_full_disks_do_not_prevent_deletions():
@@ -184,7 +184,7 @@ def test_a_small_disk_takes_only_entries_for_which_the_log_has_room():
     keep = cluster.nodes[1].disk.compaction.unflushed_bytes + limits.DISK_RESERVE_BYTES
     cluster.disks[1].free_bytes = lambda: keep + 8_000_000
     cluster.pass_ms(50)
-    assert cluster.nodes[1].disk.has_room
+    assert cluster.nodes[1].disk.space.has_room
     assert log.left_bytes < 2_000_000
     assert client.ask("SET", "k", "v" * 5_000_000).startswith(b"-DISKFULL")
     assert client.ask("SET", "k", "v" * 1_000_000) == OK
@@ -197,7 +197,7 @@ def test_large_values_on_a_small_disk_wait_only_until_the_engine_is_flushed():
     assert client.ask("SET", "k", "v" * 5_000_000) == OK
     cluster.disks[1].free_bytes = lambda: limits.DISK_RESERVE_BYTES + 12_000_000
     cluster.pass_ms(50)
-    assert cluster.nodes[1].disk.has_room
+    assert cluster.nodes[1].disk.space.has_room
     assert cluster.nodes[1].counters["flushes"] > flushes
 
 

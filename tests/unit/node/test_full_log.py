@@ -75,8 +75,8 @@ def test_the_reads_of_pipelines_leave_the_log_of_a_full_disk_alone():
 @pytest.mark.parametrize("reserves", [True, False])
 def test_transactions_that_run_out_of_log_leave_no_keys_locked(monkeypatch, reserves):
     if not reserves:  # Others can take the reserved room, and an ABORT must still fit.
-        monkeypatch.setattr("quoit.node.disk.Disk.reserve_commit", lambda disk, size: True)
-        monkeypatch.setattr("quoit.node.disk.Disk._count_owed", lambda disk, replicas: None)
+        monkeypatch.setattr("quoit.node.space.Space.reserve_commit", lambda space, size: True)
+        monkeypatch.setattr("quoit.node.space.Space._count_owed", lambda space, replicas: None)
     monkeypatch.setattr(Log, "scarce_bytes", 1 << 14)
     cluster = Cluster(size=1, shards=2, segment_bytes=1 << 16)
     client = Client(cluster, 1)

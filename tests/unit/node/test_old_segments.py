@@ -221,7 +221,7 @@ def test_the_history_goes_before_a_write_is_refused(monkeypatch):
     assert old_files(cluster)
     monkeypatch.setattr(type(disk), "free_bytes", lambda self: 0 if old_files(cluster) else 1 << 26)
     cluster.nodes[1].disk.look_for_room(cluster.nodes[1].replicas, cluster.clock.now_us())
-    assert cluster.nodes[1].disk.has_room and not old_files(cluster)
+    assert cluster.nodes[1].disk.space.has_room and not old_files(cluster)
     assert entries(cluster) is GONE
 
 

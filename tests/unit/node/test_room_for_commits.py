@@ -69,7 +69,7 @@ def roomy(monkeypatch):
     assert settled(cluster)
     cluster.disks[1].free_bytes = lambda: 5_000_000
     cluster.pass_ms(50)
-    assert disk.is_ample
+    assert disk.space.is_ample
     return cluster
 
 
@@ -170,7 +170,7 @@ def test_a_follower_without_room_for_a_commit_serves_its_own_shards(monkeypatch)
         cluster.disks[small].free_bytes = lambda: 2_000_000
         cluster.pass_ms(50)
     cluster.pass_s(3)
-    assert node.disk.has_room
+    assert node.disk.space.has_room
     assert node.replicas[1].locks.intents
     assert client.ask("SET", other, "v") == OK
 

@@ -137,7 +137,7 @@ class Digests(Service):
     def _begin(self, now_us: int) -> None:
         interval = self.config.digest_interval_us
         self.look_us = now_us + min(interval // 10, _LOOK_US_MAX)
-        if not self.shards.disk.can_delete:
+        if not self.shards.disk.space.can_delete:
             return  # The log needs the rest of its room for elections.
         for shard, replica in self.shards.serving.items():
             due = self.next_us.setdefault(shard, now_us + interval)

@@ -271,7 +271,7 @@ class Participant(Service):
         locks = replica.locks
         if term == replica.core.term and locks.use(message.id, number):
             size = message.intent.commit_bytes
-            if not self.shards.disk.reserve_commit(size):
+            if not self.shards.disk.space.reserve_commit(size):
                 self._vote(replica, peer, message.id, resp.error(DISK_FULL))
                 return
             locks.owe(message.id, size)

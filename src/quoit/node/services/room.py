@@ -47,7 +47,7 @@ class Room(Service):
 
     def tick(self, now_us: int) -> None:
         """Tell all peers if something has changed, and again and again while this node's disk is full."""
-        has_room = self.disk.has_room
+        has_room = self.disk.space.has_room
         if self.told != has_room or (not has_room and now_us >= self.next_us):
             self.told = has_room
             self.next_us = now_us + _REPEAT_US

@@ -163,7 +163,7 @@ class Splitting(Service):
             return ""
         if replica.state.epoch != epoch:
             return f"shard {shard} has too much data, or its slots have changed"
-        if not self.disk.has_room:
+        if not self.disk.space.has_room:
             return ""  # All data of the shard go into one entry of the taker's log.
         if self._estate(replica) is None:
             # A late request must not find a smaller shard and merge it after all. So change the epoch
@@ -227,7 +227,7 @@ class Splitting(Service):
         if replica.state.slot_high + 1 != offer.take.slot_low:
             return
         # On a full disk, the entry would take the room that is left for deletions, or stop the node.
-        if len(encode_take(offer.take)) <= self.disk.entry_bytes_max(ends=False):
+        if len(encode_take(offer.take)) <= self.disk.space.entry_bytes_max(ends=False):
             self.splits[offer.taker] = Running(
                 0, 0, replica.state.epoch, replica.core.term, 0, TAKE, offer.take
             )
@@ -366,7 +366,7 @@ class Splitting(Service):
         )
         data = self._entry(replica, split) if ready else None
         if data is not None:
-            self.disk.claim(len(data))
+            self.disk.space.claim(len(data))
             core.propose(data, now_us, split.kind)
             replica.census = None
             split.phase = PROPOSED
