@@ -9,6 +9,7 @@ __all__ = [
     "BATCH_COMMANDS_MAX",
     "BULK_BYTES_DEFAULT",
     "BULK_BYTES_MAX",
+    "REQUEST_BYTES_DEFAULT",
     "CLIENTS_BYTES_MAX",
     "COMMAND_US",
     "COPY_BATCH_KEYS",
@@ -86,6 +87,7 @@ REPLICAS_MAX = 15
 # Clients
 BULK_BYTES_MAX = 512 * 1024 * 1024
 BULK_BYTES_DEFAULT = 16 * 1024 * 1024
+REQUEST_BYTES_DEFAULT = 2 * BULK_BYTES_DEFAULT
 CLIENTS_BYTES_MAX = 1024 * 1024 * 1024
 INLINE_BYTES_MAX = 64 * 1024
 KEY_BYTES_MAX = 64 * 1024
@@ -253,5 +255,5 @@ AGE_MS_MAX = 30 * 24 * 3600 * 1000
 # the effects of a single command fit, but a transaction can be too large, for instance if it copies a large
 # value many times.
 invariant(
-    2 * BULK_BYTES_DEFAULT + 18 * 1024 * 1024 <= ENTRY_BYTES_MAX, "a command must fit into an entry"
+    REQUEST_BYTES_DEFAULT + 18 * 1024 * 1024 <= ENTRY_BYTES_MAX, "a command must fit into an entry"
 )

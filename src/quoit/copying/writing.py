@@ -14,11 +14,17 @@ from typing import Any
 
 from redis.crc import key_slot
 
-from quoit.base.limits import BULK_BYTES_DEFAULT, COPY_PIECE_BYTES, COPY_PIECE_ELEMENTS, SLOTS
+from quoit.base.limits import (
+    COPY_PIECE_BYTES,
+    COPY_PIECE_ELEMENTS,
+    REQUEST_BYTES_DEFAULT,
+    SLOTS,
+)
 from quoit.copying.errors import Refused
 from quoit.copying.guarding import CHANGED, Expected, Writes, create, first_error, write_watched
 from quoit.copying.store import Command, Store
 from quoit.copying.value import Stream, Value
+from quoit.wire.requests import ARRAY_ITEMS_MAX
 
 __all__ = ["is_scratch", "scratch_prefix", "write"]
 
@@ -27,8 +33,6 @@ _SCRATCH_MS = 24 * 3600 * 1000
 _EVICTED = "it was evicted or deleted there while it was written"
 _FIELD_MS_MAX = (1 << 46) - 1
 """The latest expiry time of a field that every target accepts. Valkey allows later ones."""
-_COMMAND_BYTES_MAX, _COMMAND_WORDS_MAX = 2 * BULK_BYTES_DEFAULT, 1024 * 1024
-"""What a node of quoit accepts in one command (gateways/resp/gateway.py)."""
 _WORD_BYTES = 64
 """Each argument counts as this much more than its length, which limits the number of arguments, too."""
 _LENGTH = {
@@ -228,7 +232,7 @@ def _parts(store: Store, commands: Iterable[Command]) -> Iterator[list[Command]]
 
 def _exceeds_quoit(command: Command) -> bool:
     size = sum(len(word if isinstance(word, bytes) else str(word)) for word in command)
-    return size > _COMMAND_BYTES_MAX or len(command) > _COMMAND_WORDS_MAX
+    return size > REQUEST_BYTES_DEFAULT or len(command) > ARRAY_ITEMS_MAX
 
 
 def _building(key: bytes, value: Value) -> Iterator[Command]:

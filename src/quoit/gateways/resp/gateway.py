@@ -213,7 +213,7 @@ class RespSettings(msgspec.Struct, kw_only=True):
     """Whether there is an event loop, so that passwords can be checked on another thread."""
     bulk_bytes_max: int = limits.BULK_BYTES_DEFAULT
     """The maximum length of an argument."""
-    request_bytes_max: int = 2 * limits.BULK_BYTES_DEFAULT
+    request_bytes_max: int = limits.REQUEST_BYTES_DEFAULT
     """The maximum length of all arguments of a command. They must fit into one frame between nodes."""
     inline_bytes_max: int = limits.INLINE_BYTES_MAX
     clients_max: int = 10_000
