@@ -48,7 +48,18 @@ def test_such_a_rule_ends_a_wait_unless_the_client_has_selected_the_database(clu
     assert b"newer" in inside.take()[0][1][0][1]
 
 
-def test_a_dry_run_takes_a_stream_of_changes_for_an_ordinary_key(cluster, admin):
+@pytest.mark.parametrize("rules", ["-select", "-select +select|3", "-select (+select)", "-del"])
+@pytest.mark.parametrize("db", [0, 1, 3])
+def test_a_dry_run_applies_these_rules_as_for_a_new_connection(cluster, admin, rules, db):
+    cluster.add("shop", f"~* +@all {rules}")
+    read = f"XREAD STREAMS __keyspace@{db}__:* +"
+    reply = cluster.line(1, "shop")(read)
+    expected = "OK" if isinstance(reply, list) else reply.removeprefix("NOPERM ")
+    assert admin(f"ACL DRYRUN shop {read}").decode() == expected
+
+
+def test_a_dry_run_compares_the_name_of_the_stream_with_the_key_patterns(cluster, admin):
     """users.md states this limit."""
-    cluster.add("shop", "~* +@all -select")
-    assert admin(f"ACL DRYRUN shop {READ}") == b"OK"
+    cluster.add("shop", "~k* +@all")
+    assert admin(f"ACL DRYRUN shop {READ}").endswith(b"' key")
+    assert isinstance(cluster.line(1, "shop")(READ), list)

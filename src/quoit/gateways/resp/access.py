@@ -163,11 +163,18 @@ class Access:
 
     # Commands
 
+    @staticmethod
+    def denial(rights: Rights | None, db: int, spec: Spec, args: list[bytes]) -> Denial | None:
+        """What these rights have against the command of a client that has selected `db`."""
+        if rights is None:
+            return None
+        if spec.name == "XREAD" and _avoids_select(rights, db, args):
+            return Denial("command", b"select")
+        return rights.denial(spec, args)
+
     def refusal(self, connection: "RespConnection", spec: Spec, args: list[bytes]) -> bytes | None:
         """The error if the client may not run this command."""
-        denial = connection.rights.denial(spec, args) if connection.rights is not None else None
-        if spec.name == "XREAD" and _avoids_select(connection, args):
-            denial = Denial("command", b"select")
+        denial = self.denial(connection.rights, connection.session.db, spec, args)
         if denial is None:
             return None
         is_direct = spec.name == "XREAD" and connection.multi is None
@@ -381,13 +388,13 @@ def _maybe_replaced(before: dict[str, User], after: dict[str, User]) -> set[str]
     return found
 
 
-def _avoids_select(client: "RespConnection", args: list[bytes]) -> bool:
+def _avoids_select(rights: Rights, selected: int, args: list[bytes]) -> bool:
     """Whether this XREAD asks for the changes of another database, from which its user is kept."""
     found = FEED_NAME.fullmatch(args[-2])
-    if found is None or client.rights is None or not reads_changes(args):
+    if found is None or not reads_changes(args):
         return False
     db = int(found[1])
-    return db != client.session.db and client.rights.is_kept_from(db)
+    return db != selected and rights.is_kept_from(db)
 
 
 def _has_commands(session: Session) -> bool:

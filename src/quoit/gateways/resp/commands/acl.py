@@ -323,7 +323,7 @@ def _dry_run(connection: "RespConnection", args: list[bytes]) -> bytes:
         return wrong_arity(spec)
     elif problem := subcommand_error(spec, words):
         return resp.error(problem)
-    denial = rights.denial(spec, words) if rights is not None else None
+    denial = connection.gateway.access.denial(rights, 0, spec, words)
     if denial is None:
         return resp.OK
     return resp.bulk(denial.text(name).encode("utf-8", "surrogateescape"))
