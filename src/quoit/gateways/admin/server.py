@@ -231,6 +231,9 @@ def _guard(guard: Guard) -> Any:
             response = await handler(request) if refusal is None else refusal
         except web.RequestPayloadError:
             return _error(400, "BAD_REQUEST", "the request body does not fit its headers")
+        except web.HTTPRequestEntityTooLarge:
+            text = f"the request body exceeds {_REQUEST_BYTES_MAX // 1024} KiB; nothing was changed"
+            return _error(413, "TOO_LARGE", text)
         except web.HTTPNotFound:
             return _error(
                 404,

@@ -1,0 +1,26 @@
+"""Programs parse the errors of the admin port as JSON."""
+
+import socket
+
+import aiohttp
+import pytest
+
+from quoit.gateways.admin.server import serve_admin
+from tests.unit.runtime.test_driver import options
+from tests.unit.runtime.test_tls import running
+from tests.unit.runtime.test_transport import in_loop
+
+
+@pytest.mark.parametrize("path", ["/v1/settings", "/v1/session"])
+@in_loop
+async def test_a_body_that_is_too_large_gets_an_error_in_json(tmp_path, path):
+    async with running(options(tmp_path, 1, (0,))) as (driver,), aiohttp.ClientSession() as client:
+        listener = socket.create_server(("127.0.0.1", 0))
+        port = listener.getsockname()[1]
+        runner = await serve_admin(driver, "127.0.0.1", port, sockets=[listener])
+        try:
+            async with client.post(f"http://127.0.0.1:{port}{path}", json="x" * 65_536) as answer:
+                assert answer.status == 413
+                assert (await answer.json())["error"]["code"] == "TOO_LARGE"
+        finally:
+            await runner.cleanup()
