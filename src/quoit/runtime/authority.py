@@ -10,6 +10,7 @@ Nodes with the same secret get the same key, so nothing has to be copied or rene
 that uses `cryptography` for certificates. Importing it is slow, so nodes without TLS must not.
 """
 
+import base64
 import datetime as dt
 import hashlib
 import ipaddress
@@ -22,7 +23,7 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.asymmetric.types import PrivateKeyTypes, PublicKeyTypes
 from cryptography.hazmat.primitives.kdf.hkdf import HKDF
-from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
+from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID, PublicKeyAlgorithmOID
 
 from quoit.base.errors import BadRequest
 from quoit.runtime import pem
@@ -35,6 +36,7 @@ _NEVER = dt.datetime(9999, 12, 31, 23, 59, 59, tzinfo=dt.UTC)
 """RFC 5280, 4.1.2.5: the certificate has no end."""
 _SERVER, _CLIENT = ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH
 _PEM = serialization.Encoding.PEM
+_PRIVATE_KEY = b"-----BEGIN PRIVATE KEY-----\n%b-----END PRIVATE KEY-----\n"
 
 
 class Authority:
@@ -133,9 +135,8 @@ def company_chain(
     except (ValueError, x509.InvalidVersion):
         raise BadRequest(f"a certificate in {certificates_name} is damaged") from None
     try:
-        private = serialization.load_der_private_key(
-            pem.blocks(key, "PRIVATE KEY", key_name)[0], None
-        )
+        given = pem.blocks(key, "PRIVATE KEY", key_name)[0]
+        private = serialization.load_der_private_key(given, None)
     except (ValueError, TypeError, UnsupportedAlgorithm):
         raise BadRequest(f"the private key in {key_name} is damaged or has a passphrase") from None
     wanted = _fingerprint(private.public_key())
@@ -144,7 +145,11 @@ def company_chain(
         raise BadRequest(f"no certificate in {certificates_name} belongs to the key in {key_name}")
     first = max(own, key=lambda one: one.not_valid_after_utc)
     ordered = [first, *(one for one in chain if one not in own)]
-    text = _key_text(private) + b"".join(one.public_bytes(_PEM) for one in ordered)
+    text = _key_text(private)
+    if first.public_key_algorithm_oid == PublicKeyAlgorithmOID.RSASSA_PSS:
+        # `cryptography` turns such a key into an ordinary RSA key, which OpenSSL would not accept for it.
+        text = _PRIVATE_KEY % base64.encodebytes(given)
+    text += b"".join(one.public_bytes(_PEM) for one in ordered)
     try:
         end = _end_of(first, ordered[1:])
     except (ValueError, TypeError):  # OpenSSL accepts names that `cryptography` cannot parse.
