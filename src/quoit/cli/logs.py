@@ -3,6 +3,8 @@
 import logging
 import os
 import sys
+from collections.abc import Callable
+from functools import partial
 from typing import Any, TextIO, cast
 
 import structlog
@@ -35,7 +37,17 @@ def configure_logging(settings: ServeConfig) -> Output:
         ),
         logger_factory=structlog.WriteLoggerFactory(cast(TextIO, output)),
     )
+    sys.unraisablehook = partial(_report_unraisable, sys.unraisablehook)
     return output
+
+
+def _report_unraisable(report: Callable[[Any], object], lost: "sys.UnraisableHookArgs") -> None:
+    """Pass the error on, unless a client has asked for a server name that is not ASCII. `ssl` reports that
+    before it calls the node's callback, so anybody could fill the log with tracebacks."""
+    trace = lost.exc_traceback
+    in_handshake = trace is not None and trace.tb_frame.f_code.co_name == "do_handshake"
+    if not (in_handshake and lost.exc_type is UnicodeDecodeError):
+        report(lost)
 
 
 def _colours() -> bool:

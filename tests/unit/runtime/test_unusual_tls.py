@@ -1,14 +1,19 @@
 """Unusual keys and server names at a node with a company's certificate."""
 
 import datetime as dt
+import ssl
+import sys
 
 import pytest
+import structlog
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import rsa
 
+from quoit.cli.config import ServeConfig
+from quoit.cli.logs import configure_logging
 from quoit.runtime.certificates import Certificates, Sources
-from tests.unit.runtime.test_tls import SECRET, secured
+from tests.unit.runtime.test_tls import SECRET, company, secured
 
 RSA = bytes.fromhex("06092a864886f70d0101010500")
 PSS = bytes.fromhex("06092a864886f70d01010a3000")
@@ -33,3 +38,25 @@ def test_an_rsa_key_may_be_restricted_to_pss(tmp_path, in_certificate, in_key):
     )
     certificate = signed.public_bytes(der).replace(RSA, in_certificate)
     assert context_for(tmp_path, certificate, private.replace(RSA, in_key))
+
+
+def test_a_server_name_that_is_not_ascii_leaves_no_traceback(tmp_path, monkeypatch):
+    reported = []
+    monkeypatch.setattr(sys, "unraisablehook", lambda lost: reported.append(lost.exc_type))
+    monkeypatch.setattr(structlog, "configure", lambda **_: None)
+    configure_logging(ServeConfig()).finish()
+    wire, context = ssl.MemoryBIO(), ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    with pytest.raises(ssl.SSLWantReadError):
+        context.wrap_bio(ssl.MemoryBIO(), wire, server_hostname="buero").do_handshake()
+    wire.write(wire.read().replace(b"buero", "büro".encode()))
+    server = context_for(tmp_path, *company(5)).wrap_bio(wire, ssl.MemoryBIO(), server_side=True)
+    with pytest.raises(ssl.SSLError):
+        server.do_handshake()
+    assert not reported
+
+    class Faulty:
+        def __del__(self):
+            b"\xff".decode()
+
+    Faulty()
+    assert reported == [UnicodeDecodeError]
