@@ -20,6 +20,7 @@ import redis
 
 from quoit.client.clock import real_s
 from quoit.client.errors import OutcomeUnknown
+from quoit.client.interrupts import is_own
 from quoit.client.sql import text
 from quoit.client.sql.cache import Conflict, Snapshot
 from quoit.client.sql.counters import Counters
@@ -285,6 +286,9 @@ class Session:
                     raise file.failure from None
                 if isinstance(error, CollationError) and word != "SELECT":
                     # The statement may have changed the wrong rows, or damaged an index.
+                    raise
+                if word != "SELECT" and not isinstance(error, apsw.Error) and is_own(error):
+                    # A time limit has raised it. SQLite may have completed the statement, even a COMMIT.
                     raise
                 if not (file.denied and isinstance(error, apsw.BusyError)):
                     return error_for(error) if isinstance(error, apsw.Error) else error

@@ -1,0 +1,61 @@
+"""A time limit may raise one of sqlite3's own errors, which must not count as that of the statement."""
+
+import signal
+import sqlite3
+from collections.abc import Callable, Iterator
+from typing import Any
+
+import pytest
+import redis
+
+import quoit.sql
+from quoit.client.sql.session import Session
+from tests.sql.conftest import Connect, column
+
+Expire = Callable[[quoit.sql.Connection, str], None]
+
+
+@pytest.fixture
+def expire(monkeypatch: pytest.MonkeyPatch) -> Iterator[Expire]:
+    """Runs a statement whose time is over just when SQLite has completed it."""
+    run = Session._run
+
+    def handler(*_: object) -> None:
+        raise sqlite3.OperationalError("time limit")
+
+    def late(*arguments: Any) -> None:
+        run(*arguments)
+        signal.raise_signal(signal.SIGUSR1)
+
+    def execute(con: quoit.sql.Connection, sql: str) -> None:
+        with monkeypatch.context() as patch:
+            patch.setattr(Session, "_run", late)
+            with pytest.raises(sqlite3.OperationalError, match="time limit"):
+                con.execute(sql)
+
+    before = signal.signal(signal.SIGUSR1, handler)
+    yield execute
+    signal.signal(signal.SIGUSR1, before)
+
+
+@pytest.mark.parametrize("sql", ["commit", "release a", "rollback to a", "delete from t"])
+def test_a_time_limit_does_not_separate_a_row_from_its_task(
+    con: quoit.sql.Connection, db: redis.Redis, process: Connect, expire: Expire, sql: str
+) -> None:
+    con.execute("savepoint a")
+    con.execute("insert into t values (1)")
+    con.redis.rpush("{shop}mails", 1)
+    expire(con, sql)
+    with pytest.raises(sqlite3.OperationalError, match="nothing of it was applied"):
+        con.commit()
+    con.rollback()
+    assert (column(process()), db.llen("{shop}mails")) == ([], 0)
+
+
+def test_a_transaction_outlasts_such_an_error_in_a_select(
+    con: quoit.sql.Connection, process: Connect, expire: Expire
+) -> None:
+    with con:
+        con.execute("insert into t values (1)")
+        expire(con, "select x from t")
+    assert column(process()) == [1]
