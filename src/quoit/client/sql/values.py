@@ -171,12 +171,16 @@ def converted(
         return iter(rows)
 
     def convert(value: Any, converter: Callable[[bytes], Any] | None) -> Any:
-        if converter is not None:
-            if value is None or (isinstance(value, str | bytes) and not value):
-                return None
-            return converter(value if isinstance(value, bytes) else str(value).encode())
-        if text_factory is not str and isinstance(value, str):
-            return text_factory(value.encode())
+        try:
+            if converter is not None:
+                if value is None or (isinstance(value, str | bytes) and not value):
+                    return None
+                return converter(value if isinstance(value, bytes) else str(value).encode())
+            if text_factory is not str and isinstance(value, str):
+                return text_factory(value.encode())
+        except StopIteration as error:
+            # `map` would take it for the end of the row.
+            raise RuntimeError("a converter or the text_factory raised StopIteration") from error
         return value
 
     def convert_row(row: Any) -> tuple[Any, ...]:
@@ -188,8 +192,17 @@ def converted(
 
 def row_maker(factory: Any, cursor: object, names: tuple[str, ...]) -> Callable[[Any], Any]:
     """The function that applies a `row_factory` to a row."""
-    is_row = isinstance(factory, type) and issubclass(factory, sqlite3.Row)
-    return functools.partial(factory, _described(names) if is_row else cursor)
+    if isinstance(factory, type) and issubclass(factory, sqlite3.Row):
+        return functools.partial(factory, _described(names))
+
+    def make(row: Any) -> Any:
+        try:
+            return factory(cursor, row)
+        except StopIteration as error:
+            # The cursor would take it for the end of the rows.
+            raise RuntimeError("the row_factory raised StopIteration") from error
+
+    return make
 
 
 @functools.lru_cache(256)
