@@ -18,8 +18,9 @@ __all__ = [
 
 _COMMENT = r"--[^\n]*|/\*.*?(?:\*/|\Z)"
 _QUOTED = r"""(?:'[^']*')+|(?:"[^"]*")+|(?:`[^`]*`)+|\[[^\]]*\]"""
-_WORD = r"[\w$\x80-\U0010ffff]+"
+_WORD = r"(?!\ufeff)[\w$\x80-\U0010ffff]+"
 _NOTHING = re.compile(rf"(?:[ \t\r\n\f;\ufeff]|{_COMMENT})*+", re.DOTALL)
+_MARKS = re.compile(r"(?<![\w$\x80-\U0010ffff])\ufeff+")
 _KEYWORD = re.compile("[A-Za-z]*")
 _TOKEN = re.compile(rf"{_COMMENT}|({_QUOTED}|{_WORD})", re.DOTALL)
 _SEMICOLON = re.compile(rf"{_COMMENT}|{_QUOTED}|(;)", re.DOTALL)
@@ -73,8 +74,13 @@ def split(script: str) -> Iterator[str]:
     """The statements of a script."""
     start = 0
     for found in _SEMICOLON.finditer(script):
-        # A trigger has semicolons in its body.
-        if found.group(1) and apsw.complete(statement := script[start : found.end()]):
+        if found.group(1) and _is_complete(statement := script[start : found.end()]):
             yield statement
             start = found.end()
     yield script[start:]
+
+
+def _is_complete(statement: str) -> bool:
+    """Whether the last semicolon is outside the body of a trigger. Unlike SQLite's parser, its check for that
+    takes a byte order mark for a letter."""
+    return apsw.complete(_MARKS.sub(" ", statement) if "\ufeff" in statement else statement)
