@@ -42,6 +42,7 @@ def has_all_slots(ranges: Iterable[tuple[int, int]]) -> bool:
 
 def covered(spans: list[Span], first: int, last: int) -> Moments:
     """The moments from `first` to `last` at which the spans have all slots."""
+    spans = _merged(spans)
     edges = {first, last + 1}
     edges.update(
         edge for one in spans for edge in (one.first, one.last + 1) if first < edge <= last
@@ -53,6 +54,15 @@ def covered(spans: list[Span], first: int, last: int) -> Moments:
             (one.slot_low, one.slot_high) for one in spans if one.first <= begin <= one.last
         )
     )
+
+
+def _merged(spans: list[Span]) -> list[Span]:
+    """Joins the spans that have the same slots. A backup has one for each part of each log, and `covered`
+    takes quadratic time."""
+    moments: dict[tuple[int, int], list[tuple[int, int]]] = {}
+    for one in spans:
+        moments.setdefault((one.slot_low, one.slot_high), []).append((one.first, one.last))
+    return [Span(*slots, *pair) for slots, ranges in moments.items() for pair in joined(ranges)]
 
 
 def joined(ranges: Iterable[tuple[int, int]]) -> Moments:
