@@ -78,3 +78,12 @@ def test_over_calls_the_methods_of_a_plain_aggregate(scores: quoit.sql.Connectio
     scores.create_aggregate("spread", 1, type("Plain", (list,), {"step": list.append}))
     with pytest.raises(sqlite3.OperationalError, match="value"):
         scores.execute(query)
+
+
+def test_an_error_of_finalize_replaces_the_one_that_has_ended_the_statement(
+    scores: quoit.sql.Connection,
+) -> None:
+    """docs/how-to/sql.md names this difference from sqlite3, which reports the malformed JSON."""
+    with pytest.raises(sqlite3.OperationalError, match="finalize"):
+        scores.execute("update t set x = (select spread(iif(x = 20, json('{'), x)) from t)")
+    assert column(scores) == [10, 20]

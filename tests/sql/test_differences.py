@@ -125,3 +125,39 @@ def test_only_a_transaction_undoes_a_delete_whose_collation_has_met_invalid_text
     with pytest.raises(UnicodeDecodeError), con:
         con.execute("delete from t where x = 'other' collate own")
     assert con.execute("select count(*) from t").fetchone() == (left,)
+
+
+def test_executemany_begins_anew_if_its_iterator_commits(con: quoit.sql.Connection) -> None:
+    def rows() -> Any:
+        yield (1,)
+        con.commit()
+        yield (2,)
+
+    con.executemany("insert into t values (?)", rows())
+    con.rollback()
+    assert column(con) == [1]
+
+
+def test_a_converter_gets_pythons_spelling_of_a_real_number(
+    process: Connect, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setitem(sqlite3.converters, "RAW", bytes)
+    con = process(detect_types=sqlite3.PARSE_COLNAMES)
+    assert column(con, 'select 1e20 as "x [raw]"') == [b"1e+20"]
+
+
+def test_a_function_with_invalid_text_raises_a_unicode_error(con: quoit.sql.Connection) -> None:
+    con.create_function("broken", 1, lambda text: "\udc80")
+    with pytest.raises(UnicodeEncodeError):
+        con.execute("select broken('')")
+    with pytest.raises(UnicodeDecodeError):
+        con.execute("select broken(cast(x'ff' as text))")
+
+
+def test_no_vertical_tab_may_precede_a_statement(con: quoit.sql.Connection) -> None:
+    with pytest.raises(sqlite3.OperationalError, match="unrecognized token"):
+        con.execute(" \vselect 1")
+
+
+def test_a_parameter_may_be_a_view_with_gaps(con: quoit.sql.Connection) -> None:
+    assert con.execute("select ?", [memoryview(b"abcd")[::2]]).fetchall() == [(b"ac",)]
