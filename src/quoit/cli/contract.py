@@ -117,12 +117,10 @@ def _refusal(copy: redis.Redis, key: bytes) -> str:
     return ""
 
 
-def _load(copy: redis.Redis, file: Path, as_json: bool) -> list[bytes]:
-    """Load the library in a file, and return the patterns of its contracts."""
+def _load(copy: redis.Redis, file: Path, source: bytes, as_json: bool) -> list[bytes]:
+    """Load the library from a file, and return the patterns of its contracts."""
     try:
-        call(copy, "FUNCTION", "LOAD", file.read_bytes())
-    except OSError as error:
-        fail(NOT_FOUND, "NOT_FOUND", f"cannot read {file}: {error.strerror}", as_json=as_json)
+        call(copy, "FUNCTION", "LOAD", source)
     except redis.ResponseError as error:
         fail(USAGE, "USAGE", f"{file} is not a valid library: {error}", as_json=as_json)
     patterns = [row[2] for row in call(copy, "CONTRACTS")]
@@ -143,9 +141,13 @@ def test(
 ) -> None:
     """List the keys that a library's contracts would refuse; the exit code is 1 if there are any. This copies
     the database into memory, and writes each key again there. The store itself is only read."""
+    try:
+        source = file.read_bytes()  # A pipe can be read only once.
+    except OSError as error:
+        fail(NOT_FOUND, "NOT_FOUND", f"cannot read {file}: {error.strerror}", as_json=json)
     copy = quoit.connect(f"memory:contract-{token_hex(8)}")
     # A mistake in the file should show before the copy begins, but the contracts must not see the copying.
-    _load(copy, file, json)
+    _load(copy, file, source, json)
     call(copy, "FUNCTION", "FLUSH")
     server = Server(url, json)
     server.warn_if_new()
@@ -156,7 +158,7 @@ def test(
              "the store must be one of quoit", as_json=json)  # fmt: skip
     for name in map(_text, sorted(skipped)):
         print(f"quoit: {name!r} is too large to copy, and is not checked", file=sys.stderr)
-    patterns = _load(copy, file, json)
+    patterns = _load(copy, file, source, json)
     checked = sorted({key for pattern in patterns for key in call(copy, "KEYS", pattern)})
     refused = [(_text(key), why) for key in checked if (why := _refusal(copy, key))]
     if json:
