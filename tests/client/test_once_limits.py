@@ -65,18 +65,6 @@ def test_a_task_counts_as_done_without_the_work_that_it_returns(quoit_memory: Me
         coroutine.close()
 
 
-def test_a_text_pattern_ignores_the_encoding_of_the_client(quoit_cluster: SimulatedCluster) -> None:
-    async def main() -> None:
-        db = quoit_cluster.async_client(encoding="latin-1", decode_responses=True)
-        await db.set("bücher:1".encode("latin-1"), 1)
-        for pattern, keys in ("bücher:*", []), ("bücher:*".encode("latin-1"), ["bücher:1"]):
-            assert [one.key async for one in quoit.changes(db, pattern, block=False)] == keys
-
-    asyncio.run(main())
-    with pytest.raises(UnicodeEncodeError):
-        quoit.changes(quoit_cluster.client(encoding_errors="surrogateescape"), "\udcff*")
-
-
 def test_a_consumer_commits_nothing_while_its_offset_is_empty(
     quoit_cluster: SimulatedCluster,
 ) -> None:

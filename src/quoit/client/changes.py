@@ -6,6 +6,7 @@ and the others go on behind the stored ID."""
 
 import asyncio
 import os
+import re
 import threading
 from collections import deque
 from collections.abc import AsyncIterator, Callable, Iterator
@@ -32,6 +33,8 @@ _COUNT = 200
 _PROGRESS_MS = 60_000
 _BLOCK_MS = 2000
 """A client that does not come from `quoit.connect` gives up after 5 seconds, by default of redis-py 8."""
+_ENCODED = re.compile(r"[^\0-\x7f]+|[\[\\].*", re.DOTALL)
+"""The parts of a pattern that may depend on its encoding. This includes all from a class or an escape on."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -150,12 +153,14 @@ class _RawClient(redis.asyncio.Redis):
 class Changes:
     """What `changes` returns: an iterator, or an asynchronous one for a client for asyncio.
 
+    _filters  if the stream's pattern is too wide, a key must also pass one of these
     _start    where to go on if the store has no offset. FLUSHDB deletes it, so this follows the offset
     _stored   the offset in the store, as far as this consumer knows
     _after    the ID behind which to read; None if the offset has to be read first
     _may_lag  whether the client's `max_age` could show an offset from before this consumer
-    _entries  (ID, fields) that were read and not handed out yet
-    _is_raw   whether the client has failed to decode a reply. Each word is then decoded by itself
+    _entries  (ID, fields) that were read and not handed out yet. No fields if the filters refuse the key
+    _is_raw   whether the client has failed to decode a reply, or the filters need bytes. Each word is then
+              decoded by itself
     _handed   the ID of the latest change that was handed out since the offset was read
     _round    how often the offset was found to have moved. Changes from earlier rounds cannot commit
     _commits  those of the latest event loop. A later change must not overtake one whose commit has begun
@@ -163,11 +168,14 @@ class Changes:
     _lock     guards these fields. Nobody holds it while a command or `writes` runs
     """
 
-    def __init__(self, db: Any, pattern: bytes, name: str | None, start: str, block: bool) -> None:
+    def __init__(
+        self, db: Any, pattern: str | bytes, name: str | None, start: str, block: bool
+    ) -> None:
         self._db, self._block = db, _block_ms(db.connection_pool) if block else None
         self._is_async = isinstance(db, redis.asyncio.Redis)
         options = db.connection_pool.connection_kwargs
         number = int(options.get("db") or 0)
+        pattern, self._filters = _encode(pattern, options)
         self._stream = b"__keyspace@%d__:%b" % (number, pattern)
         self._key = b"" if name is None else _OFFSETS + name.encode()
         # Unlike `$`, `+` is answered with an ID, so nothing is missed between two reads.
@@ -176,7 +184,7 @@ class Changes:
         self._after = None if self._key else self._start
         self._may_lag = bool(self._key and options.get("max_age"))
         self._entries: deque[tuple[str, dict[str, Any]]] = deque()
-        self._is_raw = False
+        self._is_raw = bool(self._filters)
         self._handed: str | None = None
         self._round = 0
         self._commits: _Commits | None = None
@@ -319,6 +327,9 @@ class Changes:
             # Some releases of redis-py wrap the entries in another list for RESP3.
             for id, fields in entries[0] if isinstance(entries[0][0], tuple | list) else entries:
                 self._after = _text(id)
+                key = fields.get(b"key") if self._filters else None
+                if key is not None and not any(matches(key) for matches in self._filters):
+                    fields = {}
                 self._entries.append(
                     (self._after, {_text(one): self._decoded(fields[one]) for one in fields})
                 )
@@ -343,15 +354,15 @@ class Changes:
             if not self._entries:
                 return None  # Another thread was faster.
             id, fields = self._entries.popleft()
-            is_offset = self._is_offset(fields.get("key", ""))
-            # The node reports no progress while offsets match the pattern.
-            if "progress" in fields or (is_offset and self._lag_ms(id) >= _PROGRESS_MS):
+            is_skipped = not fields or self._is_offset(fields.get("key", ""))
+            # The node reports no progress while such keys match the pattern.
+            if "progress" in fields or (is_skipped and self._lag_ms(id) >= _PROGRESS_MS):
                 # The offset must not pass a change that the program has not committed.
                 return id if self._key and self._handed is None else None
+            if is_skipped:
+                return None
             if "type" not in fields:
                 raise redis.ResponseError(f"the key {self._stream!r} hides the changes; delete it")
-            if is_offset:
-                return None  # Each commit would cause another change.
             self._handed = id
             slots = None
             if "slots" in fields:
@@ -363,7 +374,8 @@ class Changes:
             )
 
     def _is_offset(self, key: str | bytes) -> bool:
-        """Whether this consumer leaves out the changes of `key`, because it is the offset of a consumer."""
+        """Whether this consumer leaves out the changes of `key`, because it is the offset of a consumer.
+        Otherwise each commit would cause another change."""
         return bool(self._key) and is_word(key[: len(_OFFSETS)], _OFFSETS.decode())
 
     def _lag_ms(self, id: str) -> int:
@@ -442,9 +454,23 @@ def changes(
     block  whether to wait for more changes. If not, the loop ends when it has had all
 
     The loop raises ChangesGone if the store no longer has the changes that would come next."""
-    pattern = pattern.encode() if isinstance(pattern, str) else pattern
     # None comes from a program that has not saved an ID yet.
     return Changes(db, pattern, name, "0" if start is None else start, block)
+
+
+def _encode(pattern: str | bytes, options: Any) -> tuple[bytes, list[Callable[[bytes], bool]]]:
+    """The pattern for the node, and the filters for its keys. Text matches in UTF-8 and in `encoding`,
+    because only clients for asyncio follow that option when they write a key."""
+    if not isinstance(pattern, str):
+        return pattern, []
+    utf8 = other = pattern.encode(errors=options.get("encoding_errors") or "strict")
+    with suppress(UnicodeError, LookupError):
+        other = pattern.encode(options.get("encoding") or "utf-8", "surrogateescape")
+    if other == utf8 or pattern.isascii():
+        return utf8, []
+    from quoit.data.glob import Glob  # Its package loads all commands, which few clients need.
+
+    return _ENCODED.sub("*", pattern).encode(), [Glob(utf8).matches, Glob(other).matches]
 
 
 def _block_ms(pool: Any) -> int:
