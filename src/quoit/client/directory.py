@@ -188,13 +188,19 @@ class _Start:
                 f"its server stops at once{said}; see {_LOG} in the directory, or run it in the foreground: "
                 f"quoit serve --data-dir {self.directory}",
             )
+        if not (python := _interpreter()):
+            raise _unusable(
+                self.directory,
+                "this program has no Python to start a server with; start one yourself: "
+                f"quoit serve --data-dir {self.directory}",
+            )
         self.starts += 1
         self.reason, writing = os.pipe()
         os.set_blocking(self.reason, False)
         try:
             with open_log(self.directory / _LOG, self.owner) as log:
                 self.process = subprocess.Popen(
-                    [_interpreter(), "-P", "-m", "quoit.client", self.directory, str(self.idle_s)],
+                    [python, "-P", "-m", "quoit.client", self.directory, str(self.idle_s)],
                     stdin=subprocess.DEVNULL,
                     stdout=writing,
                     stderr=log,
@@ -248,15 +254,17 @@ def _has_only_backups(directory: Path) -> bool:
 
 
 def _interpreter() -> str:
-    """The path of this Python. `sys.executable` names the program if one contains Python, such as uWSGI, and
-    that would understand the words for Python in its own way."""
-    if not os.path.basename(sys.executable or "").startswith(("python", "pypy")):
+    """The path of this Python, or "" if there is none. `sys.executable` names the program if one contains
+    Python, such as uWSGI, and that would understand the words for Python in its own way. A bundle of
+    PyInstaller would run the program itself again."""
+    is_bundle = getattr(sys, "frozen", False)
+    if is_bundle or not os.path.basename(sys.executable or "").startswith(("python", "pypy")):
         name = f"python{sys.version_info.major}.{sys.version_info.minor}"
         for prefix in (sys.prefix, sys.base_prefix):
             path = os.path.join(prefix, "bin", name)
             if os.access(path, os.X_OK):
                 return path
-    return sys.executable
+    return "" if is_bundle else sys.executable
 
 
 def _module_path() -> str:
@@ -268,7 +276,8 @@ def _module_path() -> str:
         # The working directory may have been removed, and Python ignores entries such as None.
         with contextlib.suppress(FileNotFoundError, TypeError):
             paths.append(os.path.abspath(os.fsdecode(path)))
-    return os.pathsep.join(sorted(paths, key=lambda path: path not in standard))
+    # Some programs add the same entry again and again, and Linux limits a variable to 128 KiB.
+    return os.pathsep.join(sorted(dict.fromkeys(paths), key=lambda path: path not in standard))
 
 
 class _Directory:
