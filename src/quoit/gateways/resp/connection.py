@@ -55,6 +55,8 @@ _KEPT_BYTES_MAX = 1024 * 1024
 """No further command runs while the gateway's own commands that wait, such as PUBLISH, have more bytes."""
 _SUBSCRIBER_BYTES_MAX = 32 * 1024 * 1024
 """A subscriber with more unread messages than this is disconnected, as by Redis."""
+_KILLED_S = 10.0
+"""How long a killed client has to read what is left in a transport below its high-water mark."""
 
 
 class RespConnection(Outlet):
@@ -997,8 +999,10 @@ class RespConnection(Outlet):
         self.host.member.waiting.dismiss(self.session)
         if self._congested:
             self.abort()
-        else:
-            self.close()
+            return
+        self.close()
+        if self._transport.get_write_buffer_size():
+            self.gateway.events.later(_KILLED_S, self.abort)
 
     def abort(self) -> None:
         """Disconnect at once and discard what is in the transport's buffer."""
