@@ -544,3 +544,17 @@ def test_a_piece_of_a_list_that_arrives_just_before_the_renaming_is_doubled(
     assert old.call("LLEN", "key") > 500
     assert copy(new.url, old.url, "--replace") == 0
     assert snapshot(old) == snapshot(new)
+
+
+def test_the_advice_for_a_database_that_the_other_side_lacks_works(unusual, old, new, capsys):
+    unusual.play("SELECT 20 | SET key far")
+    far = f"{unusual.url}/20"
+    for source, target in ((unusual.url, new.url), (unusual.url, old.url), (far, new.url)):
+        assert copy(source, target) == 2
+        text = capsys.readouterr().err
+        assert "another number in the target's address" in text and "continues" not in text
+    assert copy(new.url, far) == 2
+    assert "another number in the source's address" in capsys.readouterr().err
+    assert copy(far, f"{new.url}&db=0") == 0
+    assert new.call("GET", "key") == b"far"
+    assert copy(unusual.url, old.url, "--keys", "other:*") == 0

@@ -66,6 +66,7 @@ def move(
         store.connect()
         patiently(store.greet)
     patiently(partial(_check, source, target))
+    patiently(partial(_check_databases, source, target, options.pattern))
     patiently(partial(_check_rights, source, options.pattern))
     _warn_of_other_databases(source, target, operator)
     job = [source.name, source.db, target.name, target.db, options.pattern, only_check]
@@ -149,12 +150,24 @@ def _check(source: Store, target: Store) -> None:
             f"the clocks of the two stores differ by {skew_ms // 1000} s, so keys would expire at the "
             "wrong time; set the clocks first"
         )
-    if target.is_quoit and source.db is None and target.db is None:
+
+
+def _check_databases(source: Store, target: Store, pattern: bytes | None) -> None:
+    """Refuse a database that a side lacks although its address has no number. `greet` checks the others."""
+    for store, other in ((source, target), (target, source)):
+        if store.db is None and other.db and not store.has_database(other.db):
+            raise Unsuitable(
+                f"{store.name} has no database {other.db}; nothing was copied. Name another number in "
+                f"the {store.role}'s address"
+            )
+    # A pattern may match nothing in the databases that a Redis lacks.
+    if source.db is None and target.db is None and (target.is_quoit or pattern is None):
         for db in source.sizes():
             if not target.has_database(db):
                 raise Unsuitable(
                     f"the source has keys in database {db}, which the target lacks; copy one database "
-                    f"at a time, as in {source.name}/{db}"
+                    f"at a time, as in {source.name}{'?db=' if source.directory else '/'}{db}, and give "
+                    "this one another number in the target's address"
                 )
 
 
