@@ -881,3 +881,12 @@ def test_a_subscriber_of_expiries_also_hears_of_writes_while_a_copy_follows(old,
         assert events.get_message(timeout=PATIENCE_S)["type"] == "psubscribe"
         follow(new.url, old.url, lambda: new.play("SET order 1"))
         assert events.get_message(timeout=PATIENCE_S)["channel"] == b"__keyevent@0__:set"
+
+
+def test_a_copy_warns_that_only_the_last_of_several_patterns_counts(old, new, capsys):
+    old.play("SET job:1 a | SET session:1 b")
+    assert copy(old.url, new.url, "--keys", "job:*", "--keys", "session:*") == 0
+    assert "only the last --keys counts ('session:*')" in capsys.readouterr().err
+    assert copy(old.url, new.url, "--keys", "") == 0
+    assert "warning" not in capsys.readouterr().err
+    assert new.call("KEYS", "*") == [b"session:1"]

@@ -125,7 +125,7 @@ def copy(
         str, typer.Argument(help="The same. HOST/N or DIR?db=N copies only one database.")
     ],
     keys: Annotated[
-        str | None,
+        list[str] | None,
         typer.Option(metavar="PATTERN", help="Only the keys that match, and no libraries."),
     ] = None,
     follow: Annotated[
@@ -157,8 +157,12 @@ def copy(
     if check and (follow or replace or delete):
         message = "--check writes nothing, so it cannot follow, replace or delete"
         fail(shared.USAGE, "USAGE", message, as_json=json)
-    options = Options(None if keys is None else os.fsencode(keys), replace, delete)
+    options = Options(os.fsencode(keys[-1]) if keys else None, replace, delete)
     operator = _Operator(until_idle, json)
+    if keys and len(set(keys)) > 1:
+        operator.say(
+            f"warning: only the last --keys counts ({keys[-1]!r}); run one copy for each pattern"
+        )
     state = _state_directory(json)
     with (
         _errors(json),
