@@ -953,3 +953,16 @@ def test_fast_clicks_neither_skip_nor_repeat_a_part_of_a_value(tab):
     """
     clicks = [["Next"], ["Next"], ["Previous", "Next"], ["Next", "Next"], ["Previous", "Previous"]]
     assert tab(script, clicks) == [[1], [1, 2], [1], [1, 2], []]
+
+
+def test_the_time_bar_keeps_its_scale_while_it_is_dragged_from_an_old_moment(tab):
+    script = """
+    const { show } = await import('./state.js');
+    ui.live = prepare({ ...given, oldest: 0 });
+    answers['/v1/overview'] = given;
+    for (const [t, isDragged] of [[1060], [2000, true], [3000, true], [null, true], [1060], [3000]]) {
+      show(t, false, isDragged && recent().from);
+      say(recent().from);
+    }
+    """
+    assert tab(script, frame_at(43600)) == [1000, 1000, 1000, 40000, 1000, 2940]

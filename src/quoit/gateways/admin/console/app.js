@@ -40,7 +40,7 @@ function Tape(f) {
     else if (e.level === 'bad') marks[marks.length - 1] = e;
   }
   const Key = (label, onclick, path) => html`<button aria-label=${label} title=${label} onclick=${onclick}><svg viewBox="0 0 16 16"><path d=${path} /></svg></button>`;
-  const end = Math.floor(time.to), drag = (e) => show(+e.target.value < end ? +e.target.value : null);
+  const end = Math.floor(time.to), drag = (e) => show(+e.target.value < end ? +e.target.value : null, false, time.from);
   return html`<footer class="tape ${ui.at !== null && 'past'}">
     <div class="tape-moment"><b>${clock(moment())}</b><span>${ui.at !== null ? `${span(time.to - ui.at)} ago` : ui.silent ? 'last heard' : 'now'}, UTC</span></div>
     <div class="tape-keys">${Key('Event before', () => step(-1), 'M11 3L5 8l6 5')}${Key(ui.playing ? 'Stop playing' : 'Play the past', play, ui.playing ? 'M5 3v10M11 3v10' : 'M4 3l9 5-9 5z')}

@@ -208,7 +208,7 @@ export function HistoryView(f) {
     : { ...f.truth, more: html`<a href=${link('ring')}>See it on the ring</a>` })}
     ${nodes.map((n) => NodeLane(time, n))}${Lane(time, 'no leader', stretches(time, 'lost', 'cut'))}${Lane(time, 'jobs', jobs)}${Ticks(time)}
     <h2>Events</h2><div class="fields">${Filter('n2', filter)}
-      ${Choice('Look back', ui.range, [[300, '5 minutes'], [3600, '1 hour'], [604800, 'as far as kept']], (range) => change({ range: +range }))}
+      ${Choice('Look back', ui.range, [[300, '5 minutes'], [3600, '1 hour'], [604800, 'as far as kept']], (range) => change({ range: +range, from: 0 }))}
       ${Copy(events.map((e) => `- ${dated(e.t)} ${e.text}`).join('\n'), 'Copy as notes for the post-mortem')}</div>
     ${Paged(events.toReversed(), Events, 50)}`;
 }

@@ -9,6 +9,8 @@ export const ui = {
   silent: false, // the node that served the page does not answer
   needsTls: false, // it is silent because its port has begun to refuse http://
   range: 3600, // the most seconds that the time bar covers
+  // The time bar begins here at the latest, so that its scale stays while it is dragged; 0: no such time.
+  from: 0,
   view: '', id: '',
   form: {}, // what was typed or chosen in this view
   dialog: null,
@@ -150,7 +152,7 @@ export const logOut = () => call('/v1/session', 'DELETE').then(leave, (error) =>
 /** The stretch of time that the bar and the charts cover, with its samples and events. */
 export function recent() {
   const to = ui.live.t, oldest = ui.live.oldest ?? to;
-  const from = Math.min(to - 60, Math.max(oldest, Math.min(to - ui.range, (ui.at ?? to) - 60)));
+  const from = Math.min(to - 60, Math.max(oldest, Math.min(to - ui.range, (ui.at ?? to) - 60, ui.at && ui.from || to)));
   const step = Math.ceil((to - from) / 400), since = `from=${Math.floor((from - 5) / 10) * 10}`;
   const rows = ask('history', `/v1/history?${since}&step=${step}`, Math.min(10, Math.max(2, step))).data ?? { t: [] };
   const events = (name, filter) => ask(name, `/v1/events?${since}&${filter}`, 30, filter).data?.events ?? [];
@@ -189,9 +191,9 @@ async function loadPast() {
 }
 
 /** Show a moment in every view; null is now. */
-export function show(t, playing = false) {
+export function show(t, playing = false, from = 0) {
   const { live } = ui, at = t === null || t > live?.t ? null : Math.max(Math.ceil(live?.oldest ?? 0), Math.round(t));
-  change({ at, playing: playing && at !== null, note: '', past: at === null ? null : frame() });
+  change({ at, from, playing: playing && at !== null, note: '', past: at === null ? null : frame() });
   loadPast();
   clearTimeout(writing); // Browsers limit how often a page may change its address.
   const { hash } = location;
