@@ -34,6 +34,16 @@ def test_a_bundled_program_does_not_run_itself_in_place_of_a_server(
     raised.match("has no Python .* quoit serve")
 
 
+def test_a_bundle_with_a_real_python_starts_a_server(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(sys, "frozen", True, raising=False)
+    monkeypatch.setattr(sys, "prefix", str(tmp_path))
+    monkeypatch.setattr(sys, "base_prefix", str(tmp_path))
+    with quoit.connect(f"file:{tmp_path}/data?idle_s=0") as db:
+        assert db.set("k", "v")
+
+
 def test_a_program_that_keeps_adding_the_same_path_can_start_a_server(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

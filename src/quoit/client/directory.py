@@ -8,6 +8,7 @@ command starts another one. `quoit serve` with the same directory takes over fro
 import asyncio
 import contextlib
 import os
+import re
 import socket
 import subprocess
 import sys
@@ -256,9 +257,10 @@ def _has_only_backups(directory: Path) -> bool:
 def _interpreter() -> str:
     """The path of this Python, or "" if there is none. `sys.executable` names the program if one contains
     Python, such as uWSGI, and that would understand the words for Python in its own way. A bundle of
-    PyInstaller would run the program itself again."""
-    is_bundle = getattr(sys, "frozen", False)
-    if is_bundle or not os.path.basename(sys.executable or "").startswith(("python", "pypy")):
+    PyInstaller would run the program itself again, but other bundles bring a real Python."""
+    program = os.path.basename(sys.executable or "")
+    is_bundle = getattr(sys, "frozen", False) and not re.fullmatch(r"python[\d.]*", program)
+    if is_bundle or not program.startswith(("python", "pypy")):
         name = f"python{sys.version_info.major}.{sys.version_info.minor}"
         for prefix in (sys.prefix, sys.base_prefix):
             path = os.path.join(prefix, "bin", name)
