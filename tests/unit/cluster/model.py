@@ -33,7 +33,10 @@ SIZE = 1000
 
 
 class Shard:
-    """index counts changes of members, as the shard's log does."""
+    """
+    index  counts changes of members, as the shard's log does
+    kept   the number of its voters, not counting the extra one of a move
+    """
 
     def __init__(self, number, voters, slots=(0, 0), epoch=0):
         self.id = number
@@ -43,6 +46,7 @@ class Shard:
         self.leader = voters[0]
         self.term = 1
         self.index = 0
+        self.kept = len(voters)
         self.operation = None
         self.failure = (0, "")
 
@@ -219,7 +223,8 @@ class Model:
         job = self.state.running()
         number = job.id if job is not None else 0
         copies = self.copies.get((node, number), [])
-        here = sum(node in one.members.everyone for one in self.shards.values())
+        living = [one for one in self.shards.values() if not self.state.has_ended(one.id)]
+        here = sum(node in one.members.everyone for one in living)
         message = NodeReport(
             self.loads.get(node, Load()), shards, number, copies, self.state.version, here
         )
@@ -262,7 +267,8 @@ class Model:
         shard.slots = (low, at - 1)
         assert ask.child not in self.shards
         child = Shard(ask.child, shard.members.voters, (at, high), shard.epoch)
-        child.members, child.leader = shard.members, self.rng.choice(shard.members.voters)
+        child.members, child.kept = shard.members, shard.kept
+        child.leader = self.rng.choice([one for one in shard.members.voters if one in self.up])
         shard.bytes = child.bytes = shard.bytes // 2
         shard.ops = child.ops = shard.ops / 2
         shard.middle = 0
@@ -302,6 +308,7 @@ class Model:
             if comes not in self.up:
                 self.end(shard, "it is gone")
                 return
+            shard.kept += not goes
             self.set(shard, members.with_voter(comes))
         elif goes and goes in members.everyone:
             if goes == shard.leader:
@@ -314,7 +321,9 @@ class Model:
             after = members.without(goes)
             if goes in members.voters:
                 least = min(self.state.settings.replication_factor, operation.alive)
-                assert len(after.voters) >= least, (shard.id, members, ask)
+                # A shard that has too few replicas may replace one before it gets the missing ones.
+                assert len(after.voters) >= min(least, shard.kept), (shard.id, members, ask)
+                shard.kept = len(after.voters)
             self.set(shard, after)
         else:
             self.end(shard)

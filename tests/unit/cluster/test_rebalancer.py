@@ -428,3 +428,28 @@ def test_a_refused_merge_is_not_repeated_at_once_and_does_not_hold_up_others(cal
     model.run(100)
     assert model.shards[1].epoch <= 2
     assert len(model.state.shards) == 3
+
+
+def test_a_shard_below_its_factor_replaces_a_dead_replica_before_it_grows():
+    model = Model(0, nodes=4, shards=6, factor=5, zones=3, dead_after_s=8)
+    model.until_settled()
+    model.kill(1)
+    model.until_settled()
+    model.join()
+    model.join()
+    for _ in range(400):
+        model.step()
+        assert all(len(shard.members.voters) >= 4 for shard in model.shards.values())
+    model.until_settled()
+    model.check_placement()
+
+
+def test_a_merged_shard_does_not_keep_a_decommissioned_node():
+    model = Model(0, nodes=4, shards=6)
+    model.until_settled()
+    model.change(BeginMerge(1))
+    model.until_settled()
+    node = model.shards[1].leader
+    model.decommission(node)
+    model.until_settled()
+    assert model.state.has_ended(1) and model.state.node(node).state == "removed"
