@@ -54,11 +54,13 @@ class _Placing:
     held      node -> its shards; Invariant: consistent with `replicas`
     fresh     node -> its new shards, which can move on without an additional copy
     vacated   node -> shards that it held before but does not hold now, which can move back without a copy
+    fills_zones  whether each shard needs all that each zone may hold, so that no replica can change its zone
     """
 
     __slots__ = (
         "before",
         "factor",
+        "fills_zones",
         "fresh",
         "held",
         "members",
@@ -82,6 +84,7 @@ class _Placing:
             self.members[zone].add(node)
         self.before = before
         self.factor = factor
+        self.fills_zones = sum(shares.zone_max.values()) == factor
         self.replicas: list[list[NodeId]] = [[] for _ in orders]
         self.held: dict[NodeId, dict[int, None]] = {node: {} for node in shares.zone_of}
         self.fresh: dict[NodeId, dict[int, None]] = {node: {} for node in shares.zone_of}
@@ -164,6 +167,8 @@ class _Placing:
         zone_of, members = self.shares.zone_of, self.members
         zone = zone_of[source]
         crossing = {shard for shard, a, b in chain if zone_of[a] != zone_of[b]}
+        if self.fills_zones:
+            among = among & members[zone]  # Otherwise the loops would try every shard in vain.
         left = set(among)
         if free:
             for shard in self.held[source]:

@@ -6,6 +6,7 @@ from math import ceil
 
 import pytest
 
+from quoit.placement.assign import _Placing, assign
 from quoit.placement.moves import moves_between, moves_min
 from quoit.placement.ring import NodeInfo
 from quoit.placement.shard_map import ShardMap
@@ -79,3 +80,24 @@ def test_a_cluster_keeps_its_placement_over_versions():
     assert [shard.replicas for shard in uneven.shards] == [
         (3, 5, 2), (4, 2, 5), (1, 3, 4), (5, 3, 1),
     ]  # fmt: skip
+
+
+def test_the_search_for_moves_does_not_try_every_shard_for_a_full_zone(monkeypatch):
+    """That took most of the time in which a large plan holds up the record's leader."""
+    looks = Counter()
+
+    class Replicas(list):
+        def __getitem__(self, shard):
+            looks[shard] += 1
+            return super().__getitem__(shard)
+
+    def level(placing, original=_Placing.level):
+        placing.replicas = Replicas(placing.replicas)
+        original(placing)
+
+    nodes = [NodeInfo(number, f"n{number}", f"z{number % 3}") for number in range(1, 7)]
+    names = [f"shard/{number}" for number in range(128)]
+    before = assign(names, nodes[:3], FACTOR)
+    monkeypatch.setattr(_Placing, "level", level)
+    assign(names, nodes, FACTOR, before)
+    assert 0 < looks.total() < len(names) ** 2 // 2
