@@ -1,6 +1,7 @@
 """The shard map: which slots belong to each shard, and which nodes hold its replicas."""
 
 from collections.abc import Collection, Sequence
+from functools import lru_cache
 
 import msgspec
 
@@ -78,10 +79,9 @@ class ShardMap(msgspec.Struct, frozen=True):
         Nodes that are not listed lose their replicas. Returns the map itself if nothing needs to change.
         `avoid_full` explains `full` and `away`.
         """
-        names = [shard_name(shard.id) for shard in self.shards]
         previous = [shard.replicas for shard in self.shards]
-        replicas = assign(names, nodes, replication_factor, previous)
-        replicas = avoid_full(previous, replicas, nodes, full, away)
+        balanced = _balanced(self.shards, tuple(nodes), replication_factor)
+        replicas = avoid_full(previous, balanced, nodes, full, away)
         if replicas == previous:
             return self
         shards = tuple(
@@ -102,6 +102,16 @@ class ShardMap(msgspec.Struct, frozen=True):
             shards.append(ShardRange(new_id, at, shard.slot_high, shard.replicas))
         invariant(len(shards) > len(self.shards), "the shard to split exists", id=shard_id)
         return ShardMap.of(tuple(shards), self.epoch + 1)
+
+
+@lru_cache(maxsize=4)
+def _balanced(
+    shards: tuple[ShardRange, ...], nodes: tuple[NodeInfo, ...], replication_factor: int
+) -> tuple[tuple[NodeId, ...], ...]:
+    """The replicas that the shards should have on `nodes`. This can take seconds, and the rebalancer asks
+    again and again until its job has begun. So does a command that waits for the job."""
+    names = [shard_name(shard.id) for shard in shards]
+    return tuple(assign(names, nodes, replication_factor, [shard.replicas for shard in shards]))
 
 
 def shard_name(shard: ShardId) -> str:

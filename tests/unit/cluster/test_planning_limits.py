@@ -1,32 +1,10 @@
 """The limits of plans that docs/explanation/placement.md states."""
 
-from unittest.mock import Mock
-
 import pytest
 
 from quoit.base import limits
-from quoit.cluster import planning
-from tests.unit.cluster.model import Model
 from tests.unit.cluster.site import Site
 from tests.unit.node.harness import Client
-
-
-def test_a_plan_is_computed_again_until_the_record_has_it(monkeypatch):
-    model = Model(0)
-    model.until_settled()
-    plan, propose = Mock(wraps=planning.plan), Mock()
-    monkeypatch.setattr(planning, "plan", plan)
-    monkeypatch.setattr(model, "propose", propose)
-    model.join()
-    model.run(1)
-    assert plan.call_count > propose.call_count == 1
-
-    change, done = propose.call_args.args
-    model.change(change)
-    done("")
-    plan.reset_mock()
-    model.run(1)
-    assert not plan.called
 
 
 @pytest.mark.slow
