@@ -7,8 +7,9 @@ import pytest
 
 from quoit.base.slots import META_SHARD
 from quoit.cluster.changes import BeginMerge, BeginSplit, EndMerge, Refused
-from quoit.cluster.messages import Load, NodeReport, ShardReport
+from quoit.cluster.messages import Load, NodeReport, OperationRequest, ShardReport
 from quoit.cluster.reports import middle
+from quoit.cluster.splits import SplitRequest
 from quoit.quorum.members import Members
 from tests.seeds import seeds
 from tests.unit.cluster.model import SIZE, Model
@@ -453,3 +454,20 @@ def test_a_merged_shard_does_not_keep_a_decommissioned_node():
     model.decommission(node)
     model.until_settled()
     assert model.state.has_ended(1) and model.state.node(node).state == "removed"
+
+
+@pytest.mark.parametrize("factor", [3, 5])
+def test_the_model_notices_a_voter_that_leaves_without_a_replacement(factor):
+    model = Model(0, nodes=4, factor=factor)
+    shard = model.shards[0]
+    model.asked(shard.leader, OperationRequest("remove-replica", 0, shard.members.voters[-1], 0))
+    with pytest.raises(AssertionError, match="remove-replica"):
+        model.advance(shard)
+
+
+def test_the_model_gives_a_new_half_a_leader_that_runs():
+    model = Model(0, nodes=3, shards=1)
+    model.kill(3)
+    for child in range(1, 11):
+        model.split(model.shards[0], SplitRequest(0, child, 0, 0))
+        assert model.shards[child].leader != 3
