@@ -144,12 +144,8 @@ def create(
     def run() -> None:
         with closing(_connect(url, json)) as client:
             source = Source(client, wait, None if json else say)
-            try:
+            with _bad_options(json):
                 source.record()  # A wrong address should not leave an empty directory behind.
-            except TypeError as error:
-                # redis-py refuses an option only when it connects.
-                hint = "check the options of the address; those for TLS need rediss://"
-                fail(shared.USAGE, "USAGE", f"cannot connect: {error}", hint, as_json=json)
             # If the directory vanishes later, its disk is probably not mounted.
             archive = Archive(open_place(place, create=is_first), key)
             try:
@@ -319,7 +315,18 @@ def _connect(url: str, as_json: bool) -> redis.Redis | AnyNode:
         fail(shared.NOT_FOUND, "NO_SUCH_STORE", why_no_store(store.name), as_json=as_json)
     if store.kind == NODES:
         return AnyNode(url)
-    return quoit.connect(for_commands(url), socket_timeout=_ANSWER_S)
+    with _bad_options(as_json):
+        return quoit.connect(for_commands(url), socket_timeout=_ANSWER_S)
+
+
+@contextmanager
+def _bad_options(as_json: bool) -> Iterator[None]:
+    """End the command if redis-py refuses an option of the address. It checks some only when it connects."""
+    try:
+        yield
+    except (TypeError, ValueError) as error:
+        hint = "check the options of the address; those for TLS need rediss://"
+        fail(shared.USAGE, "USAGE", f"cannot connect: {error}", hint, as_json=as_json)
 
 
 @contextmanager
