@@ -346,7 +346,7 @@ def test_a_restore_without_room_for_its_first_flush_says_so(tmp_path, backup, mo
 
 
 @pytest.mark.parametrize("option", ["colour=red", "max_connections=-1"])
-def test_a_backup_reports_an_option_that_redis_py_refuses(tmp_path, option):
+def test_a_backup_reports_an_option_that_redis_py_refuses(tmp_path, backup, option):
     report = backup("create", tmp_path / "backups", "--url", f"memory:?{option}")[1]
     assert report["code"] == "USAGE"
     assert not (tmp_path / "backups").exists()
