@@ -24,6 +24,7 @@ from quoit.node.service import Service, reader
 from quoit.node.services.participant import run_step
 from quoit.node.shards import Shards
 from quoit.quorum.agreement import GIVE, SPLIT, TAKE
+from quoit.quorum.members import quorums
 from quoit.shard.intents import LEND, Id, Lend
 from quoit.shard.merging import Take, encode_take, estate
 from quoit.shard.replica import Replica
@@ -47,7 +48,7 @@ _OFFER_US = 50_000
 _OFFER_BYTES_PER_US = 10
 """Large offers are repeated less often, because the taker may be busy for seconds."""
 _FLUSH_US = 3_000_000
-"""How long to wait for the members' flushes."""
+"""How long to wait for the members' flushes, unless they lack room."""
 
 COUNTING, FLUSHING, LOCKING, PROPOSED = range(4)
 
@@ -87,6 +88,7 @@ class Running(msgspec.Struct):
     term      the term in which this node leads the shard
     since_us  when the phase began; counting does not end before this time
     unflushed members that still flush their engines
+    lacks_room  whether the split waits for them beyond the usual time, because their disks are full
     lock      the request for the shard's lock
     is_locked  whether that request was granted, and everything that ran before it is applied
     lock_us   how long the current or next attempt to lock the shard may take
@@ -101,6 +103,7 @@ class Running(msgspec.Struct):
     take: Take | None = None
     phase: int = COUNTING
     unflushed: set[int] = msgspec.field(default_factory=set)
+    lacks_room: bool = False
     lock: Id = (0, 0, 0)
     is_locked: bool = False
     lock_us: int = _LOCK_US
@@ -234,8 +237,11 @@ class Splitting(Service):
 
     @property
     def in_a_hurry(self) -> bool:
-        """Each tick counts some keys, or looks whether the next step is possible."""
-        return bool(self.splits or self.counts)
+        """Each tick counts some keys, or looks whether the next step is possible. A wait for room can take
+        days, so it does not count."""
+        if not self.splits:
+            return bool(self.counts)
+        return bool(self.counts) or not all(one.lacks_room for one in self.splits.values())
 
     def tick(self, now_us: int) -> None:
         if now_us >= self.offer_us:
@@ -263,7 +269,9 @@ class Splitting(Service):
                 if now_us >= split.since_us and self._may_merge(replica, split):
                     self._lock(replica, split, now_us)
             elif split.phase == FLUSHING:
-                if not split.unflushed or now_us >= split.since_us + _FLUSH_US:
+                is_late = now_us >= split.since_us + _FLUSH_US
+                split.lacks_room = is_late and self._lacks_room(replica, split)
+                if not split.unflushed or (is_late and not split.lacks_room):
                     self._lock(replica, split, now_us)
             elif split.phase == LOCKING:
                 self._propose(replica, split, now_us)
@@ -318,6 +326,19 @@ class Splitting(Service):
             self.disk.when_flushed(lambda now_us: split.unflushed.discard(own))
             for peer in others:
                 self.links.send(peer, self.number, FlushRequest(replica.id, split.child))
+
+    def _lacks_room(self, replica: Replica, split: Running) -> bool:
+        """Whether the child would need a voter whose disk is full, and whose flush has not ended. Nobody
+        could then read or delete the child's keys, perhaps until an operator frees some space."""
+        own, voters = self.links.own, replica.core.members.voters
+        there = [one for one in voters if one == own or one in self.links.connected]
+        stuck = sum(
+            not self.disk.space.has_room if one == own else one in self.shards.full
+            for one in there
+            if one in split.unflushed
+        )
+        needed = quorums(self.shards.config.quorum, len(voters)).write
+        return stuck > 0 and len(there) - stuck < needed
 
     def _may_merge(self, replica: Replica, split: Running) -> bool:
         take = split.take

@@ -1,0 +1,78 @@
+"""The new half of a split serves only after a flush, so a split waits while full disks prevent that."""
+
+import pytest
+
+from tests.unit.node.harness import Client, Cluster
+from tests.unit.node.test_full_disk import fill
+from tests.unit.node.test_splitting import HALF, OK
+
+ONE = b"$1\r\n1\r\n"
+
+
+def split_beside(cluster, full, still):
+    """Begin a split while the disks of some nodes are full, and the flushes of some do not end. The key `a`
+    belongs to the new half."""
+    client = Client(cluster, cluster.leader())
+    assert client.ask("SET", "a", "1") == OK
+    cluster.still.update(still)
+    if full:
+        fill(cluster, *full)
+    cluster.pass_ms(500)
+    assert cluster.members[cluster.leader()].splitting.begin(0, HALF, 1, 0) == ""
+    cluster.pass_ms(4_000, 20)
+    return client
+
+
+def epochs(cluster):
+    return {node.replicas[0].state.epoch for node in cluster.nodes.values()}
+
+
+@pytest.mark.parametrize(
+    ("settings", "full", "away"),
+    [
+        ({"size": 1}, [1], []),
+        ({}, [2, 3], []),
+        ({}, [2], [3]),
+        ({"consensus": "paxos", "quorum": "all"}, [3], []),
+    ],
+)
+def test_a_split_waits_until_a_quorum_has_room_to_flush(settings, full, away):
+    cluster = Cluster(**settings)
+    for number in away:
+        cluster.stop(number)
+    cluster.pass_ms(1_000)
+    client = split_beside(cluster, full, full)
+    assert client.ask("GET", "a") == ONE
+    assert client.ask("DEL", "a") == b":1\r\n"
+    assert epochs(cluster) == {0}
+    assert not cluster.members[cluster.leader()].splitting.in_a_hurry
+    cluster.still.clear()
+    cluster.pass_ms(1_000)
+    assert epochs(cluster) == {1}
+    assert client.ask("EXISTS", "a") == b":0\r\n"
+
+
+@pytest.mark.parametrize(("full", "still"), [([3], [3]), ([1, 2, 3], []), ([], [2, 3])])
+def test_a_split_waits_for_no_other_full_or_slow_disks(full, still):
+    cluster = Cluster()
+    split_beside(cluster, full, still)
+    assert epochs(cluster) == {1}
+
+
+def test_the_new_half_waits_if_the_disk_fills_after_the_first_flush():
+    cluster = Cluster(1)
+    client = Client(cluster, 1)
+    client.ask("SET", "a", "1")
+    cluster.members[1].splitting.begin(0, HALF, 1, 0)
+    cluster.held.add(1)
+    cluster.pass_ms(100)
+    cluster.still.add(1)
+    fill(cluster)
+    cluster.held.clear()
+    cluster.pass_ms(100)
+    ticket = client.send("GET", "a")
+    cluster.pass_ms(6_000, 50)
+    assert client.replies[ticket].startswith(b"-CLUSTERDOWN")
+    cluster.still.clear()
+    cluster.pass_ms(1_000)
+    assert client.ask("GET", "a") == ONE
