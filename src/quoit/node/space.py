@@ -146,6 +146,16 @@ class Space:
         kept = 0 if self.has_room else self.log.scarce_bytes // 2
         return min(max(0, left - kept) // 4, limits.ENTRY_BYTES_MAX // 2)
 
+    def fits_merge(self, size: int) -> bool:
+        """Whether a replica may propose an entry of this size with the data of its neighbour. Nobody serves
+        these meanwhile, so the largest such entry must fit into the smallest spare segment of a disk that has
+        room. It still takes a smaller share than followers accept, and leaves the room for COMMITs."""
+        if size <= self.entry_bytes_max(ends=False):
+            return True
+        left = self._unclaimed
+        rest = left - size - min(size, self._growth)
+        return self.has_room and size <= left * 2 // 3 and rest >= _END_SHARE * self._owed
+
     @property
     def history_bytes_max(self) -> int:
         """How much room the history may take."""

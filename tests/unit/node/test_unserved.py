@@ -173,7 +173,7 @@ def test_a_split_that_waits_for_a_flush_is_not_reported(said):
 def test_a_merge_that_waits_for_room_is_not_reported(said, monkeypatch):
     cluster = Cluster(1)
     split(cluster)
-    monkeypatch.setattr(Space, "entry_bytes_max", lambda space, ends: 0)
+    monkeypatch.setattr(Space, "fits_merge", lambda space, size: False)
     cluster.members[1].splitting.give(1, 0, 1)
     cluster.pass_ms(8_000, 100)
     assert cluster.nodes[1].replicas[1].state.given

@@ -230,7 +230,7 @@ class Splitting(Service):
         if replica.state.slot_high + 1 != offer.take.slot_low:
             return
         # On a full disk, the entry would take the room that is left for deletions, or stop the node.
-        if len(encode_take(offer.take)) <= self.disk.space.entry_bytes_max(ends=False):
+        if self.disk.space.fits_merge(len(encode_take(offer.take))):
             self.splits[offer.taker] = Running(
                 0, 0, replica.state.epoch, replica.core.term, 0, TAKE, offer.take
             )
@@ -416,7 +416,9 @@ class Splitting(Service):
         """The data of the entry, or None if it cannot be made now."""
         state, census = replica.state, replica.census
         if split.kind == TAKE and split.take is not None:
-            return encode_take(retimed(split.take, replica.now_ms(), self.clock.wall_ms()))
+            data = encode_take(retimed(split.take, replica.now_ms(), self.clock.wall_ms()))
+            # Another merge may have taken the room since the offer came.
+            return data if self.disk.space.fits_merge(len(data)) else None
         if split.kind == GIVE:
             return b"%d" % split.child if self._estate(replica) is not None else None
         if census is None:
