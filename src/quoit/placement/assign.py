@@ -19,6 +19,9 @@ __all__ = ["assign"]
 
 Replicas = tuple[NodeId, ...]
 
+_FEW_SHARDS = 16
+"""If a node has no more shards than this, trying them all is quicker than ruling out other nodes first."""
+
 
 def assign(
     names: Sequence[str],
@@ -54,13 +57,13 @@ class _Placing:
     held      node -> its shards; Invariant: consistent with `replicas`
     fresh     node -> its new shards, which can move on without an additional copy
     vacated   node -> shards that it held before but does not hold now, which can move back without a copy
-    fills_zones  whether each shard needs all that each zone may hold, so that no replica can change its zone
+    filled    zone -> the shards of which it may hold no further replica
     """
 
     __slots__ = (
         "before",
         "factor",
-        "fills_zones",
+        "filled",
         "fresh",
         "held",
         "members",
@@ -84,7 +87,7 @@ class _Placing:
             self.members[zone].add(node)
         self.before = before
         self.factor = factor
-        self.fills_zones = sum(shares.zone_max.values()) == factor
+        self.filled: dict[str, set[int]] = {zone: set() for zone in shares.zone_max}
         self.replicas: list[list[NodeId]] = [[] for _ in orders]
         self.held: dict[NodeId, dict[int, None]] = {node: {} for node in shares.zone_of}
         self.fresh: dict[NodeId, dict[int, None]] = {node: {} for node in shares.zone_of}
@@ -167,10 +170,13 @@ class _Placing:
         zone_of, members = self.shares.zone_of, self.members
         zone = zone_of[source]
         crossing = {shard for shard, a, b in chain if zone_of[a] != zone_of[b]}
-        if self.fills_zones:
-            among = among & members[zone]  # Otherwise the loops would try every shard in vain.
+        may_return = free
+        if len(self.held[source]) > _FEW_SHARDS:
+            # Otherwise the loops would try every shard in vain.
+            among = among - self._closed(source)
+            may_return = free and any(map(self.vacated.get, among))
         left = set(among)
-        if free:
+        if may_return:
             for shard in self.held[source]:
                 for node in self.before[shard]:
                     if node in left and shard in self.vacated[node]:
@@ -193,6 +199,21 @@ class _Placing:
                     kept |= left & members[one]
             left = kept
         return among - left
+
+    def _closed(self, source: NodeId) -> set[NodeId]:
+        """The nodes that hold all shards of `source`, and those of other zones that have room for none of
+        them. The replicas of any one of these shards lead to all such nodes."""
+        held, zone_of = self.held[source].keys(), self.shares.zone_of
+        closed: set[NodeId] = set()
+        for node in self.replicas[next(iter(held))]:
+            zone = zone_of[node]
+            if node == source or node in closed:
+                continue
+            if zone != zone_of[source] and held <= self.filled[zone]:
+                closed |= self.members[zone]
+            elif held <= self.held[node].keys():
+                closed.add(node)
+        return closed
 
     def _handover(self, source: NodeId, target: NodeId, chain: Chain, free: bool) -> int | None:
         """The best shard to hand over, or None. Prefers shards that the source does not lead, and then
@@ -222,18 +243,20 @@ class _Placing:
 
     def _fits(self, shard: int, node: NodeId) -> bool:
         """Whether the rules for nodes and zones allow another replica of the shard on this node."""
-        zone_of = self.shares.zone_of
-        zone = zone_of[node]
-        taken = 0
-        for other in self.replicas[shard]:
-            if other == node:
-                return False
-            taken += zone_of[other] == zone
-        return taken < self.shares.zone_max[zone]
+        return shard not in self.held[node] and shard not in self.filled[self.shares.zone_of[node]]
+
+    def _count_zone(self, shard: int, node: NodeId) -> None:
+        """Update `filled` after the node has got or lost the shard."""
+        zone = self.shares.zone_of[node]
+        if len(self.members[zone].intersection(self.replicas[shard])) < self.shares.zone_max[zone]:
+            self.filled[zone].discard(shard)
+        else:
+            self.filled[zone].add(shard)
 
     def _add(self, shard: int, node: NodeId) -> None:
         self.replicas[shard].append(node)
         self.held[node][shard] = None
+        self._count_zone(shard, node)
         if node in self.before[shard]:
             self.vacated[node].pop(shard, None)
         else:
@@ -242,6 +265,7 @@ class _Placing:
     def _remove(self, shard: int, node: NodeId) -> None:
         self.replicas[shard].remove(node)
         del self.held[node][shard]
+        self._count_zone(shard, node)
         if node in self.before[shard]:
             self.vacated[node][shard] = None
         else:

@@ -82,7 +82,10 @@ def test_a_cluster_keeps_its_placement_over_versions():
     ]  # fmt: skip
 
 
-def test_the_search_for_moves_does_not_try_every_shard_for_a_full_zone(monkeypatch):
+@pytest.mark.parametrize(
+    ("zones", "factor"), [("abcabc", 3), ("abcabcabcd", 3), ("aabaabaab", 3), ("abcababcab", 5)]
+)
+def test_the_search_for_moves_does_not_try_every_shard_for_a_full_zone(monkeypatch, zones, factor):
     """That took most of the time in which a large plan holds up the record's leader."""
     looks = Counter()
 
@@ -95,9 +98,9 @@ def test_the_search_for_moves_does_not_try_every_shard_for_a_full_zone(monkeypat
         placing.replicas = Replicas(placing.replicas)
         original(placing)
 
-    nodes = [NodeInfo(number, f"n{number}", f"z{number % 3}") for number in range(1, 7)]
-    names = [f"shard/{number}" for number in range(128)]
-    before = assign(names, nodes[:3], FACTOR)
+    nodes = [NodeInfo(number, f"n{number}", zone) for number, zone in enumerate(zones, 1)]
+    names = [f"shard/{number}" for number in range(256)]
+    before = assign(names, nodes[:factor], factor)
     monkeypatch.setattr(_Placing, "level", level)
-    assign(names, nodes, FACTOR, before)
+    assign(names, nodes, factor, before)
     assert 0 < looks.total() < len(names) ** 2 // 2
