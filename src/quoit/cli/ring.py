@@ -1,12 +1,15 @@
 """`quoit ring` shows where replicas should be and what moving them would cost, moves them, and undoes it."""
 
+import sys
+from collections.abc import Callable
+from contextlib import suppress
 from pathlib import Path
 from typing import Annotated, Any
 
 import typer
 
 from quoit.base.words import count
-from quoit.cli.admin_client import download
+from quoit.cli.admin_client import AdminError, ask, download
 from quoit.cli.cluster_client import DEFAULT, Admin, AsJson, ask_cluster, size
 from quoit.cli.columns import aligned
 from quoit.cli.job import Wait, follow
@@ -113,11 +116,37 @@ def revert(
     json: AsJson = False,
 ) -> None:
     """Undo a job: move the replicas back to where they were before it."""
-    _begin(admin, "/v1/ring/revert", {"job": job}, wait, json)
+    _begin(admin, "/v1/ring/revert", {"job": job}, wait, json, by=_ask_for_revert)
 
 
-def _begin(admin: str, path: str, body: dict[str, Any], wait: bool, as_json: bool) -> None:
-    number = ask_cluster(admin, path, body, as_json=as_json)["job"]
+def _ask_for_revert(admin: str, path: str, body: Any, timeout_s: float) -> Any:
+    """Like `ask`, but warn if the next plan would drop replicas that the revert restores. Only the node that
+    has begun the job is sure to know its placement already."""
+    begun = ask(admin, path, body, timeout_s)
+    # The job has begun, so these requests must neither fail the command nor have it repeated.
+    with suppress(AdminError, OSError, ValueError):
+        shards = ask(admin, "/v1/ring", None, timeout_s)["shards"]
+        copies = max(len(shard["replicas"]) for shard in shards)
+        factor = ask(admin, "/v1/settings", None, timeout_s)["replication_factor"]
+        if copies > factor:
+            print(
+                f"quoit: warning: shards get up to {copies} replicas again, but replication_factor stays "
+                f"{factor}, so the next plan drops the extra ones; to keep them, raise it with: "
+                "quoit settings replication_factor NUMBER",
+                file=sys.stderr,
+            )
+    return begun
+
+
+def _begin(
+    admin: str,
+    path: str,
+    body: dict[str, Any],
+    wait: bool,
+    as_json: bool,
+    by: Callable[..., Any] = ask,
+) -> None:
+    number = ask_cluster(admin, path, body, as_json=as_json, by=by)["job"]
     if not number:
         if as_json:
             print_json("Job", None)

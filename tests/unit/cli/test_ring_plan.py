@@ -4,6 +4,8 @@ from collections.abc import Callable, Iterator
 
 import pytest
 
+from quoit.cli import ring
+from quoit.cli.admin_client import AdminError, ask
 from quoit.cli.main import dispatch
 from quoit.cluster.changes import Join
 from quoit.cluster.state import NodeRecord
@@ -76,3 +78,38 @@ def test_the_ring_is_shown_while_the_only_node_is_being_decommissioned(
     quoit("node decommission n1 --no-wait", "job cancel", "node remove n5")
     name, _, _, share, replicas, *_ = quoit("ring show").splitlines()[1].split()
     assert (name, share, replicas) == ("n1", "0.0", "2")
+
+
+def revert(served: Served, capsys: pytest.CaptureFixture[str], *flags: str) -> str:
+    """Revert through a node that does not lead, and return what the command writes to stderr."""
+    assert dispatch(["ring", "revert", *flags, "--admin", served.admins[5]]) == 0
+    return capsys.readouterr().err
+
+
+@pytest.mark.parametrize("flag", ["--wait", "--no-wait", "--json"])
+def test_a_revert_warns_that_a_lower_factor_stays(
+    served: Served, quoit: Quoit, capsys: pytest.CaptureFixture[str], flag: str
+) -> None:
+    quoit("settings replication_factor 1", "ring apply")
+    assert "3 replicas again, but replication_factor stays 1" in revert(served, capsys, flag)
+    assert quoit("job wait", "ring plan").count("remove the replica") == 4
+
+
+def test_an_ordinary_revert_does_not_warn(
+    served: Served, quoit: Quoit, capsys: pytest.CaptureFixture[str]
+) -> None:
+    quoit("ring apply")
+    assert "warning" not in revert(served, capsys)
+
+
+@pytest.mark.parametrize("error", [ConnectionRefusedError(), AdminError(503, {})])
+def test_a_revert_is_not_repeated_if_the_check_of_the_factor_fails(
+    quoit: Quoit, monkeypatch: pytest.MonkeyPatch, error: Exception
+) -> None:
+    def only_post(admin: str, path: str, body: object = None, timeout_s: float = 2.0) -> object:
+        if body is None:
+            raise error
+        return ask(admin, path, body, timeout_s)
+
+    monkeypatch.setattr(ring, "ask", only_post)
+    assert quoit("ring apply", "ring revert", "job ls").count("revert") == 1
