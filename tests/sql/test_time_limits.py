@@ -38,7 +38,10 @@ def expire(monkeypatch: pytest.MonkeyPatch) -> Iterator[Expire]:
     signal.signal(signal.SIGUSR1, before)
 
 
-@pytest.mark.parametrize("sql", ["commit", "release a", "rollback to a", "delete from t"])
+@pytest.mark.parametrize(
+    "sql",
+    ["commit", "release a", "rollback to a", "delete from t", "with c as (select 1) delete from t"],
+)
 def test_a_time_limit_does_not_separate_a_row_from_its_task(
     con: quoit.sql.Connection, db: redis.Redis, process: Connect, expire: Expire, sql: str
 ) -> None:
@@ -52,10 +55,22 @@ def test_a_time_limit_does_not_separate_a_row_from_its_task(
     assert (column(process()), db.llen("{shop}mails")) == ([], 0)
 
 
+@pytest.mark.parametrize(
+    "sql", ["select x from t", "with c as (select x from t) select * from c", "values (1)"]
+)
 def test_a_transaction_outlasts_such_an_error_in_a_select(
-    con: quoit.sql.Connection, process: Connect, expire: Expire
+    con: quoit.sql.Connection, process: Connect, expire: Expire, sql: str
 ) -> None:
     with con:
         con.execute("insert into t values (1)")
-        expire(con, "select x from t")
+        expire(con, sql)
     assert column(process()) == [1]
+
+
+def test_a_time_limit_in_a_write_does_not_hold_up_other_writers(
+    con: quoit.sql.Connection, process: Connect, expire: Expire
+) -> None:
+    con.isolation_level = None
+    expire(con, "insert into t values (1)")
+    process(timeout=0).execute("insert into t values (2)")
+    assert column(con) == [2]

@@ -73,6 +73,7 @@ class Session:
     """One connection of SQLite. Its methods raise the exceptions of sqlite3, and OutcomeUnknown.
 
     has_run      the latest statement has got as far as running
+    _is_query    that statement is a SELECT in any form, or a WITH that has not run yet
     _turn        see `turn`
     _mutex       is held during a call
     _snapshot    what SQLite sees, or None between transactions
@@ -89,7 +90,7 @@ class Session:
     def __init__(self, shared: Shared, timeout_s: float, cached_statements: int) -> None:
         self.shared = shared
         self.timeout_s = timeout_s
-        self.has_run = False
+        self.has_run = self._is_query = False
         self._file = File()
         self.sqlite = open_sqlite(self._file, cached_statements)
         self.counters = Counters(self.sqlite)
@@ -209,6 +210,7 @@ class Session:
 
     def _execute(self, sql: str, word: str, bindings: Any) -> Result:
         self._interrupted = False
+        self._is_query = word in ("SELECT", "VALUES", "WITH")
         is_rollback = word == "ROLLBACK" and "TO" not in map(str.upper, text.words(sql))
         if self._failure is not None:
             if not is_rollback:
@@ -287,8 +289,10 @@ class Session:
                 if isinstance(error, CollationError) and word != "SELECT":
                     # The statement may have changed the wrong rows, or damaged an index.
                     raise
-                if word != "SELECT" and not isinstance(error, apsw.Error) and is_own(error):
+                if not (self._is_query or isinstance(error, apsw.Error)) and is_own(error):
                     # A time limit has raised it. SQLite may have completed the statement, even a COMMIT.
+                    # If it has not run, the program may have given up on a store that does not answer.
+                    self._abort(give_back=self.has_run)
                     raise
                 if not (file.denied and isinstance(error, apsw.BusyError)):
                     return error_for(error) if isinstance(error, apsw.Error) else error
@@ -307,6 +311,8 @@ class Session:
                 raise _error("interrupted", apsw.SQLITE_INTERRUPT)
             # Not `get_description`, which would return the same again later.
             columns = [one[:2] for one in cursor.description]
+            if word == "WITH":
+                self._is_query = cursor.is_readonly
             statement, self.has_run = first, True
             return len(first) == len(sql)
 
