@@ -9,6 +9,7 @@ import quoit
 from quoit.copying import copier, guarding
 from quoit.copying.errors import Unreachable
 from quoit.copying.store import Store
+from quoit.copying.writing import scratch_prefix
 from tests.compare.real import FAR_S
 from tests.real.nodes import sure, until
 from tests.real.test_copy import (  # noqa: F401  (fixtures)
@@ -558,3 +559,17 @@ def test_the_advice_for_a_database_that_the_other_side_lacks_works(unusual, old,
     assert copy(far, f"{new.url}&db=0") == 0
     assert new.call("GET", "key") == b"far"
     assert copy(unusual.url, old.url, "--keys", "other:*") == 0
+
+
+@pytest.mark.parametrize("pattern", ["*", "key"])
+def test_a_pattern_that_matches_in_such_a_database_gets_that_advice(unusual, old, capsys, pattern):
+    unusual.all([("SET", key, "far") for key in ("key", *range(3000))], 20)
+    assert copy(unusual.url, old.url, "--keys", pattern) == 2
+    assert "another number in the target's address" in capsys.readouterr().err
+
+
+def test_a_redis_needs_no_database_for_keys_that_are_not_copied(unusual, old):
+    unusual.play("DEBUG SET-ACTIVE-EXPIRE 0 | SET key near | SELECT 20 | SET gone far PX 1")
+    unusual.all([("DEBUG", "SLEEP", 0.01), ("SET", scratch_prefix("0" * 32), "")], 21)
+    assert copy(unusual.url, old.url) == 0
+    assert old.call("GET", "key") == b"near"

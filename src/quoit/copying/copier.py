@@ -22,7 +22,7 @@ from quoit.copying.value import Value, agree, digest, fingerprint
 from quoit.copying.writing import is_scratch, scratch_prefix, write
 from quoit.data.glob import Glob
 
-__all__ = ["CONFLICT", "Copier", "Options", "Tally", "announcing_waits", "patiently"]
+__all__ = ["CONFLICT", "Copier", "Options", "Tally", "announcing_waits", "patiently", "scan"]
 
 CONFLICT = "the target has another value"
 
@@ -113,6 +113,14 @@ def announcing_waits(say: Callable[[str], None]) -> Iterator[None]:
         _say_wait.reset(token)
 
 
+def scan(store: Store, db: int) -> Iterator[list[bytes]]:
+    """All keys, in batches. The caller matches them, so that it knows the progress and finds scratch keys."""
+    cursor = None
+    while cursor != b"0":
+        cursor, keys = patiently(partial(store.call, db, "SCAN", cursor or 0, "COUNT", 1000))
+        yield keys
+
+
 class Copier:
     """The steps of one copy. Databases have the numbers that they have in the source.
 
@@ -142,13 +150,13 @@ class Copier:
         total, seen = sum(sizes.values()), 0
         self.libraries(tally)
         for db in sizes:
-            for keys in self._scan(self._source, db):
+            for keys in scan(self._source, db):
                 self.keys(db, [key for key in keys if self.wants(db, key)], tally)
                 seen += len(keys)
                 yield min(seen / total, 1.0)
         for there in patiently(partial(self._sizes, self._target)):
             db = self._only[0] if self._only else there
-            for keys in self._scan(self._target, there):
+            for keys in scan(self._target, there):
                 self._sweep(db, keys, tally)
                 yield 1.0
         # Contracts would refuse older keys, and repeat effects that the source's keys have already.
@@ -205,13 +213,6 @@ class Copier:
             return store.sizes()
         db = self._only[store is self._target]
         return {db: size} if (size := store.call(db, "DBSIZE")) else {}
-
-    def _scan(self, store: Store, db: int) -> Iterator[list[bytes]]:
-        # The keys are matched here, so that the progress is known and scratch keys are found.
-        cursor = None
-        while cursor != b"0":
-            cursor, keys = patiently(partial(store.call, db, "SCAN", cursor or 0, "COUNT", 1000))
-            yield keys
 
     def _sweep(self, db: int, keys: list[bytes], tally: Tally) -> None:
         """The step for those of the target's keys that the source lacks."""

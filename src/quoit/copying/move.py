@@ -10,13 +10,13 @@ from typing import Protocol
 
 from quoit.base.limits import COPY_CHANGED_KEYS_MAX
 from quoit.copying.changes import Changes
-from quoit.copying.copier import CONFLICT, Copier, Options, Tally, patiently
+from quoit.copying.copier import CONFLICT, Copier, Options, Tally, patiently, scan
 from quoit.copying.errors import Denied, Refused, Unreachable, Unsuitable
 from quoit.copying.ledger import Ledger
 from quoit.copying.notifications import SETTING, Notifications, restore_setting
 from quoit.copying.replication import Replication
 from quoit.copying.store import Store
-from quoit.copying.writing import scratch_prefix
+from quoit.copying.writing import is_scratch, scratch_prefix
 from quoit.data.glob import Glob
 
 __all__ = ["Operator", "move"]
@@ -160,15 +160,22 @@ def _check_databases(source: Store, target: Store, pattern: bytes | None) -> Non
                 f"{store.name} has no database {other.db}; nothing was copied. Name another number in "
                 f"the {store.role}'s address"
             )
-    # A pattern may match nothing in the databases that a Redis lacks.
-    if source.db is None and target.db is None and (target.is_quoit or pattern is None):
+    if source.db is None and target.db is None:
         for db in source.sizes():
-            if not target.has_database(db):
+            if not target.has_database(db) and (target.is_quoit or _has_keys(source, db, pattern)):
                 raise Unsuitable(
                     f"the source has keys in database {db}, which the target lacks; copy one database "
                     f"at a time, as in {source.name}{'?db=' if source.directory else '/'}{db}, and give "
                     "this one another number in the target's address"
                 )
+
+
+def _has_keys(source: Store, db: int, pattern: bytes | None) -> bool:
+    """Whether the database has keys to copy. Its size also counts expired and temporary ones."""
+    glob = Glob(b"*" if pattern is None else pattern)
+    return any(
+        glob.matches(key) and not is_scratch(key) for keys in scan(source, db) for key in keys
+    )
 
 
 def _check_rights(source: Store, pattern: bytes | None) -> None:
