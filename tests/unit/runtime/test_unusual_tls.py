@@ -52,11 +52,12 @@ def test_a_server_name_that_is_not_ascii_leaves_no_traceback(tmp_path, monkeypat
     server = context_for(tmp_path, *company(5)).wrap_bio(wire, ssl.MemoryBIO(), server_side=True)
     with pytest.raises(ssl.SSLError):
         server.do_handshake()
-    assert not reported
+    # The garbage collector may report what earlier tests have left behind.
+    assert UnicodeDecodeError not in reported
 
     class Faulty:
         def __del__(self):
             b"\xff".decode()
 
     Faulty()
-    assert reported == [UnicodeDecodeError]
+    assert UnicodeDecodeError in reported
