@@ -1,11 +1,11 @@
 """The pages of a database that a process knows, and snapshots of them for its transactions."""
 
-import threading
 import weakref
 from collections import OrderedDict
 from collections.abc import Mapping
 
 from quoit.client.signals import uninterrupted
+from quoit.client.sql.locks import reentrant_lock
 from quoit.client.sql.remote import PAGE, News, Remote, pages_in
 
 __all__ = ["CACHE_MB", "Cache", "Conflict", "Snapshot"]
@@ -53,7 +53,7 @@ class Cache:
         self._moves = 0
         self._pages: OrderedDict[int, bytes] = OrderedDict()
         self._snapshots: weakref.WeakSet[Snapshot] = weakref.WeakSet()
-        self._lock = threading.RLock()
+        self._lock = reentrant_lock()
 
     def __len__(self) -> int:
         return len(self._pages)

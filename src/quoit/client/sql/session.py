@@ -9,7 +9,6 @@ statement but ROLLBACK raises an error. Otherwise a second COMMIT would report s
 
 import os
 import sqlite3
-import threading
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager, suppress
 from functools import partial
@@ -25,6 +24,7 @@ from quoit.client.sql import text
 from quoit.client.sql.cache import Conflict, Snapshot
 from quoit.client.sql.counters import Counters
 from quoit.client.sql.file import File, open_sqlite
+from quoit.client.sql.locks import reentrant_lock
 from quoit.client.sql.remote import Task
 from quoit.client.sql.shared import Shared, Writer, unknown
 from quoit.client.sql.tasks import Tasks
@@ -94,8 +94,8 @@ class Session:
         self._file = File()
         self.sqlite = open_sqlite(self._file, cached_statements)
         self.counters = Counters(self.sqlite)
-        self._turn = threading.RLock()
-        self._mutex: Any = threading.RLock()
+        self._turn = reentrant_lock()
+        self._mutex: Any = reentrant_lock()
         self._tasks = Tasks()
         self._snapshot: Snapshot | None = None
         self._writer: Writer | None = None
@@ -465,7 +465,7 @@ class Session:
 
     def _forked(self) -> None:
         """Begin anew in a child process. An open transaction belongs to the parent."""
-        self._turn, self._mutex = threading.RLock(), threading.RLock()
+        self._turn, self._mutex = reentrant_lock(), reentrant_lock()
         self._writer = None
         self._explicit, self._committing = self.in_transaction, False
         self._abort()

@@ -28,6 +28,7 @@ from quoit.client.place import absolute
 from quoit.client.pool import Pool
 from quoit.client.signals import uninterrupted
 from quoit.client.sql.cache import Cache, Conflict, Snapshot
+from quoit.client.sql.locks import reentrant_lock
 from quoit.client.sql.remote import Remote, Task, pages_in
 
 __all__ = ["Shared", "Writer", "shared_for", "unknown"]
@@ -90,7 +91,7 @@ class Shared:
         self._pending: list[Writer] = []
         self._sleepers: list[SimpleQueue[None]] = []
         self._asked_s = 0.0
-        self._lock = threading.RLock()
+        self._lock = reentrant_lock()
 
     def in_child(self) -> "Shared":
         """The same database for a forked process, even if that has another working directory."""

@@ -1,0 +1,84 @@
+"""Python 3.14 runs signal handlers between the `__enter__` of a lock and its `with` block."""
+
+import signal
+import sys
+import time
+from collections.abc import Callable
+from contextlib import suppress
+from typing import Any
+
+import pytest
+
+import quoit.sql
+from quoit.client.sql.locks import _GuardedLock
+
+
+def interrupt(work: Callable[[], object]) -> None:
+    """Repeat `work` while a real signal comes. Its handler spares the finalizers of other tests."""
+    came = []
+
+    def handler(number: int, frame: Any) -> None:
+        came.append(number)
+        if frame.f_code in (work.__code__, _GuardedLock.__enter__.__code__):
+            raise TimeoutError
+
+    before = signal.signal(signal.SIGALRM, handler)
+    try:
+        signal.setitimer(signal.ITIMER_REAL, 0.0002)
+        with suppress(TimeoutError):
+            for _ in range(5000):
+                work()
+        # If another thread has received the signal, Python may notice it only after a pause.
+        for _ in range(1000):
+            if came:
+                break
+            time.sleep(0.001)
+    finally:
+        signal.setitimer(signal.ITIMER_REAL, 0)
+        signal.signal(signal.SIGALRM, before)
+
+
+def test_a_time_limit_leaves_no_lock_of_a_connection_held(con: quoit.sql.Connection) -> None:
+    session = con._open()
+    locks: Any = session._turn, session._mutex, session.shared._lock, session.shared.cache._lock
+
+    def take() -> None:
+        with locks[0], locks[1], locks[2], locks[3]:
+            pass
+
+    for _ in range(200):
+        interrupt(take)
+    assert not any(lock._is_owned() for lock in locks)
+    assert con.execute("select 1").fetchall() == [(1,)]
+
+
+@pytest.mark.skipif(not hasattr(_GuardedLock, "_recursion_count"), reason="Python is too old")
+def test_a_time_limit_leaves_the_lock_to_an_outer_block() -> None:
+    lock = _GuardedLock()
+
+    def take() -> None:
+        with lock:
+            pass
+
+    with lock:
+        for _ in range(200):
+            interrupt(take)
+            assert lock._recursion_count() == 1
+
+
+@pytest.mark.xfail(
+    sys.version_info >= (3, 14), reason="docs/how-to/sql.md states this limit", strict=False
+)
+def test_a_time_limit_does_not_leave_the_lock_of_the_pool_held(db: Any) -> None:
+    lock = db.connection_pool._lock
+
+    def take() -> None:
+        with lock:
+            pass
+
+    for _ in range(200):
+        interrupt(take)
+    is_held = lock._is_owned()
+    while lock._is_owned():
+        lock.release()
+    assert not is_held
