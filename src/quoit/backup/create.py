@@ -21,7 +21,7 @@ from quoit.base.checksum import crc32c
 from quoit.base.limits import SLOTS
 from quoit.data.effects import decode_effects
 from quoit.node.services.history import Head
-from quoit.quorum.agreement import EFFECTS, Entry
+from quoit.quorum.agreement import EFFECTS, GIVE, Entry
 from quoit.shard.merging import Take
 from quoit.shard.replay import Position, steps
 
@@ -172,6 +172,15 @@ def _check_not_replaced(earlier: list[Head], heads: list[Head]) -> None:
         raise BackupError(f"{NO_BACKUP}the store was replaced or set back meanwhile; try again")
 
 
+def _until_end(shard: int, entries: list[Entry]) -> list[Entry]:
+    """The entries until the shard gives its slots away. A mark can follow, whose moment would hide when that
+    was."""
+    for count, entry in enumerate(entries, 1):
+        if entry.kind == GIVE and int(entry.data) != shard:
+            return entries[:count]
+    return entries
+
+
 class _Run:
     """The making of one backup.
 
@@ -301,16 +310,22 @@ class _Run:
 
     def follow_all(self, moment: int) -> None:
         """Copy all logs until they have passed the moment, or as far as they go."""
-        followed: set[int] = set()
-        while waiting := [shard for shard in self.tips if shard not in followed]:
-            for shard in waiting:
-                followed.add(shard)
+        followed: dict[int, int] = {}
+        while waiting := [one for one in self._goals(moment) if one not in followed.items()]:
+            for shard, goal in waiting:
+                followed[shard] = goal
                 try:
-                    self._follow(shard, moment)
+                    self._follow(shard, goal)
                 except Gone:
                     del self.tips[shard]
                 if not self.bases:
                     self.part = max(self.part, len(followed) / (len(self.tips) + len(followed)))
+
+    def _goals(self, moment: int) -> list[tuple[int, int]]:
+        """The arguments of `_follow` for each shard. One that was taken is copied to its end, because the
+        next run would not know when that happened."""
+        taken = {giver for tip in self.tips.values() for giver in tip.position.taken}
+        return [(shard, 0 if shard in taken else moment) for shard in self.tips]
 
     def _follow(self, shard: int, moment: int) -> None:
         """Copy the log until it has passed the moment; with 0, until its present end."""
@@ -325,9 +340,10 @@ class _Run:
                 part = self.source.log(shard, tip.position.index)
                 if None not in (part.before, tip.check) and part.before != tip.check:
                     raise Conflict(OTHER_STORE)
-                self._advance(tip, part.entries)
-                entries += part.entries
-                size += sum(len(entry.data) for entry in part.entries)
+                new = _until_end(shard, part.entries)
+                self._advance(tip, new)
+                entries += new
+                size += sum(len(entry.data) for entry in new)
                 at = self.tips[shard].position
                 if size >= _OBJECT_BYTES:
                     self._put_log(start, entries)
