@@ -37,7 +37,7 @@ class LogPart(msgspec.Struct, frozen=True, array_like=True):
 class Start(msgspec.Struct, frozen=True, array_like=True):
     """The answer to SEEK.
 
-    after   the index for LOG. The effects up to it are not later than `moment`, and the others so far are
+    after   the index for LOG. The effects up to it are not later than `moment`, and later changes of keys are
     moment  the one that was asked for. For 0, the earliest one for which the node has all later entries
     ended   the shards that this one has taken, and that had effects after `moment`. They may name others
     """
@@ -127,7 +127,7 @@ class Past:
             merges = [read(index) for index in history.merges(self.shard, low, high)]
             after = last_until(read, low, high, moment)
             if after >= low:
-                return Start(after, moment, givers_after(merges, moment))
+                return self._start_after(after, moment, merges)
             _, first = first_moment(read, low, high) or (0, 0)
             oldest = first - 1 if first else state.moment
             landmarks = dict(self.disk.compaction.landmarks.get(self.shard, {}))
@@ -137,6 +137,12 @@ class Past:
         indexes = history.merges(self.shard, runs[0].first, runs[-1].last) if runs else []
         search = partial(self._search, old, runs, indexes, live, moment)
         return search if runs else search()
+
+    def _start_after(self, index: int, moment: int, merges: list[Entry]) -> Start:
+        """Marks and changes of receipts can follow the GIVE that ends the shard. A reader has to begin
+        before that entry, or it would ask for more when the log is over."""
+        bounds = [entry.index - 1 for entry in merges if self._ends([entry])]
+        return Start(min([index, *bounds]), moment, givers_after(merges, moment))
 
     def _search(
         self, old: OldReader, runs: list[Run], merges: list[int], live: _Live | None, moment: int
@@ -175,7 +181,7 @@ class Past:
             if not bounds or 0 < moment < min(bounds):
                 return None
             moment = moment or min(bounds)
-        return Start(after, moment, givers_after(merges, moment))
+        return self._start_after(after, moment, merges)
 
 
 def _lacks_nothing(state: ShardState, first: int, merges: list[Entry]) -> bool:
