@@ -60,3 +60,40 @@ def test_a_backslash_inside_a_character_needs_an_escape(quoit_cluster):
     db.set(key, 1)
     for pattern, keys in ("表:*", []), (b"\x95\\\\:*", [key]):
         assert [one.key for one in quoit.changes(db, pattern, block=False)] == keys
+
+
+@pytest.mark.parametrize("name", [None, "books"])
+@pytest.mark.parametrize("is_async", [False, True])
+def test_a_loop_without_blocking_ends_while_similar_keys_keep_changing(
+    quoit_cluster, is_async, name
+):
+    writer, seen = quoit_cluster.client(), []
+    db = (quoit_cluster.async_client if is_async else quoit_cluster.client)(encoding="latin-1")
+    send = db.execute_command
+
+    def send_after_a_write(*words, **options):
+        assert writer.incr("becher:1") < 40
+        return send(*words, **options)
+
+    def add_book(number):
+        writer.mset({f"becher:x{one}": 1 for one in range(450)})
+        writer.set(f"bücher:{number}", number)
+
+    def handle(change):
+        seen.append(change.value)
+        if len(seen) == 1:
+            add_book(2)
+
+    async def main():
+        async for change in changes:
+            handle(change)
+
+    add_book(1)
+    db.execute_command = send_after_a_write
+    changes = quoit.changes(db, "bücher:*", name=name, block=False)
+    if is_async:
+        asyncio.run(main())
+    else:
+        for change in changes:
+            handle(change)
+    assert seen == [b"1", b"2"]

@@ -154,6 +154,8 @@ class Changes:
     """What `changes` returns: an iterator, or an asynchronous one for a client for asyncio.
 
     _filters  if the stream's pattern is too wide, a key must also pass one of these
+    _needs_end  whether a call that has read only refused keys stops at the present ID. The wider stream may
+              never be empty
     _start    where to go on if the store has no offset. FLUSHDB deletes it, so this follows the offset
     _stored   the offset in the store, as far as this consumer knows
     _after    the ID behind which to read; None if the offset has to be read first
@@ -176,6 +178,7 @@ class Changes:
         options = db.connection_pool.connection_kwargs
         number = int(options.get("db") or 0)
         pattern, self._filters = _encode(pattern, options)
+        self._needs_end = bool(self._filters) and not block
         self._stream = b"__keyspace@%d__:%b" % (number, pattern)
         self._key = b"" if name is None else _OFFSETS + name.encode()
         # Unlike `$`, `+` is answered with an ID, so nothing is missed between two reads.
@@ -202,6 +205,7 @@ class Changes:
         return self
 
     def __next__(self) -> Change:
+        read_round, end = None, None
         while True:
             round, after = self._place()
             if self._may_lag:
@@ -211,8 +215,13 @@ class Changes:
             elif not self._entries:
                 was_raw = self._is_raw
                 try:
+                    if self._needs_end and read_round == round:
+                        end = end or uncached(self._db, self._read, "+")
+                        if _has_reached(after, end) and self._place() == (round, after):
+                            raise StopIteration
                     if not self._take((round, after), uncached(self._db, self._read, after)):
                         raise StopIteration
+                    read_round = round
                 except redis.ResponseError as error:
                     self._failed(error, self._read_offset() if self._key else None)
                 except UnicodeDecodeError:
@@ -225,6 +234,7 @@ class Changes:
                 self.commit(found, round, lambda tx: None, ())
 
     async def __anext__(self) -> Change:
+        read_round, end = None, None
         while True:
             round, after = self._place()
             if self._may_lag:
@@ -234,8 +244,13 @@ class Changes:
             elif not self._entries:
                 was_raw = self._is_raw
                 try:
+                    if self._needs_end and read_round == round:
+                        end = end or await self._read("+")
+                        if _has_reached(after, end) and self._place() == (round, after):
+                            raise StopAsyncIteration
                     if not self._take((round, after), await self._read(after)):
                         raise StopAsyncIteration
+                    read_round = round
                 except redis.ResponseError as error:
                     self._failed(error, await self._db.get(self._key) if self._key else None)
                 except UnicodeDecodeError:
@@ -323,9 +338,7 @@ class Changes:
                 return True
             if not reply:
                 return self._block is not None
-            entries = next(iter(reply.values())) if isinstance(reply, dict) else reply[0][1]
-            # Some releases of redis-py wrap the entries in another list for RESP3.
-            for id, fields in entries[0] if isinstance(entries[0][0], tuple | list) else entries:
+            for id, fields in _entries_of(reply):
                 self._after = _text(id)
                 key = fields.get(b"key") if self._filters else None
                 if key is not None and not any(matches(key) for matches in self._filters):
@@ -479,6 +492,17 @@ def _block_ms(pool: Any) -> int:
     if not timeout_s or isinstance(pool, Pool | AsyncPool):
         return _BLOCK_MS
     return max(1, int(min(_BLOCK_MS, timeout_s * 1000 / 2)))
+
+
+def _entries_of(reply: Any) -> Any:
+    entries = next(iter(reply.values())) if isinstance(reply, dict) else reply[0][1]
+    # Some releases of redis-py wrap the entries in another list for RESP3.
+    return entries[0] if isinstance(entries[0][0], tuple | list) else entries
+
+
+def _has_reached(id: str, end: Any) -> bool:
+    """Whether `id` is at or behind the ID in `end`, which is the reply to an XREAD with `+`."""
+    return bool(end) and _numbers(id) >= _numbers(_text(_entries_of(end)[0][0]))
 
 
 def _text(word: str | bytes) -> str:
