@@ -1,7 +1,6 @@
 """Python 3.14 runs signal handlers between the `__enter__` of a lock and its `with` block."""
 
 import signal
-import sys
 import time
 from collections.abc import Callable
 from contextlib import suppress
@@ -10,7 +9,7 @@ from typing import Any
 import pytest
 
 import quoit.sql
-from quoit.client.sql.locks import _GuardedLock
+from quoit.client.locks import _GuardedLock
 
 
 def interrupt(work: Callable[[], object]) -> None:
@@ -66,19 +65,19 @@ def test_a_time_limit_leaves_the_lock_to_an_outer_block() -> None:
             assert lock._recursion_count() == 1
 
 
-@pytest.mark.xfail(
-    sys.version_info >= (3, 14), reason="docs/how-to/sql.md states this limit", strict=False
-)
-def test_a_time_limit_does_not_leave_the_lock_of_the_pool_held(db: Any) -> None:
-    lock = db.connection_pool._lock
+@pytest.mark.parametrize("is_child", [False, True])
+def test_a_time_limit_leaves_no_lock_of_a_client_held(is_child: bool) -> None:
+    db = quoit.connect("memory:interrupted-locks")
+    pool: Any = db.connection_pool
+    if is_child:
+        pool.pid = -1
+        pool.reset()
+    locks = pool._lock, pool._event_dispatcher._lock, quoit.changes(db, "*")._lock
 
     def take() -> None:
-        with lock:
+        with locks[0], locks[1], locks[2]:
             pass
 
     for _ in range(200):
         interrupt(take)
-    is_held = lock._is_owned()
-    while lock._is_owned():
-        lock.release()
-    assert not is_held
+    assert not any(lock._is_owned() for lock in locks)

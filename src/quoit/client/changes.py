@@ -21,6 +21,7 @@ from redis.client import NEVER_DECODE
 
 from quoit.client.errors import ChangesGone
 from quoit.client.kinds import is_word
+from quoit.client.locks import reentrant_lock
 from quoit.client.once import Writes, commit_if, commit_if_async
 from quoit.client.plain_cache import uncached
 from quoit.client.pool import AsyncPool, Pool
@@ -111,7 +112,7 @@ class _ThreadCommits:
 
     def __init__(self) -> None:
         self._process = os.getpid()
-        self._lock = threading.RLock()
+        self._lock = reentrant_lock()
         self._ended = threading.Condition(self._lock)
         self._pending: list[tuple[list[int], int]] = []
 
@@ -191,7 +192,7 @@ class Changes:
         self._handed: str | None = None
         self._round = 0
         self._commits: _Commits | None = None
-        self._lock = threading.RLock()
+        self._lock = reentrant_lock()
         self._threads = _ThreadCommits()
 
     def __iter__(self) -> Iterator[Change]:

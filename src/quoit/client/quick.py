@@ -10,11 +10,11 @@ it refuses to make new ones.
 
 import gc
 import os
-import threading
 from typing import Any
 from weakref import ref
 
 from quoit.client.errors import explaining_options
+from quoit.client.locks import NEEDS_GUARD, PoolLock, reentrant_lock
 from quoit.client.selection import inherit_db
 from quoit.client.versions import PoolBase
 
@@ -48,19 +48,24 @@ class QuickPool(PoolBase):
     """
 
     quick = False
+    if NEEDS_GUARD:
+        _lock: Any = PoolLock()
 
     def __init__(self, *args: Any, **options: Any) -> None:
         super().__init__(*args, **options)
         self.quick = self.cache is None and hasattr(self.connection_class, "is_ready")
+        if NEEDS_GUARD and options.get("event_dispatcher") is None:
+            events: Any = self._event_dispatcher
+            events._lock = reentrant_lock()
 
     def reset(self) -> None:
         """Forget all connections. redis-py calls this before it uses the pool in a child process."""
         # uWSGI forks without calling the functions of os.register_at_fork.
         if hasattr(self, "pid") and self.pid != os.getpid():
             # Another thread of the parent may have held these locks, and it does not exist here.
-            self._lock = threading.RLock()
+            self._lock = reentrant_lock()
             events: Any = self._event_dispatcher
-            events._lock = threading.RLock()
+            events._lock = reentrant_lock()
         if (cache := getattr(self, "cache", None)) is not None:
             # Only the connections that are forgotten here hear of changes of its values.
             cache.flush()

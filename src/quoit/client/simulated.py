@@ -16,6 +16,7 @@ import redis
 import redis.asyncio
 
 from quoit.client.breaking import check_node, split
+from quoit.client.locks import reentrant_lock
 from quoit.client.signals import uninterrupted
 from quoit.client.store import Pipe
 from quoit.cluster.member import Member
@@ -62,7 +63,7 @@ class SimulatedCluster:
         if nodes < 1:
             raise ValueError("a cluster needs at least one node")
         self.seed = seed
-        self._lock = threading.RLock()
+        self._lock = reentrant_lock()
         self._advancing = False
         self._tester: threading.Thread | None = None
         self.losing = False

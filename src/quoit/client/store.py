@@ -22,6 +22,7 @@ import redis
 
 from quoit.base.errors import QuoitError
 from quoit.client.errors import OutcomeUnknown
+from quoit.client.locks import reentrant_lock
 from quoit.client.signals import uninterrupted
 from quoit.cluster.member import Member
 from quoit.data.effects import index_keys
@@ -179,7 +180,7 @@ class Store:
 
     def __init__(self) -> None:
         # A finalizer can use the store directly after the same thread has taken the lock.
-        self.lock = threading.RLock()
+        self.lock = reentrant_lock()
         self.process = os.getpid()
         self.damaged = False
         self.error: BaseException | None = None

@@ -4,8 +4,8 @@ import weakref
 from collections import OrderedDict
 from collections.abc import Mapping
 
+from quoit.client.locks import reentrant_lock
 from quoit.client.signals import uninterrupted
-from quoit.client.sql.locks import reentrant_lock
 from quoit.client.sql.remote import PAGE, News, Remote, pages_in
 
 __all__ = ["CACHE_MB", "Cache", "Conflict", "Snapshot"]

@@ -20,11 +20,11 @@ import redis
 from quoit.client.clock import real_s
 from quoit.client.errors import OutcomeUnknown
 from quoit.client.interrupts import is_own
+from quoit.client.locks import reentrant_lock
 from quoit.client.sql import text
 from quoit.client.sql.cache import Conflict, Snapshot
 from quoit.client.sql.counters import Counters
 from quoit.client.sql.file import File, open_sqlite
-from quoit.client.sql.locks import reentrant_lock
 from quoit.client.sql.remote import Task
 from quoit.client.sql.shared import Shared, Writer, unknown
 from quoit.client.sql.tasks import Tasks

@@ -24,11 +24,11 @@ import redis
 
 from quoit.client.clock import real_s
 from quoit.client.errors import OutcomeUnknown
+from quoit.client.locks import reentrant_lock
 from quoit.client.place import absolute
 from quoit.client.pool import Pool
 from quoit.client.signals import uninterrupted
 from quoit.client.sql.cache import Cache, Conflict, Snapshot
-from quoit.client.sql.locks import reentrant_lock
 from quoit.client.sql.remote import Remote, Task, pages_in
 
 __all__ = ["Shared", "Writer", "shared_for", "unknown"]

@@ -5,8 +5,9 @@ import sys
 import threading
 from typing import Any
 
-__all__ = ["reentrant_lock"]
+__all__ = ["NEEDS_GUARD", "PoolLock", "reentrant_lock"]
 
+NEEDS_GUARD = sys.version_info >= (3, 14)
 _RLock: Any = _thread.RLock
 
 
@@ -29,4 +30,12 @@ def reentrant_lock() -> threading.RLock:
     lock = threading.RLock()
     # gevent and eventlet replace the class with one that tells their tasks apart.
     is_native = type(lock) is _RLock
-    return _GuardedLock() if is_native and sys.version_info >= (3, 14) else lock
+    return _GuardedLock() if is_native and NEEDS_GUARD else lock
+
+
+class PoolLock:
+    """The attribute `_lock` of a pool. Replaces each plain lock that redis-py creates for it, also after a
+    fork, before another thread can see it. Without `__get__`, reading the attribute calls nothing."""
+
+    def __set__(self, pool: object, lock: object) -> None:
+        vars(pool)["_lock"] = _GuardedLock() if type(lock) is _RLock else lock
