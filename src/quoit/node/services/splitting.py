@@ -48,7 +48,7 @@ _OFFER_US = 50_000
 _OFFER_BYTES_PER_US = 10
 """Large offers are repeated less often, because the taker may be busy for seconds."""
 _FLUSH_US = 3_000_000
-"""How long to wait for the members' flushes, unless they lack room."""
+"""How long to wait for the members' flushes. If they lack room, they are asked again this often."""
 
 COUNTING, FLUSHING, LOCKING, PROPOSED = range(4)
 
@@ -86,9 +86,9 @@ class Running(msgspec.Struct):
     take      for TAKE, what the shard gets
     epoch     that of the shard's slots before the split (shard/state.py)
     term      the term in which this node leads the shard
-    since_us  when the phase began; counting does not end before this time
-    unflushed members that still flush their engines
-    lacks_room  whether the split waits for them beyond the usual time, because their disks are full
+    since_us  when the phase began, or flushes were last requested; counting does not end before this time
+    unflushed voters that have not reported a flush, including those that are away
+    lacks_room  whether the split waits without a time limit, because too many voters are full or away
     lock      the request for the shard's lock
     is_locked  whether that request was granted, and everything that ran before it is applied
     lock_us   how long the current or next attempt to lock the shard may take
@@ -114,6 +114,7 @@ class Splitting(Service):
     next_lock  the number of the next request for a lock
     offer_us   when to repeat the offers of shards that have given their slots away
     counts     how many shards have counted keys in the latest tick
+    unanswered  the requests that wait for this node's flush, with their senders
     """
 
     number = 12
@@ -138,6 +139,7 @@ class Splitting(Service):
         self.next_lock = 1 << 62
         self.offer_us = 0
         self.counts = 0
+        self.unanswered: set[tuple[int, FlushRequest]] = set()
 
     def begin(self, shard: int, at: int, child: int, epoch: int) -> str:
         """Split a shard that this node leads and whose slots have this epoch. Returns why that is not
@@ -269,10 +271,7 @@ class Splitting(Service):
                 if now_us >= split.since_us and self._may_merge(replica, split):
                     self._lock(replica, split, now_us)
             elif split.phase == FLUSHING:
-                is_late = now_us >= split.since_us + _FLUSH_US
-                split.lacks_room = is_late and self._lacks_room(replica, split)
-                if not split.unflushed or (is_late and not split.lacks_room):
-                    self._lock(replica, split, now_us)
+                self._await_flushes(replica, split, now_us)
             elif split.phase == LOCKING:
                 self._propose(replica, split, now_us)
             elif now_us >= split.since_us + self.commands.outcome_wait_us:
@@ -285,10 +284,15 @@ class Splitting(Service):
         if isinstance(message, Offer):
             self._take(message)
         elif isinstance(message, FlushRequest):
-            reply = Flushed(message.shard, message.child)
-            self.disk.when_flushed(lambda now_us: self.links.send(peer, self.number, reply))
+            if (peer, message) not in self.unanswered:
+                self.unanswered.add((peer, message))
+                self.disk.when_flushed(partial(self._report_flush, peer, message))
         elif (split := self.splits.get(message.shard)) is not None and split.child == message.child:
             split.unflushed.discard(peer)
+
+    def _report_flush(self, peer: int, request: FlushRequest, now_us: int) -> None:
+        self.unanswered.discard((peer, request))
+        self.links.send(peer, self.number, Flushed(request.shard, request.child))
 
     def _census(self, replica: Replica) -> Census | None:
         """The shard's census if it is done. Otherwise it goes on, if this tick has time left."""
@@ -319,26 +323,49 @@ class Splitting(Service):
             return
         if now_us >= split.since_us and not replica.core.members.learners:
             split.phase = FLUSHING
-            split.since_us = now_us
             own = self.links.own
-            others = [peer for peer in replica.core.members.voters if peer in self.links.connected]
-            split.unflushed = {own, *others}
+            split.unflushed = {own, *replica.core.members.voters}
             self.disk.when_flushed(lambda now_us: split.unflushed.discard(own))
-            for peer in others:
+            self._request_flushes(replica, split, now_us)
+
+    def _request_flushes(self, replica: Replica, split: Running, now_us: int) -> None:
+        split.since_us = now_us
+        for peer in replica.core.members.voters:
+            if peer in split.unflushed and peer in self.links.connected:
                 self.links.send(peer, self.number, FlushRequest(replica.id, split.child))
 
-    def _lacks_room(self, replica: Replica, split: Running) -> bool:
+    def _await_flushes(self, replica: Replica, split: Running, now_us: int) -> None:
+        is_late = now_us >= split.since_us + _FLUSH_US
+        have_answered = split.unflushed.isdisjoint((self.links.own, *self.links.connected))
+        if not (is_late or have_answered or split.lacks_room):
+            return
+        if self._lacks_room(replica, split, now_us):
+            split.lacks_room = True
+            if is_late:
+                # A request or its answer may have been lost with a connection.
+                self._request_flushes(replica, split, now_us)
+        elif split.lacks_room:
+            # Begin again. The other flushes may be days old, and the members may have changed.
+            split.lacks_room = False
+            split.phase = COUNTING
+        else:
+            self._lock(replica, split, now_us)
+
+    def _lacks_room(self, replica: Replica, split: Running, now_us: int) -> bool:
         """Whether the child would need a voter whose disk is full, and whose flush has not ended. Nobody
-        could then read or delete the child's keys, perhaps until an operator frees some space."""
+        could then read or delete the child's keys, perhaps until an operator frees some space. A voter that
+        is away may be such a one."""
         own, voters = self.links.own, replica.core.members.voters
         there = [one for one in voters if one == own or one in self.links.connected]
-        stuck = sum(
-            not self.disk.space.has_room if one == own else one in self.shards.full
-            for one in there
-            if one in split.unflushed
-        )
+        stuck = sum(self._may_be_full(one, now_us) for one in there if one in split.unflushed)
         needed = quorums(self.shards.config.quorum, len(voters)).write
-        return stuck > 0 and len(there) - stuck < needed
+        return len(there) - stuck < needed
+
+    def _may_be_full(self, node: int, now_us: int) -> bool:
+        """A peer that has just connected may not have said so yet."""
+        if node == self.links.own:
+            return not self.disk.space.has_room
+        return node in self.shards.full or now_us < self.links.connected[node] + _FLUSH_US
 
     def _may_merge(self, replica: Replica, split: Running) -> bool:
         take = split.take
