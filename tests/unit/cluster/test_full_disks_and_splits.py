@@ -1,0 +1,58 @@
+"""What a split that waits for room means for the changes that could relieve the full disks."""
+
+import pytest
+
+from quoit.cluster import decide
+from quoit.cluster.changes import BeginSplit
+from tests.unit.cluster.site import Site
+
+pytestmark = pytest.mark.slow
+
+
+def with_full_disks(*numbers, shards=1):
+    site = Site(size=5, shards=shards)
+    site.wait(5)
+    for number in numbers:
+        site.cluster.disks[number].free_bytes = lambda: 2 << 20
+    site.cluster.still.update(numbers)
+    site.wait(1)
+    return site
+
+
+def test_a_dead_node_is_replaced_while_a_split_waits_for_room():
+    site = with_full_disks(2)
+    site.settings(dead_after_s=8)
+    site.cluster.stop(3)
+    site.wait(2)
+    site.cluster.members[1].cluster.propose(BeginSplit(0), lambda outcome: None)
+    site.wait(4)
+    assert site.state.splits
+    site.join(4)
+    site.until(lambda: not site.state.splits, 30)
+    assert set(site.members_of(0)) == set(site.members_of(1)) == {1, 2, 4}
+
+
+def test_whole_shards_move_to_new_nodes_while_a_split_waits_for_room(monkeypatch):
+    monkeypatch.setattr(decide, "_SPLIT_US", 5_000_000)
+    site = with_full_disks(1, 2, 3, shards=2)
+    site.join(4)
+    site.until(lambda: 4 in (*site.members_of(0), *site.members_of(1)), 30)
+    assert site.state.splits
+
+
+def test_an_only_shard_that_cannot_split_moves_only_when_its_nodes_are_decommissioned(monkeypatch):
+    monkeypatch.setattr(decide, "_SPLIT_US", 5_000_000)
+    site = with_full_disks(1, 2, 3)
+    site.join(4)
+    site.join(5)
+    site.wait(15)
+    assert set(site.members_of(0)) == {1, 2, 3}
+    site.insist("decommission", "n3")
+    site.until(lambda: 3 not in site.members_of(0), 30)
+    site.wait(6)
+    assert "no node is removed while a shard is being split or merged" in site.reasons()
+    site.insist("decommission", "n2")
+    site.until(lambda: set(site.cluster.nodes) == {1, 4, 5}, 30)
+    site.cluster.still.clear()
+    del site.cluster.disks[1].free_bytes
+    site.check_whole()
