@@ -79,5 +79,7 @@ def _find(mutant: Mutant) -> FunctionType:
         found = inspect.getattr_static(found, part)
     if isinstance(found, staticmethod | classmethod):
         found = found.__func__
+    elif isinstance(found, property):
+        found = found.fget
     invariant(isinstance(found, FunctionType), "a mutant patches a function", id=mutant.id)
     return inspect.unwrap(found)  # type: ignore[no-any-return]

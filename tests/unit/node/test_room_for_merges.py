@@ -67,3 +67,36 @@ def test_a_merge_leaves_the_room_that_is_kept_for_commits_and_deletions():
     cluster.disks[1].free_bytes = lambda: limits.DISK_RESERVE_BYTES - 1
     cluster.pass_ms(100)
     assert not space.fits_merge(SEGMENT_BYTES // 3)
+
+
+def test_a_merge_takes_a_smaller_share_than_followers_accept():
+    cluster, _ = nearly_full(1, 2)
+    space, size = cluster.nodes[1].disk.space, SEGMENT_BYTES * 7 // 10
+    assert not space.fits_merge(size)
+    assert space.takes(size)
+
+
+def test_a_merge_counts_twice_where_it_takes_free_space():
+    cluster, _ = nearly_full(1, 2)
+    space = cluster.nodes[1].disk.space
+    cluster.disks[1].free_bytes = lambda: space.engine_bytes + 9 * SEGMENT_BYTES
+    cluster.pass_ms(100)
+    assert space.fits_merge(4 * SEGMENT_BYTES)
+    assert not space.fits_merge(6 * SEGMENT_BYTES)
+
+
+def test_a_small_merge_fits_on_a_full_disk():
+    cluster, _ = nearly_full(1, 2)
+    cluster.disks[1].free_bytes = lambda: limits.DISK_RESERVE_BYTES - 1
+    cluster.pass_ms(100)
+    assert cluster.nodes[1].disk.space.fits_merge(SEGMENT_BYTES // 8)
+
+
+def test_an_offer_that_does_not_fit_does_not_pause_the_taker():
+    cluster, _ = nearly_full(1, 2)
+    splitting = cluster.members[1].splitting
+    splitting.give(1, 0, 0)
+    cluster.disks[1].free_bytes = lambda: limits.DISK_RESERVE_BYTES - 1
+    cluster.pass_ms(500)
+    assert cluster.nodes[1].replicas[1].state.given
+    assert not splitting.splits
