@@ -16,7 +16,7 @@ from weakref import ref
 from quoit.client.errors import explaining_options
 from quoit.client.locks import NEEDS_GUARD, PoolLock, reentrant_lock
 from quoit.client.selection import inherit_db
-from quoit.client.versions import PoolBase
+from quoit.client.versions import PoolBase, locking_entries
 
 __all__ = ["QuickPool", "forget_lost"]
 
@@ -66,6 +66,8 @@ class QuickPool(PoolBase):
             self._lock = reentrant_lock()
             events: Any = self._event_dispatcher
             events._lock = reentrant_lock()
+            if (entries := locking_entries(self.cache)) is not None:
+                entries._lock = reentrant_lock()
         if (cache := getattr(self, "cache", None)) is not None:
             # Only the connections that are forgotten here hear of changes of its values.
             cache.flush()

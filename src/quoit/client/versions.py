@@ -53,6 +53,7 @@ __all__ = [
     "cached_command",
     "converted",
     "growing_pause",
+    "locking_entries",
     "subscriber_behind",
     "subscriber_of",
     "without_decoding",
@@ -187,6 +188,13 @@ _CACHE_MEASURES_REPLIES = (7, 2) <= redis.VERSION < (8,)
 def cache_can_return(reply: Any) -> bool:
     """False if the cache would raise TypeError at the next read."""
     return not (_CACHE_MEASURES_REPLIES and isinstance(reply, (int, float)))
+
+
+def locking_entries(cache: Any) -> Any:
+    """The entries of redis-py's own cache if they have a `_lock`, as they do since 8.2. Otherwise None."""
+    inner = getattr(cache, "_cache", None)
+    entries = getattr(inner, "_cache", inner)  # The pool may have wrapped the cache in a proxy.
+    return entries if type(entries).__name__ == "_IndexedCacheEntries" else None
 
 
 def cache_words(words: tuple[Any, ...]) -> tuple[Any, ...]:

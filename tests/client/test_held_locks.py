@@ -1,0 +1,79 @@
+"""What a fork or the exception of a signal handler leaves of a client's locks."""
+
+import os
+import sys
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
+from typing import Any
+from uuid import uuid4
+
+import pytest
+import redis
+
+import quoit
+
+
+class TimeLimit(Exception):
+    pass
+
+
+def end_time() -> None:
+    raise TimeLimit
+
+
+def connect(**options: Any) -> Any:
+    return quoit.connect(f"memory:{uuid4().hex}", **options)
+
+
+def is_free(lock: Any) -> bool:
+    """Whether another thread can take the lock."""
+
+    def take() -> bool:
+        return lock.acquire(False) and not lock.release()
+
+    with ThreadPoolExecutor() as threads:
+        return threads.submit(take).result()
+
+
+@contextmanager
+def in_child(lock: Any) -> Iterator[None]:
+    """Pretend that the process was forked while another thread held the lock."""
+    child = os.getpid() + 1
+    with ThreadPoolExecutor(1) as thread, pytest.MonkeyPatch.context() as patch:
+        thread.submit(lock.acquire).result()
+        patch.setattr(os, "getpid", lambda: child)
+        try:
+            yield
+        finally:
+            thread.submit(lock.release).result()
+
+
+def interrupt_after_acquire(lock: Any, work: Callable[[], object]) -> None:
+    """Raise TimeLimit in `work` when it has just taken this native lock, as a signal handler can."""
+
+    def profile(frame: Any, event: str, function: Any) -> None:
+        if event == "c_return" and function == lock.acquire:
+            raise TimeLimit
+
+    before = sys.getprofile()
+    with pytest.raises(TimeLimit):
+        sys.setprofile(profile)
+        try:
+            work()
+        finally:
+            sys.setprofile(before)
+
+
+@pytest.mark.skipif(redis.VERSION < (8, 2), reason="the cache has no lock")
+def test_a_child_does_not_wait_for_the_lock_of_the_cache() -> None:
+    from redis.cache import CacheConfig
+
+    db = connect(protocol=3, cache_config=CacheConfig())
+    db.set("key", 1)
+    db.get("key")
+    pool = db.connection_pool
+    assert pool.cache.size == 1
+    with ThreadPoolExecutor() as threads, in_child(pool.cache.collection._lock):
+        threads.submit(pool._checkpid).result(30)
+    assert pool.cache.size == 0
