@@ -1,10 +1,12 @@
 """What a fork or the exception of a signal handler leaves of a client's locks."""
 
+import gc
 import os
 import sys
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
+from itertools import count
 from typing import Any
 from uuid import uuid4
 
@@ -12,6 +14,7 @@ import pytest
 import redis
 
 import quoit
+from tests.client.interruptions import interrupted
 
 
 class TimeLimit(Exception):
@@ -77,3 +80,23 @@ def test_a_child_does_not_wait_for_the_lock_of_the_cache() -> None:
     with ThreadPoolExecutor() as threads, in_child(pool.cache.collection._lock):
         threads.submit(pool._checkpid).result(30)
     assert pool.cache.size == 0
+
+
+def test_no_thread_waits_for_an_interrupted_commit(quoit_cluster: Any, request: Any) -> None:
+    db = quoit_cluster.client()
+    db.set("order", 1)
+    consumer = quoit.changes(db, "order", name="sum", block=False)
+    change = next(consumer)
+    assert change.commit()
+    gc.disable()  # The finalizers of other tests would get the exception.
+    request.addfinalizer(gc.enable)
+    for place in count(1):
+        try:
+            # This commit only takes its turn, because the change is done.
+            with interrupted(place, end_time):
+                change.commit()
+        except TimeLimit:
+            # A program may keep the exception, as Python does while it waits for the threads at its end.
+            assert not consumer._threads._pending, place
+        else:
+            break

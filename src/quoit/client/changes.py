@@ -10,7 +10,7 @@ import re
 import threading
 from collections import deque
 from collections.abc import AsyncIterator, Callable, Iterator
-from contextlib import asynccontextmanager, contextmanager, suppress
+from contextlib import asynccontextmanager, suppress
 from contextvars import ContextVar
 from dataclasses import dataclass, field
 from typing import Any
@@ -116,11 +116,12 @@ class _ThreadCommits:
         self._ended = threading.Condition(self._lock)
         self._pending: list[tuple[list[int], int]] = []
 
-    @contextmanager
-    def turn(self, id: str, failed: Callable[[], None]) -> Iterator[None]:
-        """Wait for the commits of earlier changes. As in `_Commits`, a commit that is called by the `writes`
+    def in_turn(self, id: str, commit: Callable[[], bool], failed: Callable[[], None]) -> bool:
+        """Call `commit` after those of earlier changes. As in `_Commits`, one that is called by the `writes`
         of another one does not wait. After an exception, even one during the wait, this calls `failed`
-        before the next commit goes on."""
+        before the next commit goes on.
+
+        A context manager would keep the turn if a signal handler raised an exception in its `__exit__`."""
         mine = numbers, thread = _numbers(id), threading.get_ident()
         try:
             with self._lock:
@@ -132,15 +133,23 @@ class _ThreadCommits:
                 is_nested = any(other == thread for _, other in self._pending)
                 self._pending.append(mine)
                 self._ended.wait_for(lambda: is_nested or min(self._pending)[0] == numbers)
-            yield
+            return commit()
         except BaseException:
             failed()
             raise
         finally:
-            with self._lock:
-                if mine in self._pending:
-                    self._pending.remove(mine)
-                self._ended.notify_all()
+            try:
+                self._end(mine)
+            except BaseException:
+                # A signal handler has raised this. Later commits must go on all the same.
+                self._end(mine)
+                raise
+
+    def _end(self, mine: tuple[list[int], int]) -> None:
+        with self._lock:
+            # An enclosing commit of the same change has an equal entry.
+            self._pending = [one for one in self._pending if one is not mine]
+            self._ended.notify_all()
 
 
 class _RawClient(redis.asyncio.Redis):
@@ -404,14 +413,17 @@ class Changes:
             raise ValueError("only a consumer with a name can commit; nothing was changed")
         if self._is_async:
             return self._commit_async(id, round, writes, watches)
-        with self._threads.turn(id, self._start_again):
+
+        def commit() -> bool:
             with self._lock:
                 if not self._is_open(id, round):
                     return False
                 stored = self._stored
             done = commit_if(self._db, self._key, stored, id, writes, watches)
             self._committed(id, done)
-        return done
+            return done
+
+        return self._threads.in_turn(id, commit, self._start_again)
 
     async def _commit_async(
         self, id: str, round: int, writes: Writes, watches: tuple[str | bytes, ...]
