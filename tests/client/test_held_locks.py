@@ -100,3 +100,18 @@ def test_no_thread_waits_for_an_interrupted_commit(quoit_cluster: Any, request: 
             assert not consumer._threads._pending, place
         else:
             break
+
+
+@pytest.mark.parametrize("kind", [TimeLimit, KeyboardInterrupt])
+@pytest.mark.parametrize("make", [quoit.connect, quoit.connect_async])
+def test_an_exception_passes_the_constructor_of_a_connection(kind: Any, make: Any) -> None:
+    """Before 7.2, redis-py turns one into UnboundLocalError while it checks the protocol."""
+
+    class Interrupting:
+        def __int__(self) -> int:
+            raise kind
+
+    pool = make("memory:").connection_pool
+    pool.connection_kwargs["protocol"] = Interrupting()
+    with pytest.raises(kind):
+        pool.make_connection()

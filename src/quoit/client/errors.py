@@ -34,6 +34,11 @@ def explaining_options() -> Iterator[None]:
             f"{error}; check the options in the store's address and those of the client. Besides those of "
             "redis-py, there are wait, max_age and, for a directory, idle_s"
         ) from error
+    except UnboundLocalError as error:
+        # Before 7.2, redis-py hides any exception in its check of `protocol`, even that of a signal handler.
+        if error.__context__ is None or "variable 'p'" not in str(error):
+            raise
+        raise error.__context__ from None
 
 
 def in_seconds(option: str, value: float | str) -> float:
