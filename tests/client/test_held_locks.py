@@ -3,9 +3,10 @@
 import gc
 import os
 import sys
+import threading
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from itertools import count
 from typing import Any
 from uuid import uuid4
@@ -115,3 +116,44 @@ def test_an_exception_passes_the_constructor_of_a_connection(kind: Any, make: An
     pool.connection_kwargs["protocol"] = Interrupting()
     with pytest.raises(kind):
         pool.make_connection()
+
+
+# docs/how-to/errors.md states the following limits.
+
+
+@pytest.mark.skipif(redis.VERSION < (5, 3), reason="the client has no lock")
+def test_a_time_limit_can_leave_a_client_with_a_single_connection_locked() -> None:
+    db = connect()
+    single = db.client()
+    interrupt_after_acquire(single.single_connection_lock, single.ping)
+    assert not is_free(single.single_connection_lock)
+    assert db.client().ping()
+
+
+def test_a_time_limit_can_leave_a_pool_with_gevents_kind_of_lock_locked(monkeypatch: Any) -> None:
+    with monkeypatch.context() as patch:
+        patch.setattr(threading, "_CRLock", None)
+        db = connect()
+    lock = db.connection_pool._lock
+    interrupt_after_acquire(lock._block, db.ping)
+    assert not lock.acquire(False)
+    lock._block.release()
+
+
+@pytest.mark.skipif(redis.VERSION < (5, 3), reason="the client has no lock")
+def test_a_child_waits_for_a_thread_that_was_using_a_single_connection() -> None:
+    single = connect().client()
+    assert _waits_in_child(single.single_connection_lock, single.ping)
+
+
+def test_a_child_waits_for_a_thread_that_was_using_a_consumer() -> None:
+    consumer = quoit.changes(connect(), block=False)
+    assert _waits_in_child(consumer._lock, consumer.__next__)
+
+
+def _waits_in_child(lock: Any, work: Callable[[], object]) -> bool:
+    with ThreadPoolExecutor() as threads, in_child(lock):
+        result = threads.submit(work)
+        with suppress(TimeoutError):
+            result.exception(0.05)
+        return not result.done()
