@@ -2,6 +2,7 @@
 
 import pytest
 
+from quoit.node.frames import Frame, encode_frame
 from tests.unit.node.harness import Client, Cluster
 from tests.unit.node.test_full_disk import fill
 from tests.unit.node.test_splitting import HALF, OK
@@ -123,6 +124,8 @@ def test_a_split_waits_for_a_full_node_that_was_away_when_it_began(settings, ful
     assert cluster.members[leader].splitting.begin(0, HALF, 1, 0) == ""
     cluster.pass_ms(away_ms, 20)
     cluster.connect(leader, 3)
+    # A heartbeat may overtake the news of the full disk.
+    cluster.deliver(3, leader, encode_frame(Frame()))
     check_waits_for_the_flushes(cluster, client)
 
 

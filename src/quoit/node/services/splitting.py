@@ -49,6 +49,8 @@ _OFFER_BYTES_PER_US = 10
 """Large offers are repeated less often, because the taker may be busy for seconds."""
 _FLUSH_US = 3_000_000
 """How long to wait for the members' flushes. If they lack room, they are asked again this often."""
+_SILENT_US = 1_000_000
+"""A voter that has sent nothing for this long may be frozen or cut off, although it keeps its connection."""
 
 COUNTING, FLUSHING, LOCKING, PROPOSED = range(4)
 
@@ -362,9 +364,11 @@ class Splitting(Service):
         return len(there) - stuck < needed
 
     def _may_be_full(self, node: int, now_us: int) -> bool:
-        """A peer that has just connected may not have said so yet."""
+        """A peer that is silent or has just connected may not have said so yet."""
         if node == self.links.own:
             return not self.disk.space.has_room
+        if now_us >= self.links.heard_us.get(node, 0) + _SILENT_US:
+            return True
         return node in self.shards.full or now_us < self.links.connected[node] + _FLUSH_US
 
     def _may_merge(self, replica: Replica, split: Running) -> bool:
