@@ -259,7 +259,7 @@ class _Run:
             origin=_origin(heads),
             restores=restores,
             pieces=self.pieces,
-            tips=[tip for tip in self.tips.values() if not self._has_ended(tip.position)],
+            tips=[tip for tip in self.tips.values() if not self._has_ended(tip.position, moment)],
             spans=[span for span in spans if span.last >= moment],
             full_bytes=previous.full_bytes if previous else cost,
             more_bytes=previous.more_bytes + cost if previous else 0,
@@ -294,11 +294,15 @@ class _Run:
                 spans.append(Span(low, high, giver.moment, last))
         return spans
 
-    def _has_ended(self, at: Position) -> bool:
+    def _has_ended(self, at: Position, moment: int) -> bool:
+        """Whether the run after the backup with this moment has no use for the shard's tip."""
         if at.given is None:
             return False
         taker = self.tips.get(at.given[0])
-        return taker is None or at.shard in taker.position.taken
+        if taker is None:
+            # A split after the moment may have created the taker. Only the next run finds it then.
+            return at.moment < moment
+        return at.shard in taker.position.taken
 
     def _put(self, name: str, value: object) -> Stored:
         stored = self.archive.put(name, value)

@@ -73,3 +73,26 @@ def test_a_merge_between_the_copies_of_its_two_logs_leaves_no_gap(archive, marks
     assert [last for _, last in restorable(archive)] == [made.moment]
     assert values(archive, moments[0]) == {b"old"}
     assert values(archive, made.moment) == {b"new"}
+
+
+@pytest.mark.parametrize("marks", [False, True])
+def test_a_merge_into_a_shard_that_the_run_does_not_know_leaves_no_gap(archive, marks):
+    cluster, moments = Cluster(1, shards=2), []
+    back_up(cluster, archive)
+
+    def before(*words):
+        if words[:2] == ("LOG", 1) and not moments:
+            split(cluster, at=1, child=2)
+            write(cluster, "old")
+            cluster.pass_ms(500)
+            moments.append(state(cluster, 1).moment + 1)
+            give(cluster, 1, 2, marks=marks)
+            take(cluster, 2)
+            write(cluster, "new")
+
+    back_up(cluster, archive, before=before)
+    made = back_up(cluster, archive)
+    assert [last for _, last in restorable(archive)] == [made.moment]
+    assert values(archive, moments[0]) == {b"old"}
+    assert values(archive, made.moment) == {b"new"}
+    assert {tip.position.shard for tip in made.tips} == {0, 2}
