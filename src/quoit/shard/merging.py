@@ -63,14 +63,16 @@ def estate(
     shard: int, state: ShardState, slots: tuple[int, int], engine: Engine, bytes_max: int
 ) -> Take | None:
     """What the shard gives, or would give, with these slots. None if the records and receipts have more than
-    `bytes_max`."""
+    `bytes_max`. After GIVE, the receipts no longer count: they can grow when their replies are dropped, and
+    the merge cannot be given up any more."""
     low, high = slots
     libraries = libraries_range(low)  # The taker has its own copy.
     records = []
     receipts = []
     size = 0
     for key, value in engine.scan(*receipts_range(shard)):
-        size += len(key) + len(value)
+        if state.given is None:
+            size += len(key) + len(value)
         if size > bytes_max:
             return None
         receipts.append((key, value))
