@@ -4,6 +4,9 @@ import pytest
 
 from quoit.cluster import decide
 from quoit.cluster.changes import BeginSplit
+from quoit.cluster.state import DEAD
+from quoit.gateways.admin.answers import Wrong
+from quoit.gateways.admin.predecessor import _step
 from tests.unit.cluster.site import Site
 
 pytestmark = pytest.mark.slow
@@ -56,3 +59,29 @@ def test_an_only_shard_that_cannot_split_moves_only_when_its_nodes_are_decommiss
     site.cluster.still.clear()
     del site.cluster.disks[1].free_bytes
     site.check_whole()
+
+
+@pytest.mark.parametrize("remedy", ["room", "another node"])
+def test_auto_join_replaces_no_lost_disk_while_a_split_waits_for_room(remedy):
+    site = with_full_disks(2)
+    site.settings(dead_after_s=8)
+    site.cluster.stop(3)
+    site.wait(2)
+    member = site.cluster.members[1]
+    member.cluster.propose(BeginSplit(0), lambda outcome: None)
+    site.until(lambda: site.state.node(3).state == DEAD, 30)
+
+    def refusal():
+        try:
+            _step(member, site.state.node(3), DEAD, site.state)
+        except Wrong as wrong:
+            return wrong.answer.body
+        return b""
+
+    assert b"a shard is being split or merged" in refusal()
+    if remedy == "room":
+        site.cluster.still.clear()
+        del site.cluster.disks[2].free_bytes
+    else:
+        site.join(4)
+    site.until(lambda: not refusal(), 30)
