@@ -4,6 +4,7 @@ import pytest
 
 from quoit.cluster import decide
 from quoit.cluster.changes import BeginSplit
+from quoit.cluster.planning import cancel_job
 from quoit.cluster.state import DEAD
 from quoit.gateways.admin.answers import Wrong
 from quoit.gateways.admin.predecessor import _step
@@ -85,3 +86,27 @@ def test_auto_join_replaces_no_lost_disk_while_a_split_waits_for_room(remedy):
     else:
         site.join(4)
     site.until(lambda: not refusal(), 30)
+
+
+@pytest.mark.parametrize("remedy", ["room", "cancel"])
+def test_a_full_learner_of_a_job_holds_up_a_split(remedy):
+    site = Site(shards=1)
+    cluster = site.cluster
+    site.settings(split=False, replication_factor=4)
+    cluster.still.add(4)
+    site.join(4)
+    site.until(lambda: 4 in site.members_of(0), 30)
+    cluster.disks[4].free_bytes = lambda: 2 << 20
+    leader = next(one for one in cluster.members.values() if one.cluster.leads)
+    leader.cluster.propose(BeginSplit(0), lambda outcome: None)
+    site.wait(70)
+    assert site.state.splits
+    assert leader.announcements.members_of(0).learners == (4,)
+    if remedy == "room":
+        cluster.still.clear()
+        del cluster.disks[4].free_bytes
+    else:
+        seen = leader.rebalancer.observed(cluster.clock.us)
+        end = cancel_job(site.state, seen, site.state.running().id, "cancelled by request")
+        leader.cluster.propose(end, lambda outcome: None)
+    site.until(lambda: not site.state.splits, 60)
