@@ -361,7 +361,8 @@ class _Run:
                         self.source.pause(
                             end_s, f"shard {shard} does not reach the backup's moment"
                         )
-                    self.source.mark(shard)
+                    with suppress(Gone):  # If the shard has just ended, its log has the rest.
+                        self.source.mark(shard)
                     marked = True
         except Gone:
             self._put_log(start, entries)

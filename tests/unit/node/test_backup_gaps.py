@@ -29,7 +29,7 @@ def archive(tmp_path, monkeypatch):
     return Archive(open_place(str(tmp_path)))
 
 
-def test_a_shard_that_ends_between_two_questions_leaves_a_gap_during_that_run(archive):
+def test_a_shard_that_ends_between_two_questions_leaves_no_gap(archive):
     cluster, asked, moments = Cluster(1, shards=3), [()], []
     back_up(cluster, archive)
     began = write(cluster, "old")
@@ -45,10 +45,13 @@ def test_a_shard_that_ends_between_two_questions_leaves_a_gap_during_that_run(ar
         asked.append(words)
 
     made = back_up(cluster, archive, before=before)
-    (_, until), (again, newest) = restorable(archive)
-    assert began <= until < moments[0] < again <= newest == made.moment
-    assert values(archive, until) == {b"old"}
-    assert values(archive, again) == values(archive, newest) == {b"new"}
+    [(_, newest)] = restorable(archive)
+    assert began <= newest == made.moment
+    assert values(archive, began) == {b"old"}
+    back_up(cluster, archive)
+    [(_, newest)] = restorable(archive)
+    assert values(archive, moments[0]) == {b"between"}
+    assert values(archive, newest) == {b"new"}
 
 
 def test_a_merge_just_before_a_full_backup_leaves_a_gap_while_time_stands_still(archive):
