@@ -130,7 +130,8 @@ class _ThreadCommits:
                         # They will never end in a forked child, so their changes have to come again.
                         failed()
                     self._process, self._pending = os.getpid(), []
-                is_nested = any(other == thread for _, other in self._pending)
+                # `any` could leave the lock held: see locks.py.
+                is_nested = thread in [other for _, other in self._pending]
                 self._pending.append(mine)
                 self._ended.wait_for(lambda: is_nested or min(self._pending)[0] == numbers)
             return commit()
@@ -147,8 +148,8 @@ class _ThreadCommits:
 
     def _end(self, mine: tuple[list[int], int]) -> None:
         with self._lock:
-            # An enclosing commit of the same change has an equal entry.
-            self._pending = [one for one in self._pending if one is not mine]
+            # An enclosing commit of the same change has an equal entry. For the generator, see locks.py.
+            self._pending = [*(one for one in self._pending if one is not mine)]
             self._ended.notify_all()
 
 
@@ -351,12 +352,15 @@ class Changes:
             for id, fields in _entries_of(reply):
                 self._after = _text(id)
                 key = fields.get(b"key") if self._filters else None
-                if key is not None and not any(matches(key) for matches in self._filters):
+                if key is not None and not self._is_wanted(key):
                     fields = {}
                 self._entries.append(
                     (self._after, {_text(one): self._decoded(fields[one]) for one in fields})
                 )
             return True
+
+    def _is_wanted(self, key: bytes) -> bool:
+        return any(matches(key) for matches in self._filters)
 
     def _failed(self, error: redis.ResponseError, stored: str | bytes | None) -> None:
         """Raise the error, unless another consumer has got further meanwhile."""

@@ -63,8 +63,8 @@ def _reach(
             must_wait = start.go_on()
             if real_s() > end:
                 raise _unusable(directory, f"no server answered within {patience_s:g} seconds")
-            if must_wait:
-                yield
+            # An `if` statement could leave the lock held (locks.py), and before 3.13, so could `continue`.
+            yield from [None] if must_wait else []
     except BaseException as error:
         if start is not None:
             start.leave()

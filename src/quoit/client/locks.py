@@ -1,4 +1,10 @@
-"""Locks that the exception of a signal handler cannot leave held."""
+"""Locks that the exception of a signal handler cannot leave held.
+
+No lock helps against a defect of Python 3.13 and 3.14. If a loop ends with a condition, an exception at the
+jump to its next round skips every `with`, `except` and `finally` of that function. This includes
+comprehensions with `if`, `while` in 3.13, and `any` and `all` in 3.14. While a lock is held, put such a loop
+into another function or a generator.
+"""
 
 import _thread
 import sys

@@ -110,7 +110,7 @@ class Cache:
             if page is not None:
                 return page
             end = min(number + min(_AHEAD, self.pages_max), pages_in(snapshot.length))
-            ahead = [n for n in range(number + 1, end) if n not in self._pages]
+            ahead = (n for n in range(number + 1, end) if n not in self._pages)
             numbers = [number, *(n for n in ahead if n not in snapshot.saved)]
         pages = self._remote.read(snapshot.version, numbers)
         if pages is None and len(numbers) > 1:
