@@ -157,3 +157,34 @@ def _waits_in_child(lock: Any, work: Callable[[], object]) -> bool:
         with suppress(TimeoutError):
             result.exception(0.05)
         return not result.done()
+
+
+@pytest.mark.skipif(redis.VERSION < (6,), reason="the client needs a cache")
+def test_a_single_connection_with_a_cache_waits_for_a_thread_of_its_pool(
+    quoit_cluster: Any,
+) -> None:
+    from redis.cache import CacheConfig
+
+    db = quoit_cluster.client(protocol=3, cache_config=CacheConfig())
+    single = db.client()
+    assert _waits_in_child(db.connection_pool._lock, single.ping)
+
+
+def test_a_time_limit_can_end_a_waiting_commit_with_a_runtime_error(quoit_cluster: Any) -> None:
+    db = quoit_cluster.client()
+    db.set("order", 1)
+    consumer = quoit.changes(db, "order", name="sum", block=False)
+    change = next(consumer)
+    commits: Any = consumer._threads
+    commits._pending.append(([0, 0], 0))  # This stands for a commit of another thread.
+    release = commits._ended._release_save
+
+    def release_and_end_time() -> None:
+        release()
+        end_time()
+
+    commits._ended._release_save = release_and_end_time
+    with pytest.raises(RuntimeError) as raised:
+        change.commit()
+    assert isinstance(raised.value.__context__, TimeLimit)
+    assert next(consumer).id == change.id
