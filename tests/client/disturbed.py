@@ -17,6 +17,8 @@ from typing import Any
 
 import redis
 
+from tests.client.interruptions import is_entering_lock
+
 __all__ = [
     "OPERATIONS",
     "Alarm",
@@ -234,7 +236,9 @@ def _run(action: Callable[[], None], step: Callable[[], None]) -> None:
     function begins, and after it has returned."""
 
     def profile(frame: Any, event: str, argument: Any) -> None:
-        if event != "c_call" and frame.f_globals.get("__name__", "").startswith(_INTERRUPTED):
+        if event == "c_call" or is_entering_lock(frame, event):
+            return
+        if frame.f_globals.get("__name__", "").startswith(_INTERRUPTED):
             step()
 
     before = sys.getprofile()

@@ -9,7 +9,13 @@ from contextlib import contextmanager
 from types import FrameType
 from typing import Any
 
-__all__ = ["interrupted"]
+__all__ = ["interrupted", "is_entering_lock"]
+
+
+def is_entering_lock(frame: FrameType, event: str) -> bool:
+    """Whether a lock of client/locks.py returns to its `with`. No signal handler runs there, as
+    tests/sql/test_interrupted_locks.py shows with real signals."""
+    return event == "return" and frame.f_code.co_qualname == "_GuardedLock.__enter__"
 
 
 @contextmanager
@@ -20,7 +26,7 @@ def interrupted(place: int, do: Callable[[], Any]) -> Iterator[None]:
     def trace(frame: FrameType, event: str, argument: Any) -> Any:
         nonlocal left
         frame.f_trace_lines = False
-        if event != "exception":
+        if event != "exception" and not is_entering_lock(frame, event):
             left -= 1
             if not left:
                 # Without this, Python would not trace what `do` raises and what comes after it.

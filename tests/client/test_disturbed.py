@@ -69,6 +69,7 @@ def disturb(db: Any, choose: Callable[[range], Any]) -> None:
             word = ledger.word()
             assert db.echo(word) == word, (operation, moment, error)
     ledger.check(db)
+    assert isinstance(db, Plain) or not db.connection_pool._lock._is_owned()
 
 
 def test_no_reply_reaches_another_caller_after_an_interruption(connect: Connect, url: str) -> None:

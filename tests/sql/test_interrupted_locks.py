@@ -10,6 +10,7 @@ import pytest
 
 import quoit.sql
 from quoit.client.locks import _GuardedLock
+from quoit.client.versions import locking_entries
 
 
 def interrupt(work: Callable[[], object]) -> None:
@@ -81,3 +82,19 @@ def test_a_time_limit_leaves_no_lock_of_a_client_held(is_child: bool) -> None:
     for _ in range(200):
         interrupt(take)
     assert not any(lock._is_owned() for lock in locks)
+
+
+def test_a_time_limit_does_not_leave_the_lock_of_a_cache_held() -> None:
+    config = pytest.importorskip("redis.cache").CacheConfig()
+    db = quoit.connect("memory:interrupted-locks", protocol=3, cache_config=config)
+    entries = locking_entries(db.connection_pool.cache)
+    if entries is None:
+        pytest.skip("the cache of this redis-py has no lock")
+
+    def take() -> None:
+        with entries._lock:
+            pass
+
+    for _ in range(200):
+        interrupt(take)
+    assert not entries._lock._is_owned()

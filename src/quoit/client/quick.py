@@ -54,9 +54,17 @@ class QuickPool(PoolBase):
     def __init__(self, *args: Any, **options: Any) -> None:
         super().__init__(*args, **options)
         self.quick = self.cache is None and hasattr(self.connection_class, "is_ready")
-        if NEEDS_GUARD and options.get("event_dispatcher") is None:
+        if NEEDS_GUARD:
+            self._guard_locks(options)
+
+    def _guard_locks(self, options: dict[str, Any]) -> None:
+        """Replace the locks of what the pool has created. What the program has passed may be in use."""
+        if options.get("event_dispatcher") is None:
             events: Any = self._event_dispatcher
             events._lock = reentrant_lock()
+        is_own = options.get("cache") is None and options.get("cache_factory") is None
+        if is_own and (entries := locking_entries(self.cache)) is not None:
+            entries._lock = reentrant_lock()
 
     def reset(self) -> None:
         """Forget all connections. redis-py calls this before it uses the pool in a child process."""
