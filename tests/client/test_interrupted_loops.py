@@ -11,7 +11,8 @@ import pytest
 
 import quoit
 from quoit.client import directory
-from quoit.client.changes import Changes, _ThreadCommits
+from quoit.client.changes import Changes
+from quoit.client.commit_order import ThreadCommits
 from quoit.client.simulated import SimulatedCluster
 from quoit.client.sql import transfer
 from quoit.client.sql.cache import Cache
@@ -66,7 +67,7 @@ def test_a_change_comes_again_if_its_commit_is_interrupted_behind_another(
 
 
 def test_the_interrupted_end_of_a_turn_leaves_no_lock() -> None:
-    commits = _ThreadCommits()
+    commits = ThreadCommits()
     with interrupted_loop("_end"):
         commits.in_turn("1-0", bool, lambda: None)
     assert is_free(commits._lock)
@@ -81,7 +82,7 @@ def test_an_interrupted_client_lets_others_start_the_server(tmp_path: Path) -> N
 
 
 @pytest.mark.parametrize(
-    "function", [Changes._take, Cache.page, _ThreadCommits.in_turn, _ThreadCommits._end]
+    "function", [Changes._take, Cache.page, ThreadCommits.in_turn, ThreadCommits._end]
 )
 def test_no_loop_can_leave_a_lock_held(function: Callable[..., Any]) -> None:
     assert not has_open_loop(function)

@@ -571,7 +571,7 @@ CLIENT_MUTANTS = [
         module="quoit.client.changes",
         function="Changes.commit",
         old="self._threads",
-        new="_ThreadCommits()",
+        new="ThreadCommits()",
         checks="test",
         test="tests/users/test_changes.py::test_a_thread_does_not_overtake_a_commit_that_has_begun",
     ),

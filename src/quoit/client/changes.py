@@ -5,13 +5,10 @@ still the ID that this consumer saw last. So of several consumers with one name,
 and the others go on behind the stored ID."""
 
 import asyncio
-import os
 import re
-import threading
 from collections import deque
 from collections.abc import AsyncIterator, Callable, Iterator
-from contextlib import asynccontextmanager, suppress
-from contextvars import ContextVar
+from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -19,6 +16,7 @@ import redis
 import redis.asyncio
 from redis.client import NEVER_DECODE
 
+from quoit.client.commit_order import AsyncCommits, ThreadCommits, numbers_of
 from quoit.client.errors import ChangesGone
 from quoit.client.kinds import is_word
 from quoit.client.locks import reentrant_lock
@@ -35,7 +33,7 @@ _PROGRESS_MS = 60_000
 _BLOCK_MS = 2000
 """A client that does not come from `quoit.connect` gives up after 5 seconds, by default of redis-py 8."""
 _ENCODED = re.compile(r"[^\0-\x7f]+|[\[\\].*", re.DOTALL)
-"""The parts of a pattern that may depend on its encoding. This includes all from a class or an escape on."""
+"""The parts of a pattern that may depend on its encoding. So may everything after a `[` or a backslash."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,95 +60,6 @@ class Change:
         Returns False, and changes nothing, if the stored offset has moved. The loop then goes on behind that.
         `watches` are as in `quoit.once`. With a client for asyncio, await the result."""
         return self._consumer.commit(self.id, self._round, writes, watches)
-
-
-_enclosing: ContextVar[tuple[object, ...]] = ContextVar("enclosing_commits", default=())
-"""The commits that the present code runs inside. A task that `writes` starts inherits them."""
-
-
-class _Commits:
-    """The commits of one consumer in one event loop.
-
-    pending  how many commits have begun and not ended
-    _holder  a token of the commit that holds the lock, or None
-    """
-
-    def __init__(self) -> None:
-        self.loop = asyncio.get_running_loop()
-        self.pending = 0
-        self._holder: object | None = None
-        self._lock = asyncio.Lock()
-
-    @asynccontextmanager
-    async def turn(self) -> AsyncIterator[None]:
-        """Wait for the earlier commits. A commit that is called by the `writes` of another one does not wait,
-        because that one may be waiting for it."""
-        outer = _enclosing.get()
-        if self._holder in outer:
-            yield
-            return
-        self.pending += 1
-        try:
-            async with self._lock:
-                self._holder = object()
-                _enclosing.set((*outer, self._holder))
-                try:
-                    yield
-                finally:
-                    self._holder = None
-                    _enclosing.set(outer)
-        finally:
-            self.pending -= 1
-
-
-class _ThreadCommits:
-    """The commits of one consumer that has a client for threads.
-
-    _pending  (the numbers of its ID, its thread) for each commit that has begun and not ended
-    _process  the process that has these threads
-    """
-
-    def __init__(self) -> None:
-        self._process = os.getpid()
-        self._lock = reentrant_lock()
-        self._ended = threading.Condition(self._lock)
-        self._pending: list[tuple[list[int], int]] = []
-
-    def in_turn(self, id: str, commit: Callable[[], bool], failed: Callable[[], None]) -> bool:
-        """Call `commit` after those of earlier changes. As in `_Commits`, one that is called by the `writes`
-        of another one does not wait. After an exception, even one during the wait, this calls `failed`
-        before the next commit goes on.
-
-        A context manager would keep the turn if a signal handler raised an exception in its `__exit__`."""
-        mine = numbers, thread = _numbers(id), threading.get_ident()
-        try:
-            with self._lock:
-                if self._process != os.getpid():
-                    if self._pending:
-                        # They will never end in a forked child, so their changes have to come again.
-                        failed()
-                    self._process, self._pending = os.getpid(), []
-                # `any` could leave the lock held: see locks.py.
-                is_nested = thread in [other for _, other in self._pending]
-                self._pending.append(mine)
-                self._ended.wait_for(lambda: is_nested or min(self._pending)[0] == numbers)
-            return commit()
-        except BaseException:
-            failed()
-            raise
-        finally:
-            try:
-                self._end(mine)
-            except BaseException:
-                # A signal handler has raised this. Later commits must go on all the same.
-                self._end(mine)
-                raise
-
-    def _end(self, mine: tuple[list[int], int]) -> None:
-        with self._lock:
-            # An enclosing commit of the same change has an equal entry. For the generator, see locks.py.
-            self._pending = [*(one for one in self._pending if one is not mine)]
-            self._ended.notify_all()
 
 
 class _RawClient(redis.asyncio.Redis):
@@ -201,9 +110,9 @@ class Changes:
         self._is_raw = bool(self._filters)
         self._handed: str | None = None
         self._round = 0
-        self._commits: _Commits | None = None
+        self._commits: AsyncCommits | None = None
         self._lock = reentrant_lock()
-        self._threads = _ThreadCommits()
+        self._threads = ThreadCommits()
 
     def __iter__(self) -> Iterator[Change]:
         if self._is_async:
@@ -407,7 +316,7 @@ class Changes:
 
     def _lag_ms(self, id: str) -> int:
         """How far the stored offset is behind `id`."""
-        return _numbers(id)[0] - _numbers(self._stored or "0")[0]
+        return numbers_of(id)[0] - numbers_of(self._stored or "0")[0]
 
     # Committing
 
@@ -436,7 +345,7 @@ class Changes:
             if self._commits is not None and self._commits.pending:
                 # Their loop may never run again, so their changes have to come again.
                 self._start_again()
-            self._commits = _Commits()
+            self._commits = AsyncCommits()
         try:
             async with self._commits.turn():
                 if not self._is_open(id, round):
@@ -450,7 +359,7 @@ class Changes:
         return done
 
     def _is_open(self, id: str, round: int) -> bool:
-        return round == self._round and _numbers(id) > _numbers(self._stored or "0")
+        return round == self._round and numbers_of(id) > numbers_of(self._stored or "0")
 
     def _committed(self, id: str, done: bool) -> None:
         """After a failure, only the store knows whether the change has to come again."""
@@ -519,12 +428,8 @@ def _entries_of(reply: Any) -> Any:
 
 def _has_reached(id: str, end: Any) -> bool:
     """Whether `id` is at or behind the ID in `end`, which is the reply to an XREAD with `+`."""
-    return bool(end) and _numbers(id) >= _numbers(_text(_entries_of(end)[0][0]))
+    return bool(end) and numbers_of(id) >= numbers_of(_text(_entries_of(end)[0][0]))
 
 
 def _text(word: str | bytes) -> str:
     return word.decode() if isinstance(word, bytes) else word
-
-
-def _numbers(id: str) -> list[int]:
-    return [int(part) for part in id.split("-")]
