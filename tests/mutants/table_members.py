@@ -142,7 +142,7 @@ MEMBER_MUTANTS = [
     Mutant(
         id="xSK1",
         what="the check of the status passes while a removed node is a voter",
-        module="quoit.cli.status",
+        module="quoit.cli.health",
         function="sentence",
         old="if thin := any(",
         new="if thin := False and any(",

@@ -12,6 +12,7 @@ from quoit.base.words import count
 from quoit.cli.cluster import DIRECTORY, LocalCluster, NoSuchNode, NotAllStarted
 from quoit.cli.cluster_client import DEFAULT
 from quoit.cli.columns import aligned
+from quoit.cli.health import idle_nodes
 from quoit.cli.shared import (
     FAILED,
     NOT_FOUND,
@@ -22,7 +23,6 @@ from quoit.cli.shared import (
     print_json,
     run_app,
 )
-from quoit.cli.status import idle_nodes
 
 __all__ = ["main"]
 

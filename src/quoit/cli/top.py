@@ -13,6 +13,7 @@ from quoit.base.histogram import percentile_ms
 from quoit.cli.cluster_client import DEFAULT, Admin, AsJson, size
 from quoit.cli.columns import aligned
 from quoit.cli.every_node import admin_of
+from quoit.cli.health import sentence, state_of
 from quoit.cli.password import without_password
 from quoit.cli.shared import (
     AUTH,
@@ -25,7 +26,6 @@ from quoit.cli.shared import (
     print_json,
     run_app,
 )
-from quoit.cli.status import sentence, state_of
 from quoit.cluster.vitals import Vitals, rates_between
 
 __all__ = ["Sample", "main", "rows", "table"]
