@@ -7,7 +7,7 @@ export PYTHONPATH := $(CURDIR)/src
 # Tests start hundreds of processes. They share compiled bytecode, which this variable would prevent.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: demo reference test test-slow seeds fuzz test-long test-repeat compat console-test sql-test docs-test lint unit redis-py-test package-test sim sim-mutants chaos kubernetes-test bench profile clean format
+.PHONY: demo reference test test-slow seeds fuzz test-long test-repeat compat console-test sql-test docs-test lint unit redis-py-test signal-test package-test sim sim-mutants chaos kubernetes-test bench profile clean format
 
 define make-venv
 	@$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 11))' \
@@ -81,6 +81,13 @@ redis-py-test: $(VENV)/.dev
 	  $(BIN)/python -m pytest -n 2 --dist worksteal -m "$(REDIS_PY_TESTS)" \
 	    --ignore tests/client/test_examples.py $(or $(addprefix tests/client/,$(ONLY_FILE)),tests/client); \
 	done
+
+# Run the tests of signals that can fail only with a newer Python, in an environment of their own.
+NEW_PYTHON ?= python3.14
+signal-test:
+	$(MAKE) PYTHON=$(NEW_PYTHON) VENV=$(VENV)/new-python $(VENV)/new-python/.dev
+	$(VENV)/new-python/bin/python -m pytest -m "not long" tests/client/test_held_locks.py \
+	  tests/client/test_interrupted_loops.py tests/sql/test_interrupted_locks.py
 
 # Run Celery, RQ and other libraries on a cluster, each with real workers, in an environment of their own. Those for
 # Node.js need Node.js 20 and npm.
