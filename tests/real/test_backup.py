@@ -345,7 +345,9 @@ def test_a_restore_without_room_for_its_first_flush_says_so(tmp_path, backup, mo
     assert code == 1 and "full" in error["message"] and not list(target.iterdir())
 
 
-@pytest.mark.parametrize("option", ["colour=red", "max_connections=-1"])
+@pytest.mark.parametrize(
+    "option", ["colour=red", "max_connections=-1", "protocol=3&cache_config=1"]
+)
 def test_a_backup_reports_an_option_that_redis_py_refuses(tmp_path, backup, option):
     report = backup("create", tmp_path / "backups", "--url", f"memory:?{option}")[1]
     assert report["code"] == "USAGE"

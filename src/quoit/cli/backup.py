@@ -324,7 +324,7 @@ def _bad_options(as_json: bool) -> Iterator[None]:
     """End the command if redis-py refuses an option of the address. It checks some only when it connects."""
     try:
         yield
-    except (TypeError, ValueError) as error:
+    except (AttributeError, TypeError, ValueError) as error:
         hint = "check the options of the address; those for TLS need rediss://"
         fail(shared.USAGE, "USAGE", f"cannot connect: {error}", hint, as_json=as_json)
 
