@@ -37,6 +37,7 @@ from quoit.cluster.splits import (
     merges_to_request,
     needed_change,
     next_change,
+    room_advice,
     splits_to_request,
 )
 from quoit.cluster.state import (
@@ -147,7 +148,8 @@ def _remove_empty(state: ClusterState, seen: Observed, out: Decision) -> None:
     if not going or META_SHARD not in seen.shards:
         return
     if state.splits or state.merges:
-        out.why.append("no node is removed while a shard is being split or merged")
+        advice = room_advice(state, seen.full)
+        out.why.append(f"no node is removed while a shard is being split or merged{advice}")
         return
     silent = [
         id
@@ -266,7 +268,8 @@ def _splits_first(state: ClusterState, seen: Observed, out: Decision) -> bool:
     if state.splits or state.merges:
         if seen.same_slots_us >= _SPLIT_US:
             return False
-        out.why.append("the new nodes wait until no shard is being split or merged")
+        advice = room_advice(state, seen.full)
+        out.why.append(f"the new nodes wait until no shard is being split or merged{advice}")
         # A shard with learners cannot be split.
         _remove_learner(state, seen, out)
         return True
@@ -299,10 +302,11 @@ def undecided(state: ClusterState, seen: Observed) -> str:
     _remove_empty(state, seen, leaving)
     if leaving.why:
         return leaving.why[0]
+    advice = room_advice(state, seen.full)
     if state.splits:
-        return f"shard {state.splits[0].shard} is being split"
+        return f"shard {state.splits[0].shard} is being split{advice}"
     if state.merges:
-        return f"shard {state.merges[0]} is being merged with the one below"
+        return f"shard {state.merges[0]} is being merged with the one below{advice}"
     if (change := needed_change(state, seen)) is not None:
         return f"shard {change.shard} will be split or merged"
     if is_due(state, msgspec.structs.replace(seen, quiet_us=_QUIET_US)):

@@ -78,6 +78,11 @@ class Observed(msgspec.Struct, frozen=True, kw_only=True):
         return {shard: seen.bytes for shard, seen in self.shards.items()}
 
     @property
+    def full(self) -> frozenset[int]:
+        """The nodes whose disks are full."""
+        return frozenset(node for node, load in self.loads.items() if load.is_full)
+
+    @property
     def blocked(self) -> frozenset[int]:
         """The nodes that can take no copy, because their disks are full or hang."""
         return frozenset(

@@ -18,7 +18,7 @@ from quoit.placement.shard_map import ShardRange
 
 __all__ = [
     "MergeRequest", "Pair", "SplitRequest", "calm_pairs", "growth", "merges_to_request", "needed_change",
-    "next_change", "splits_to_request",
+    "next_change", "room_advice", "splits_to_request",
 ]  # fmt: skip
 
 _CALM_US = 3_600_000_000
@@ -182,3 +182,9 @@ def splits_to_request(state: ClusterState, seen: Observed) -> list[SplitRequest]
         if parent is not None and shard is not None and parent.slots[1] == shard.slot_high:
             requests.append(SplitRequest(split.shard, split.child, split.at, parent.epoch))
     return requests
+
+
+def room_advice(state: ClusterState, full: Container[int]) -> str:
+    """What to append to a message about a split or merge that has not ended, if some nodes are `full`."""
+    names = ", ".join(node.name for node in state.nodes if node.id in full and not node.observer)
+    return names and f" (if that does not end, free some disk space on {names})"

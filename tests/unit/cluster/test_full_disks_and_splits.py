@@ -54,7 +54,9 @@ def test_an_only_shard_that_cannot_split_moves_only_when_its_nodes_are_decommiss
     site.insist("decommission", "n3")
     site.until(lambda: 3 not in site.members_of(0), 30)
     site.wait(6)
-    assert "no node is removed while a shard is being split or merged" in site.reasons()
+    assert "being split or merged (if that does not end, free some disk space on n1, n2" in str(
+        site.reasons()
+    )
     site.insist("decommission", "n2")
     site.until(lambda: set(site.cluster.nodes) == {1, 4, 5}, 30)
     site.cluster.still.clear()
@@ -80,6 +82,7 @@ def test_auto_join_replaces_no_lost_disk_while_a_split_waits_for_room(remedy):
         return b""
 
     assert b"a shard is being split or merged" in refusal()
+    assert b"free some disk space on n2)" in refusal()
     if remedy == "room":
         site.cluster.still.clear()
         del site.cluster.disks[2].free_bytes

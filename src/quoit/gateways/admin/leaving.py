@@ -6,6 +6,7 @@ import msgspec
 from quoit.base.slots import META_SHARD
 from quoit.base.words import count, shard_text
 from quoit.cluster.member import Member
+from quoit.cluster.splits import room_advice
 from quoit.cluster.state import (
     DEAD,
     DECOMMISSIONING,
@@ -171,7 +172,8 @@ def _unclear(member: Member, state: ClusterState) -> str:
     A shard's leader announces its members to each new connection, and after each change. A node that has
     restarted, or a shard without a leader, may know only members of long ago."""
     if state.splits or state.merges:
-        return "a shard is being split or merged"
+        full = [peer.id for peer in member.status().peers if peer.full]
+        return f"a shard is being split or merged{room_advice(state, full)}"
     leaders = {one.id: one.leader for one in member.status().every_shard}
     for shard in (*leaders, *(one.id for one in state.shards)):
         if not leaders.get(shard):
