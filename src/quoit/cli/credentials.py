@@ -14,6 +14,7 @@ from typing import Any
 
 from quoit.base.errors import UNREADABLE_TLS_FILE, BadRequest
 from quoit.cli.password import password_from_environment, user_from_environment
+from quoit.cli.pipes import remembering_pipes
 from quoit.gateways.admin.keys import key_of
 from quoit.runtime import pem
 from quoit.runtime.paths import expanded
@@ -26,6 +27,7 @@ HOW_TO_TRUST = (
 )
 HOW_TO_TRUST_URL = f"{HOW_TO_TRUST}; if the URL has ssl_ca_certs, replace that file instead"
 _OF_QUOIT = (("organizationName", "quoit"),)
+_read = remembering_pipes(pem.read)
 
 
 @dataclass
@@ -68,7 +70,7 @@ class Credentials:
         if self.ca or not path:
             return self.ca
         try:
-            found = pem.certificates(pem.read(expanded(path)), path)
+            found = pem.certificates(_read(expanded(path)), path)
             text = "".join(map(ssl.DER_cert_to_PEM_cert, found))
             ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT).load_verify_locations(cadata=text)
         except BadRequest as error:

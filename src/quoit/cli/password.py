@@ -3,11 +3,17 @@
 import os
 from pathlib import Path
 
+from quoit.cli.pipes import remembering_pipes
 from quoit.runtime.paths import expanded
 
 __all__ = ["HOW_TO_GIVE", "password_from_environment", "user_from_environment", "without_password"]
 
 HOW_TO_GIVE = "set QUOIT_PASSWORD_FILE or QUOIT_PASSWORD"
+
+
+@remembering_pipes
+def _read(path: str) -> str:
+    return Path(path).read_text()
 
 
 def password_from_environment() -> str:
@@ -17,7 +23,7 @@ def password_from_environment() -> str:
     if not path:
         return os.environ.get("QUOIT_PASSWORD", "")
     try:
-        return Path(expanded(path)).read_text().strip()
+        return _read(expanded(path)).strip()
     except (OSError, UnicodeDecodeError) as error:
         reason = error.strerror if isinstance(error, OSError) else "it is not text"
         raise PermissionError(f"cannot read QUOIT_PASSWORD_FILE {path}: {reason}") from None

@@ -1,0 +1,79 @@
+"""The password and the authority of a command, which it needs for each of its connections."""
+
+import os
+import socket
+import ssl
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+
+from quoit.base.errors import UNREADABLE_TLS_FILE, BadRequest
+from quoit.cli.auto_join import placed
+from quoit.cli.credentials import Credentials
+from quoit.cli.main import dispatch
+from quoit.cli.securing import protect
+from quoit.runtime.authority import Authority
+
+CA = Authority(b"s" * 32, "test").certificate
+
+
+@pytest.fixture
+def piped():
+    """Makes a path as a shell's `<(echo TEXT)` does."""
+    opened = []
+
+    def make(text):
+        reading, writing = os.pipe()
+        opened.append(reading)
+        os.write(writing, text.encode())
+        os.close(writing)
+        return f"/dev/fd/{reading}"
+
+    yield make
+    for descriptor in opened:
+        os.close(descriptor)
+
+
+def test_a_password_from_a_pipe_serves_every_request(piped, monkeypatch):
+    monkeypatch.setenv("QUOIT_PASSWORD_FILE", piped("word\n"))
+    known = Credentials(password="of the node", directory="data")
+    assert [known.login(), known.login()] == ["word", "word"]
+    assert not known.is_owner
+
+
+def test_an_authority_from_a_pipe_serves_every_thread(piped, monkeypatch):
+    monkeypatch.setenv("QUOIT_CA", piped(CA))
+    with ThreadPoolExecutor(8) as threads:
+        assert set(threads.map(Credentials.authorities, [Credentials()] * 8)) == {CA}
+
+
+def test_an_ordinary_file_is_read_again(tmp_path, monkeypatch):
+    monkeypatch.setenv("QUOIT_PASSWORD_FILE", str(tmp_path / "password"))
+    for word in ("old", "new"):
+        (tmp_path / "password").write_text(word)
+        assert Credentials().login() == word
+
+
+def test_auto_join_cannot_take_its_secret_from_a_pipe(piped, tmp_path):
+    values = {
+        "auto_join": True, "plain": True, "host": "127.0.0.1", "data_dir": str(tmp_path),
+        "peers": [f"{n}=127.0.0.{n}:7401" for n in (1, 2, 3)], "secret_file": piped("s" * 32),
+    }  # fmt: skip
+    with pytest.raises(BadRequest, match="use a file"):
+        protect(placed(values), {})
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("name", ["ca.der", "~/ca.pem"])
+def test_copy_refuses_authorities_that_other_commands_accept(name, tmp_path, monkeypatch, capsys):
+    (tmp_path / "ca.pem").write_text(CA)
+    (tmp_path / "ca.der").write_bytes(ssl.PEM_cert_to_DER_cert(CA))
+    monkeypatch.chdir(tmp_path)
+    for variable in ("HOME", "XDG_STATE_HOME"):
+        monkeypatch.setenv(variable, str(tmp_path))
+    monkeypatch.setenv("QUOIT_CA", name)
+    assert Credentials().authorities() == CA
+    with socket.create_server(("127.0.0.1", 0)) as server:
+        url = f"rediss://127.0.0.1:{server.getsockname()[1]}"
+        assert dispatch(["copy", f"{url}/0", f"{url}/1"]) != 0
+    assert UNREADABLE_TLS_FILE in capsys.readouterr().err
