@@ -210,7 +210,7 @@ def _about_idle_nodes(cluster: LocalCluster, asked: dict[str, Any]) -> str:
         return ""
     return (
         f"\n{', '.join(idle)} {'has' if len(idle) == 1 else 'have'} no data yet; in some seconds, the "
-        "cluster will split a shard and move a part of the data there (quoit job wait)"
+        "cluster will copy data there, unless the setting `split` or `rebalance` prevents it (quoit job wait)"
     )
 
 
