@@ -187,4 +187,6 @@ def splits_to_request(state: ClusterState, seen: Observed) -> list[SplitRequest]
 def room_advice(state: ClusterState, full: Container[int]) -> str:
     """What to append to a message about a split or merge that has not ended, if some nodes are `full`."""
     names = ", ".join(node.name for node in state.nodes if node.id in full and not node.observer)
-    return names and f" (if that does not end, free some disk space on {names})"
+    # These nodes may be unrelated to the shard. But who has a new half is unknown until it has a leader.
+    advice = "if that does not end, check that the shard's nodes run and have room"
+    return names and f" ({advice}; full disks: {names})"

@@ -54,9 +54,8 @@ def test_an_only_shard_that_cannot_split_moves_only_when_its_nodes_are_decommiss
     site.insist("decommission", "n3")
     site.until(lambda: 3 not in site.members_of(0), 30)
     site.wait(6)
-    assert "being split or merged (if that does not end, free some disk space on n1, n2" in str(
-        site.reasons()
-    )
+    assert "being split or merged" in str(site.reasons())
+    assert "full disks: n1, n2" in str(site.reasons())
     site.insist("decommission", "n2")
     site.until(lambda: set(site.cluster.nodes) == {1, 4, 5}, 30)
     site.cluster.still.clear()
@@ -82,7 +81,7 @@ def test_auto_join_replaces_no_lost_disk_while_a_split_waits_for_room(remedy):
         return b""
 
     assert b"a shard is being split or merged" in refusal()
-    assert b"free some disk space on n2)" in refusal()
+    assert b"full disks: n2)" in refusal()
     if remedy == "room":
         site.cluster.still.clear()
         del site.cluster.disks[2].free_bytes
@@ -113,3 +112,24 @@ def test_a_full_learner_of_a_job_holds_up_a_split(remedy):
         end = cancel_job(site.state, seen, site.state.running().id, "cancelled by request")
         leader.cluster.propose(end, lambda outcome: None)
     site.until(lambda: not site.state.splits, 60)
+
+
+def test_a_full_spare_node_is_not_blamed_for_a_split_that_lacks_its_quorum():
+    site = Site(size=5, shards=1)
+    cluster = site.cluster
+    site.settings(rebalance=False)
+    site.join(4)
+    site.join(5)
+    site.wait(3)
+    site.operate("move", 0, 4, 2)
+    cluster.disks[5].free_bytes = lambda: 2 << 20
+    cluster.still.add(5)
+    cluster.stop(3)
+    cluster.stop(4)
+    site.wait(3)
+    cluster.members[1].cluster.propose(BeginSplit(0), lambda outcome: None)
+    site.wait(3)
+    leader = next(one for one in cluster.members.values() if one.cluster.leads)
+    text = decide.undecided(site.state, leader.rebalancer.observed(cluster.clock.us))
+    assert "free some disk space on n5" not in text
+    assert "check that the shard's nodes run" in text
