@@ -1418,3 +1418,17 @@ def test_a_sql_database_loses_its_lock_when_a_split_moves_it(cluster):
     split(cluster, at=HALF)
     assert client.ask("SQL.BEGIN", "a", "0", "second") == granted
     assert client.ask("SQL.BEGIN", "b", "0", "second") == b":1\r\n"
+
+
+def test_a_reader_that_names_two_groups_does_not_hold_up_the_first_one():
+    cluster = Cluster()
+    first, second, writer = (Client(cluster, 1) for _ in range(3))
+    writer.ask("XGROUP", "CREATE", "s", "g", "$", "MKSTREAM")
+    writer.ask("XGROUP", "CREATE", "s", "ahead", "5")
+    rest = ("BLOCK", "0", "STREAMS", "s", ">")
+    first.ask("XREADGROUP", "GROUP", "g", "c", "GROUP", "ahead", "c", *rest)
+    second.ask("XREADGROUP", "GROUP", "g", "d", *rest)
+    writer.ask("XADD", "s", "1", "a", "job")
+    assert b"job" in second.replies[1]
+    assert not first.replies
+    assert writer.ask("XREADGROUP", "COUNT", "1", *rest).startswith(b"-ERR Missing GROUP")

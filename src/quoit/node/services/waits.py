@@ -1,8 +1,11 @@
 """The state of the blocking commands at a node, and the lines in which they wait. waiting.py runs them."""
 
 from collections.abc import Callable
+from contextlib import suppress
 from typing import TYPE_CHECKING
 
+from quoit.data.commands.streams.reading import parse_reading
+from quoit.data.errors import CommandError
 from quoit.data.table import Spec, keys_of
 from quoit.node.services.wanted_keys import Key
 from quoit.node.session import Pipeline
@@ -165,6 +168,6 @@ def _kind(spec: Spec, args: list[bytes]) -> bytes:
     if spec.name in ("XREAD", "SQL.BEGIN"):
         return ALL
     if spec.name == "XREADGROUP":
-        at = next((at for at, word in enumerate(args[:-1]) if word.upper() == b"GROUP"), 0)
-        return b"group:" + args[at + 1]
+        with suppress(CommandError):  # Its first attempt reports the error.
+            return b"group:" + (parse_reading(args, "xreadgroup").group or b"")
     return spec.group.encode()
