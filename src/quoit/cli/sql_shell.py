@@ -4,7 +4,7 @@ apsw's shell works on a database in memory, which only holds each result while i
 of `.mode` work. Commands that would see only this database are left out."""
 
 import sqlite3
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import Any
 
@@ -151,9 +151,23 @@ class SqlShell(Shell):
             words.update(name for (name,) in self.connection.execute(_NAMES))
         return sorted(word for word in words if word.lower().startswith(token.lower()))
 
+    def output_csv(self, header: bool, line: Sequence[Any]) -> None:
+        """Items with commas between them, and in double quotes where needed. A later .separator replaces
+        the comma."""
+        if self.separator in (",", "\t"):
+            super().output_csv(header, line)  # type: ignore[no-untyped-call]
+        elif self.header or not header:
+            # With other separators, apsw quotes nothing, and fails at a value that contains one.
+            fields = [_csv_field(self._text(value), self.separator) for value in line]
+            # A reader would skip an empty line.
+            self.stdout.write((self.separator.join(fields) or '""') + "\n")
+
+    def _text(self, value: object) -> str:
+        return str(self._fmt_text_col(value))  # type: ignore[no-untyped-call]
+
     def _print(self, names: list[str], rows: list[Any]) -> None:
         columns = [f"c{place}" for place in range(len(names))]
-        quoted = ['"' + name.replace('"', '""') + '"' for name in names]
+        quoted = map(_quoted, names)
         shown = ", ".join(f"{one} as {name}" for one, name in zip(columns, quoted, strict=True))
         self.db.execute(f"drop table if exists result; create table result({', '.join(columns)})")
         self.db.executemany(f"insert into result values ({', '.join('?' * len(names))})", rows)
@@ -187,6 +201,14 @@ class SqlShell(Shell):
         """schema ?TABLE?: Shows the statements that create the database, or a table"""
         # VACUUM moves a virtual table behind its shadow tables, but it has to be created first.
         self._list(_CREATION, f"sql is not null order by {_OF_SHADOW}, rowid", cmd, _with_semicolon)
+
+
+def _csv_field(value: str, separator: str) -> str:
+    return _quoted(value) if any(one in value for one in f'"\r\n{separator}') else value
+
+
+def _quoted(value: str) -> str:
+    return '"' + value.replace('"', '""') + '"'
 
 
 def _with_semicolon(sql: str) -> str:
