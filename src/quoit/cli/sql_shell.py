@@ -4,7 +4,7 @@ apsw's shell works on a database in memory, which only holds each result while i
 of `.mode` work. Commands that would see only this database are left out."""
 
 import sqlite3
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from typing import Any
 
@@ -19,6 +19,9 @@ from quoit.runtime.paths import expanded
 __all__ = ["SqlShell"]
 
 _COMMAND = "command_"
+_WIDTH_MIN = 10
+_WIDTH_MAX = 80
+"""In `.mode column`, a longer value shifts the rest of its own row, instead of widening all rows."""
 _OFFERED = frozenset((
     "bail", "colour", "echo", "encoding", "exit", "header", "headers", "help", "indices", "mode", "nullvalue",
     "output", "print", "prompt", "quit", "read", "schema", "separator", "tables", "width",
@@ -46,7 +49,12 @@ _NAMES = (
 
 
 class SqlShell(Shell):
-    """A shell for a connection that begins no transactions by itself."""
+    """A shell for a connection that begins no transactions by itself.
+
+    _fitting_widths  in `.mode column`, the widths for the result that is being printed
+    """
+
+    widths: list[int]
 
     def __init__(self, connection: Connection, name: str) -> None:
         self.connection = connection
@@ -55,6 +63,7 @@ class SqlShell(Shell):
         self.prompt = f"{name}> "
         self.history_file = "~/.quoit_sql_history"
         self._ends = False
+        self._fitting_widths: list[int] = []
 
     def run(self, given: list[str]) -> None:
         """Run these statements and commands, or else those of standard input."""
@@ -162,10 +171,33 @@ class SqlShell(Shell):
             # A reader would skip an empty line.
             self.stdout.write((self.separator.join(fields) or '""') + "\n")
 
+    def output_column(self, header: bool, line: Sequence[Any]) -> None:
+        """Items in columns that are padded with spaces. They are cut only if .width has set a width."""
+        # apsw would cut all other values after ten characters, even numbers.
+        chosen, shown = self.widths, list(line)
+        widths = list(self._fitting_widths)
+        for place, width in enumerate(chosen[: len(line)]):
+            widths[place] = width or widths[place]
+            if 0 < abs(width) < len(value := self._text(line[place])):
+                shown[place] = value[: abs(width)]
+        try:
+            self.widths, self.truncate = widths, False
+            super().output_column(header, shown)  # type: ignore[no-untyped-call]
+        finally:
+            self.widths = chosen
+
+    output_columns = output_column
+
+    def _fitting_width(self, name: str, values: Iterable[object]) -> int:
+        longest = max((len(self._text(value)) for value in values), default=0)
+        return max(_WIDTH_MIN, len(name), min(longest, _WIDTH_MAX))
+
     def _text(self, value: object) -> str:
         return str(self._fmt_text_col(value))  # type: ignore[no-untyped-call]
 
     def _print(self, names: list[str], rows: list[Any]) -> None:
+        if self.output == self.output_column:
+            self._fitting_widths = list(map(self._fitting_width, names, zip(*rows, strict=True)))
         columns = [f"c{place}" for place in range(len(names))]
         quoted = map(_quoted, names)
         shown = ", ".join(f"{one} as {name}" for one, name in zip(columns, quoted, strict=True))

@@ -32,3 +32,36 @@ def test_csv_can_be_read_back_with_any_separator(printed, separator, value, coun
 def test_the_separator_of_csv_may_have_several_characters(printed):
     output = printed(".mode csv", ".separator ||", "select 1, null, 'a|', 'b'")
     assert output == '1||||"a|"||b\n'
+
+
+def test_a_column_is_as_wide_as_its_longest_value(printed):
+    query = "select 1 n, 'a' s union all select 1234567890123, null"
+    assert printed(".mode column", ".header on", query, "select 1 n").splitlines() == [
+        "n              s         ",
+        "-------------  ----------",
+        "1              a         ",
+        "1234567890123            ",
+        "n         ",
+        "----------",
+        "1         ",
+    ]
+
+
+def test_only_a_chosen_width_cuts_a_value(printed):
+    query = "select 'abcd', 1234567890123 n, 1, 1234567890123 n"
+    output = printed(".mode columns", ".width 2 0 -3", query)
+    assert output == "ab  1234567890123    1  1234567890123\n"
+
+
+def test_one_long_text_does_not_widen_all_rows(printed):
+    query = "select hex(zeroblob(5000)) x union all select 1"
+    assert printed(".mode column", query).splitlines() == ["0" * 10000, "1".ljust(80)]
+
+
+def test_a_table_shows_dots_for_spaces_and_other_alphabets_unless_told_otherwise(printed):
+    assert "Zo..M" in printed(".mode table", "select 'Zoë M' x")
+    assert "Zoë M" in printed(".mode table --string-sanitize 0", "select 'Zoë M' x")
+
+
+def test_a_list_keeps_the_separator_of_csv(printed):
+    assert printed(".mode csv", ".mode list", "select 1, 2") == "1,2\n"
