@@ -16,6 +16,7 @@ from quoit.data.effects import decode_effects
 from quoit.data.keys import split_physical
 from quoit.data.record import decode_record
 from quoit.node.disk import Disk
+from quoit.node.router import UNHEARD
 from quoit.node.services import history
 from quoit.node.services.history import BASE, LOG, PASS, Question
 from quoit.quorum.agreement import EFFECTS
@@ -89,7 +90,7 @@ class Through:
         if name == "RECORD":
             return encode_cluster(ClusterState())
         if name == "SHARDS":
-            return member.commands.router.all_shards
+            return [one for one in member.commands.router.all_shards if one != UNHEARD]
         if name == "BASE":
             question = Question(BASE, numbers[0], cursor=numbers[1:] or None)
         else:
