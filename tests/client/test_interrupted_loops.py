@@ -4,10 +4,12 @@ import dis
 import sys
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager
+from itertools import count
 from pathlib import Path
 from typing import Any
 
 import pytest
+import redis
 
 import quoit
 from quoit.client import directory
@@ -17,19 +19,21 @@ from quoit.client.simulated import SimulatedCluster
 from quoit.client.sql import transfer
 from quoit.client.sql.cache import Cache
 from quoit.runtime.directory import StartLock
-from tests.client.test_held_locks import TimeLimit, is_free
+from tests.client.test_held_locks import TimeLimit, connect, is_free
 
 
 @contextmanager
-def interrupted_loop(name: str) -> Iterator[None]:
-    """Expect that the block ends with TimeLimit, which the first loop of the named function gets."""
+def interrupted_loop(name: str, skipped: int = 0) -> Iterator[None]:
+    """Expect that the block ends with TimeLimit, which a loop of the named function gets after `skipped`
+    rounds."""
+    rounds = count()
 
     def trace(frame: Any, event: str, argument: Any) -> Any:
         if name not in frame.f_code.co_qualname.split("."):
             return None
         frame.f_trace, frame.f_trace_opcodes = trace, True
         operation = dis.opname[frame.f_code.co_code[frame.f_lasti]]
-        if event == "opcode" and "JUMP_BACKWARD" in operation:
+        if event == "opcode" and "JUMP_BACKWARD" in operation and next(rounds) >= skipped:
             raise TimeLimit
         return trace
 
@@ -72,6 +76,26 @@ def test_the_interrupted_end_of_a_turn_leaves_no_lock() -> None:
         commits.in_turn("1-0", bool, lambda: None)
     assert is_free(commits._lock)
     assert not commits._pending
+
+
+@pytest.mark.skipif(redis.VERSION < (8, 2), reason="the cache has no lock")
+@pytest.mark.parametrize("skipped", [0, 1])
+@pytest.mark.parametrize("is_passed", [False, True])
+def test_an_interrupted_read_leaves_the_cache_unlocked(skipped: int, is_passed: bool) -> None:
+    from redis.cache import CacheConfig, DefaultCache
+
+    config = CacheConfig()
+    options = {"cache": DefaultCache(config)} if is_passed else {"cache_config": config}
+    db = connect(protocol=3, **options)
+    db.set("key", 1)
+    lock = db.connection_pool.cache.collection._lock
+    # A finalizer can read while its thread has the lock. That must stay held.
+    with lock, interrupted_loop("__setitem__", skipped):
+        db.get("key")
+    assert is_free(lock)
+    assert db.get("key") == b"1"
+    db.set("key", 2)
+    assert db.get("key") == b"2"
 
 
 def test_an_interrupted_client_lets_others_start_the_server(tmp_path: Path) -> None:

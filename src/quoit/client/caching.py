@@ -13,11 +13,13 @@ from redis.cache import CacheEntryStatus, CacheKey
 from redis.connection import CacheProxyConnection
 
 from quoit.client.interrupts import raise_own
+from quoit.client.locks import call_releasing
 from quoit.client.news import NEWS
 from quoit.client.versions import (
     cache_can_return,
     cache_options,
     cache_words,
+    locking_entries,
     subscriber_behind,
 )
 
@@ -97,7 +99,8 @@ class _View:
         else:
             # The program gets the same object, and may change it.
             entry.cache_value = _copied(entry.cache_value)
-        return self.cache.set(entry)
+        lock = getattr(locking_entries(self.cache), "_lock", None)
+        return call_releasing(lock, self.cache.set, entry)
 
 
 class Caching(CacheProxyConnection):

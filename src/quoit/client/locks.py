@@ -3,15 +3,16 @@
 No lock helps against a defect of Python 3.13 and 3.14. If a loop ends with a condition, an exception at the
 jump to its next round skips every `with`, `except` and `finally` of that function. This includes
 comprehensions with `if`, `while` in 3.13, and `any` and `all` in 3.14. While a lock is held, put such a loop
-into another function or a generator.
+into another function or a generator. For one in a library, use `call_releasing`.
 """
 
 import _thread
 import sys
 import threading
+from collections.abc import Callable
 from typing import Any
 
-__all__ = ["NEEDS_GUARD", "PoolLock", "reentrant_lock"]
+__all__ = ["NEEDS_GUARD", "PoolLock", "call_releasing", "reentrant_lock"]
 
 NEEDS_GUARD = sys.version_info >= (3, 14)
 _RLock: Any = _thread.RLock
@@ -37,6 +38,20 @@ def reentrant_lock() -> threading.RLock:
     # gevent and eventlet replace the class with one that tells their tasks apart.
     is_native = type(lock) is _RLock
     return _GuardedLock() if is_native and NEEDS_GUARD else lock
+
+
+def call_releasing(lock: Any, function: Callable[..., Any], *args: Any) -> Any:
+    """Call `function`, which runs a loop under the reentrant `lock`, and release that if an exception
+    leaves it held. `lock` may be None."""
+    if not hasattr(lock, "_recursion_count"):  # All affected Pythons have it.
+        return function(*args)
+    count = lock._recursion_count()
+    try:
+        return function(*args)
+    except BaseException:
+        if lock._recursion_count() > count:
+            lock.release()
+        raise
 
 
 class PoolLock:
