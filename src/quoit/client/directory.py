@@ -29,7 +29,12 @@ from quoit.client.errors import DirectoryUnusable, in_seconds
 from quoit.client.owner import Owner, other_owner
 from quoit.client.patience import TIMEOUT_S
 from quoit.client.server_log import REASON_MARK, open_log
-from quoit.runtime.directory import StartLock, connected_socket, network_file_system
+from quoit.runtime.directory import (
+    StartLock,
+    connected_socket,
+    network_file_system,
+    suppress_os_errors,
+)
 
 __all__ = ["AsyncDirectoryConnection", "DirectoryConnection"]
 
@@ -73,7 +78,11 @@ def _reach(
         raise
     finally:
         if start is not None:
-            start.close()
+            try:
+                start.close()
+            finally:
+                # A signal handler may have raised an exception before `close` got that far.
+                start.lock.close()
 
 
 def _unusable(directory: Path, reason: object) -> DirectoryUnusable:
@@ -115,7 +124,7 @@ class _Start:
         self.owner = other_owner(directory)
         if self.owner is not None:
             # A restored store lacks the lock's file. In a container, root may lack the right to give it away.
-            with contextlib.suppress(OSError):
+            with suppress_os_errors():
                 self.owner.create(directory / "start")
         self.lock = StartLock(directory)
         self.chosen = False
@@ -150,10 +159,8 @@ class _Start:
 
     def close(self) -> None:
         """Let other clients start a server again."""
-        try:
-            self._forget()
-        finally:
-            self.lock.close()
+        self._forget()
+        self.lock.close()
 
     def _is_under_way(self) -> bool:
         """Whether a server that an earlier client has left is still starting."""
@@ -209,8 +216,8 @@ class _Start:
                     start_new_session=True,
                     **_identity(self.owner),
                 )
-        except OSError:
-            if self.owner is None:
+        except OSError as error:
+            if self.owner is None or isinstance(error, TimeoutError):
                 raise
             self._ended("")
         finally:
@@ -223,13 +230,14 @@ class _Start:
             raise _unusable(self.directory, reason)
 
     def _forget(self) -> None:
+        # The fields change first. After an exception, `leave` must not pass on a closed descriptor.
         if self.reason >= 0:
-            os.close(self.reason)
-            self.reason = -1
+            reason, self.reason = self.reason, -1
+            os.close(reason)
         if self.process is not None:
             # This process ends at once. The server itself is its child (see __main__.py).
-            self.process.wait()
-            self.process = None
+            process, self.process = self.process, None
+            process.wait()
 
 
 def _identity(owner: Owner | None) -> dict[str, Any]:

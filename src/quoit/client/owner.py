@@ -7,6 +7,8 @@ from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
+from quoit.runtime.directory import suppress_os_errors
+
 __all__ = ["Owner", "other_owner"]
 
 
@@ -31,7 +33,7 @@ def other_owner(directory: Path) -> Owner | None:
     """The owner of the store, if this process is root's and one other user has all files of the log and the
     engine."""
     if os.geteuid() == 0:
-        with suppress(OSError):
+        with suppress_os_errors():
             found = (directory / "node.json").lstat()
             files = (file for name in ("log", "data") for file in (directory / name).iterdir())
             if found.st_uid and all(_is_owned(file, found.st_uid) for file in files):

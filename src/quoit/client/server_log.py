@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import IO
 
 from quoit.client.owner import Owner
+from quoit.runtime.directory import suppress_os_errors
 
 __all__ = ["REASON_MARK", "open_log"]
 
@@ -47,7 +48,7 @@ def open_log(path: Path, owner: Owner | None = None) -> IO[bytes]:
     if owner is not None and os.fstat(log.fileno()).st_uid != owner.user:
         log.close()
         return Path(os.devnull).open("ab")
-    with contextlib.suppress(OSError):  # The disk may be full.
+    with suppress_os_errors():  # The disk may be full.
         if not log.tell():
             log.write(_HEAD)
     return log

@@ -24,7 +24,7 @@ from quoit.base.errors import BadRequest
 
 __all__ = [
     "DirectoryLock", "StartLock", "check_unused", "connected_socket", "listening_socket",
-    "network_file_system", "take_over",
+    "network_file_system", "suppress_os_errors", "take_over",
 ]  # fmt: skip
 
 _SOCKET = "sock"
@@ -41,16 +41,26 @@ MOUNTS = Path("/proc/self/mountinfo")
 """What is mounted where, in the format of proc_pid_mountinfo(5)."""
 
 
+@contextlib.contextmanager
+def suppress_os_errors() -> Iterator[None]:
+    """Like `suppress(OSError)`, for code that runs in a client. TimeoutError passes, because the program's
+    signal handler may have raised it."""
+    try:
+        yield
+    except OSError as error:
+        if isinstance(error, TimeoutError):
+            raise
+
+
 def network_file_system(directory: Path) -> str:
     """The type of the network file system on which a directory is, or "" if it is on a local disk or the
     type is unknown. The means of this module do not work between machines."""
     device = directory.stat().st_dev
     number = f"{os.major(device)}:{os.minor(device)}"
-    try:
+    lines = []
+    with suppress_os_errors():
         # The kernel escapes line feeds in names, but not the other characters at which Python ends a line.
         lines = MOUNTS.read_bytes().decode(errors="replace").split("\n")
-    except OSError:
-        return ""
     for line in filter(None, lines):
         place, _, kind = line.partition(" - ")
         if place.split()[2] == number and _NETWORK.fullmatch(kind.split()[0]):
@@ -189,11 +199,14 @@ class StartLock:
         return True
 
     def close(self) -> None:
-        """Release the lock."""
+        """Release the lock, unless that was done before."""
+        if self._fd < 0:
+            return
         # Closing the file is not enough, because a process that was forked meanwhile has a copy of the
         # descriptor.
         fcntl.flock(self._fd, fcntl.LOCK_UN)
-        os.close(self._fd)
+        fd, self._fd = self._fd, -1
+        os.close(fd)
 
 
 @contextlib.contextmanager
