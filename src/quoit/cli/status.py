@@ -34,6 +34,9 @@ _FRESH_S = 1.5
 """The figures of a node are older than this only if nobody has watched lately, or the cluster is large."""
 _ANSWERS_S = 0.25
 """After this time, the asked node usually has new figures of the others."""
+_CLOCKS_APART_MS = 10_000
+"""Clocks that differ by more get a warning. A slow answer can look like a smaller difference."""
+_LINKS_NAMED = 5
 _UNLIMITED = 10_000
 """More columns and lines than a table needs."""
 
@@ -187,7 +190,7 @@ def _fresh_nodes(admin: str) -> Any:
 
 
 def _troubles(admin: str) -> list[str]:
-    """A line for each node that is paused or has little room left. Only the overview knows that of others."""
+    """Lines about what only the overview knows: pauses, full disks, broken links and wrong clocks."""
     try:
         nodes = _fresh_nodes(admin)
     except (OSError, ValueError, AdminError):
@@ -198,11 +201,50 @@ def _troubles(admin: str) -> list[str]:
         for node in nodes
         if node.get("paused_s")
     ]
-    return paused + [
+    full = [
         f"The disk of {node['name']} is almost full ({size(node['free'])} free). Free some space there: "
         "without room, a node takes no writes and cannot catch up."
         for node in nodes
         if node["free"] is not None and node["disk"] and is_almost_full(node["free"], node["disk"])
+    ]
+    return [*paused, *full, *_broken_links(nodes), *_wrong_clocks(nodes)]
+
+
+def _broken_links(nodes: list[dict[str, Any]]) -> list[str]:
+    """A line if a node does not hear another one that seems to run. Observers do not count."""
+    names = {
+        node["id"]: node["name"]
+        for node in nodes
+        if node.get("seen") in ("live", "suspect") and not node.get("observer")
+    }
+    hears = {node["id"]: set(node["hears"]) for node in nodes if node.get("hears")}
+    running = names.keys() & set(hears).union(*hears.values())
+    links = {
+        (min(one, other), max(one, other))
+        for one in running & hears.keys()
+        for other in running - hears[one] - {one}
+    }
+    if not links:
+        return []
+    pairs = [f"{names[one]} and {names[other]}" for one, other in sorted(links)[:_LINKS_NAMED]]
+    more = f" ({len(links):,} pairs in all)" if len(links) > len(pairs) else ""
+    return [
+        f"No connection between {', '.join(pairs)}{more}, although they seem to run. If that lasts, check "
+        "the network between them, and stop no other node: writes may depend on it."
+    ]
+
+
+def _wrong_clocks(nodes: list[dict[str, Any]]) -> list[str]:
+    """A line about the two clocks that are furthest apart, unless all agree."""
+    clocks = sorted((one["clock"], one["name"]) for one in nodes if one.get("clock") is not None)
+    if not clocks:
+        return []
+    (least_ms, behind), (most_ms, ahead) = clocks[0], clocks[-1]
+    if most_ms - least_ms <= _CLOCKS_APART_MS:
+        return []
+    return [
+        f"The clock of {ahead} is {(most_ms - least_ms) / 1000:,.0f} s ahead of that of {behind}. "
+        "Synchronize the clocks: keys can expire that much too early."
     ]
 
 

@@ -117,3 +117,13 @@ def test_a_refusal_says_that_a_voter_is_behind_because_it_is_silent():
     status = cluster.members[cluster.leader()].status()
     next(one for one in status.peers if one.id == away).state = "unreachable"
     assert f"n{away}, which does not answer" in losses(status, status.node_id)[0]
+
+
+def test_only_the_ends_of_a_broken_link_know_that_the_leader_must_not_stop():
+    """run-a-cluster.md states this limit."""
+    cluster = Cluster()
+    leader, ends = cluster.leader(), cluster.followers()
+    cluster.disconnect(*ends)
+    cluster.pass_s(1)
+    assert answers(cluster, leader) == ALL_WELL | WAIT
+    assert all(losses(cluster.members[end].status(), leader) for end in ends)
