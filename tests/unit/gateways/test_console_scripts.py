@@ -966,3 +966,12 @@ def test_the_time_bar_keeps_its_scale_while_it_is_dragged_from_an_old_moment(tab
     }
     """
     assert tab(script, frame_at(43600)) == [1000, 1000, 1000, 40000, 1000, 2940]
+
+
+def test_an_event_from_before_the_clock_was_set_back_has_its_date(tab):
+    script = """
+    const { dated } = await import('./parts.js');
+    ui.live = { t: 100000 };
+    for (const ahead of given) say(dated(ui.live.t + ahead));
+    """
+    assert tab(script, [-3600, 2, 90000]) == ["02:46:40", "03:46:42", "1970-01-03 04:46:40"]

@@ -6,7 +6,7 @@ import { clock, inThePast, whole } from './model.js';
 export const tense = (text) => (isNow() ? text : inThePast(text));
 export const moment = () => ui.at ?? ui.live.t;
 /** A time, with its date if it could be taken for one of the last 24 hours. */
-export const dated = (t) => (ui.live.t - t < 86400 ? clock(t) : `${new Date(t * 1000).toISOString().slice(0, 10)} ${clock(t)}`);
+export const dated = (t) => (ui.live.t - t < 86400 && ui.live.t - t > -60 ? clock(t) : `${new Date(t * 1000).toISOString().slice(0, 10)} ${clock(t)}`);
 
 /** In the past the sentence says so, and gives no advice. Its frame may be much older than the chosen moment. */
 export function Head({ level, say, rest = '', advice, more, timeless }) {
