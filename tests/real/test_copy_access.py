@@ -1,6 +1,8 @@
 """`quoit copy` with addresses, users and pauses that keep it from a store."""
 
 import contextlib
+import errno
+import os
 from concurrent.futures import ThreadPoolExecutor, wait
 
 import pytest
@@ -54,7 +56,16 @@ def test_a_pause_of_writes_holds_a_copy_from_quoit_unless_it_has_a_pattern(node,
             node.play("CLIENT UNPAUSE")
 
 
-@pytest.mark.parametrize("option", ["ssl_ca_certs=ca.pem", "sesame=1", "wait=sesame"])
+@pytest.mark.parametrize(
+    "option",
+    [
+        "ssl_ca_certs=ca.pem",
+        "sesame=1",
+        "wait=sesame",
+        "retry=sesame",
+        "credential_provider=sesame",
+    ],
+)
 def test_a_wrong_option_in_an_address_is_refused_without_quoting_it(old, new, option, capsys):
     for words in ((f"{old.url}?{option}", new.url), (new.url, f"{old.url}?{option}")):
         assert copy(*words) == 2
@@ -72,3 +83,26 @@ def test_a_pattern_beyond_the_rights_is_refused_even_if_no_key_is_hidden(node, o
 @pytest.mark.parametrize("rule", ["~user:[0-9a-f]*", "~user:*[0-9a-f]", "~user:[a-z]*"])
 def test_a_rule_for_some_characters_does_not_pass_for_a_star(old, node, rule):
     assert copy(address_with(node, rule), old.url, "--keys", "user:*") == 7
+
+
+def test_a_directory_of_another_user_is_reported(old, tmp_path, monkeypatch, capsys):
+    foreign, stat = tmp_path / "foreign", os.stat
+
+    def refuse(path, **options):  # Permissions would not stop root.
+        if str(path).startswith(f"{foreign}/"):
+            raise PermissionError(errno.EACCES, "Permission denied")
+        return stat(path, **options)
+
+    monkeypatch.setattr(os, "stat", refuse)
+    assert copy(f"file:{foreign}", old.url) == 4
+    assert "you may not read the files" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize("is_quoit", [False, True])
+def test_following_names_the_rules_that_the_user_lacks(node, old, new, is_quoit, capsys):
+    source, rules = (node, "~*") if is_quoit else (old, "~* -psync")
+    assert copy(address_with(source, rules), new.url, "--until-idle", "0") == 1
+    needed = "+psubscribe +ping &__keyspace@*__:*"
+    said = capsys.readouterr().err
+    assert f"quoit: {source.url}: NOPERM" in said and needed in said
+    assert copy(address_with(source, f"{rules} {needed}"), new.url, "--until-idle", "0") == 0

@@ -190,7 +190,7 @@ def _store(url: str, role: str, as_json: bool, *, must_exist: bool) -> Store:
     # QUOIT_PASSWORD is not used, because it would be sent to both sides.
     password = os.environ.get(f"QUOIT_{role.upper()}_PASSWORD", "")
     store = Store(url, role, password=password, ca=os.environ.get("QUOIT_CA", ""))
-    if must_exist and store.directory and not Path(store.directory, "node.json").exists():
+    if must_exist and store.directory and not os.path.exists(Path(store.directory, "node.json")):
         from quoit.runtime.sealed_directory import why_no_store
 
         # A client would create an empty store there, and --delete would then empty the target.

@@ -9,13 +9,14 @@ import json
 import time
 
 from quoit.copying.changes import Line, Listener, Wants
-from quoit.copying.errors import Unsuitable
+from quoit.copying.errors import Refused, Unsuitable
 from quoit.copying.ledger import Ledger
 from quoit.copying.store import Store
 
 __all__ = ["SETTING", "Notifications", "restore_setting"]
 
 SETTING = "notify-keyspace-events"
+_CHANNELS = "__keyspace@*__:*"
 _NEEDED = "Kg$lshzxet"
 _WITHOUT_WRITER = frozenset((b"expired", b"hexpired", b"del", b"evicted", b"keymiss"))
 """Events that also occur while no client writes. `del` follows the expiry of a hash's last field."""
@@ -58,7 +59,15 @@ class Notifications(Listener):
 
     def open(self) -> None:
         self._switch_on()
-        super().open()
+        try:
+            super().open()
+        except Refused as error:
+            if not str(error).startswith("NOPERM"):
+                raise
+            raise Refused(
+                f"{self._source.says(error)}; for --follow, its user needs the rules "
+                f"+psubscribe +ping &{_CHANNELS}"
+            ) from None
 
     def take(self) -> dict[int, list[bytes]] | None:
         # A restart of the source, or the end of another copy, may have switched them off.
@@ -89,7 +98,7 @@ class Notifications(Listener):
         self._check_s = time.monotonic() + _CHECK_S
 
     def _listen(self, line: Line) -> None:
-        line.send(b"PSUBSCRIBE", b"__keyspace@*__:*")
+        line.send(b"PSUBSCRIBE", _CHANNELS.encode())
         for message in line.messages(b"PING"):
             if message is None:
                 self._silences += 1

@@ -131,7 +131,7 @@ class Store:
         """Send a first command. Raises Unsuitable for a wrong option, which redis-py notices only now."""
         try:
             self.info("server")
-        except (TypeError, ValueError):
+        except (AttributeError, TypeError, ValueError):
             # What looks like an option may be a part of a password.
             raise Unsuitable(
                 f"the {self.role}'s address cannot be used; nothing was copied. Check its options: "
