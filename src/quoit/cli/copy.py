@@ -4,6 +4,7 @@ import os
 import select
 import signal
 import sqlite3
+import ssl
 import sys
 import time
 from collections.abc import Callable, Iterator
@@ -14,10 +15,10 @@ from typing import Annotated
 import msgspec
 import typer
 
-from quoit.base.errors import QuoitError
+from quoit.base.errors import UNREADABLE_TLS_FILE, QuoitError
 from quoit.base.slots import DATABASES
 from quoit.cli import shared
-from quoit.cli.credentials import certificate_advice
+from quoit.cli.credentials import Credentials, certificate_advice
 from quoit.cli.interruption import interruptible
 from quoit.cli.progress import say, showing
 from quoit.cli.shared import fail, new_app, print_json, run_app
@@ -26,6 +27,7 @@ from quoit.copying.errors import Denied, Unreachable, Unsuitable
 from quoit.copying.move import move
 from quoit.copying.store import Store
 from quoit.data.errors import CommandError
+from quoit.runtime.paths import expanded
 
 __all__ = ["main"]
 
@@ -189,13 +191,29 @@ def _state_directory(as_json: bool) -> Path:
 def _store(url: str, role: str, as_json: bool, *, must_exist: bool) -> Store:
     # QUOIT_PASSWORD is not used, because it would be sent to both sides.
     password = os.environ.get(f"QUOIT_{role.upper()}_PASSWORD", "")
-    store = Store(url, role, password=password, ca=os.environ.get("QUOIT_CA", ""))
+    store = Store(url, role, password=password, **_authority(url))
     if must_exist and store.directory and not os.path.exists(Path(store.directory, "node.json")):
         from quoit.runtime.sealed_directory import why_no_store
 
         # A client would create an empty store there, and --delete would then empty the target.
         fail(shared.NOT_FOUND, "NO_SUCH_STORE", why_no_store(store.directory), as_json=as_json)
     return store
+
+
+def _authority(url: str) -> dict[str, str]:
+    """The argument of `Store` for QUOIT_CA. It is the path if redis-py can read that file, so that a long
+    copy notices a new authority. For a pipe or another format, it is the content."""
+    path = expanded(os.environ.get("QUOIT_CA", ""))
+    if not (url.startswith("rediss:") and os.path.exists(path)) or "ssl_ca_certs=" in url:
+        return {"ca": path}
+    if os.path.isfile(path):
+        with suppress(OSError):
+            ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT).load_verify_locations(path)
+            return {"ca": path}
+    try:
+        return {"ca_data": Credentials().authorities()}
+    except PermissionError as error:
+        raise Unreachable(f"{UNREADABLE_TLS_FILE}: {error}") from None
 
 
 def _warn_of_numbered_directory(target: Store, operator: _Operator) -> None:

@@ -67,7 +67,9 @@ class Store:
     ahead_ms          how far its clock is ahead of ours
     """
 
-    def __init__(self, url: str, role: str, *, password: str = "", ca: str = "") -> None:
+    def __init__(
+        self, url: str, role: str, *, password: str = "", ca: str = "", ca_data: str = ""
+    ) -> None:
         try:
             place = places.parse(url)
             # An unescaped / ? or # in a password would turn a part of it into the host.
@@ -95,6 +97,8 @@ class Store:
             self._options["password"] = password
         if ca and place.tls:
             self._options["ssl_ca_certs"] = ca
+        if ca_data and place.tls:
+            self._options["ssl_ca_data"] = ca_data
         self._password: str = place.options.get("password") or password
         self._clients: dict[int, redis.Redis] = {}
         self._hosts: Hosts | None = None

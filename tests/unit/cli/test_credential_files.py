@@ -3,6 +3,7 @@
 import os
 import socket
 import ssl
+import time
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
@@ -14,7 +15,8 @@ from quoit.cli.main import dispatch
 from quoit.cli.securing import protect
 from quoit.runtime.authority import Authority
 
-CA = Authority(b"s" * 32, "test").certificate
+AUTHORITY = Authority(b"s" * 32, "test")
+CA = AUTHORITY.certificate
 
 
 @pytest.fixture
@@ -63,17 +65,41 @@ def test_auto_join_cannot_take_its_secret_from_a_pipe(piped, tmp_path):
         protect(placed(values), {})
 
 
+def refuse_login(listener, context):
+    """Serve one TLS connection, and answer its first command as a server with a password does."""
+    listener.settimeout(30)
+    with context.wrap_socket(listener.accept()[0], server_side=True) as connection:
+        while data := connection.recv(4096):
+            connection.sendall(b"-NOAUTH Authentication required.\r\n" * data.count(b"*"))
+
+
 @pytest.mark.slow
-@pytest.mark.parametrize("name", ["ca.der", "~/ca.pem"])
-def test_copy_refuses_authorities_that_other_commands_accept(name, tmp_path, monkeypatch, capsys):
+@pytest.mark.parametrize("name", ["ca.der", "~/ca.pem", "pipe"])
+def test_copy_accepts_the_same_authorities_as_other_commands(
+    name, piped, tmp_path, monkeypatch, capsys
+):
     (tmp_path / "ca.pem").write_text(CA)
     (tmp_path / "ca.der").write_bytes(ssl.PEM_cert_to_DER_cert(CA))
+    (tmp_path / "server.pem").write_bytes(
+        AUTHORITY.for_server(["127.0.0.1"], int(time.time()) + 3600)
+    )
     monkeypatch.chdir(tmp_path)
     for variable in ("HOME", "XDG_STATE_HOME"):
         monkeypatch.setenv(variable, str(tmp_path))
-    monkeypatch.setenv("QUOIT_CA", name)
-    assert Credentials().authorities() == CA
-    with socket.create_server(("127.0.0.1", 0)) as server:
-        url = f"rediss://127.0.0.1:{server.getsockname()[1]}"
-        assert dispatch(["copy", f"{url}/0", f"{url}/1"]) != 0
+    monkeypatch.setenv("QUOIT_CA", piped(CA) if name == "pipe" else name)
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain("server.pem")
+    with socket.create_server(("127.0.0.1", 0)) as listener, ThreadPoolExecutor() as threads:
+        threads.submit(refuse_login, listener, context)
+        url = f"rediss://127.0.0.1:{listener.getsockname()[1]}"
+        dispatch(["copy", f"{url}/0", f"{url}/1"])
+    assert "give passwords" in capsys.readouterr().err
+
+
+def test_copy_reports_an_authority_without_a_certificate(piped, tmp_path, monkeypatch, capsys):
+    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path))
+    monkeypatch.setenv("QUOIT_CA", piped("nothing"))
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        url = f"rediss://127.0.0.1:{listener.getsockname()[1]}"
+        assert dispatch(["copy", f"{url}/0", f"{url}/1"]) == 3
     assert UNREADABLE_TLS_FILE in capsys.readouterr().err
