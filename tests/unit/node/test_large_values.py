@@ -96,6 +96,26 @@ def test_the_sweep_reads_few_large_values_in_each_tick(monkeypatch):
     assert (max(counts), sum(counts)) == (3, KEYS)
 
 
+@pytest.mark.parametrize("seconds", ["1000", "3"], ids=["by the sweep", "when they are due"])
+def test_the_old_index_entries_of_a_refilled_database_are_checked_a_few_at_a_time(
+    monkeypatch, seconds
+):
+    client = filled("EX", seconds)
+    cluster = client.cluster
+    sweep = cluster.members[1].expiry
+    sweep.swept, sweep.sweep_us = b"x", 1 << 62
+    client.ask("FLUSHDB")
+    for number in range(KEYS):
+        client.ask("SET", f"k{number}", VALUE)
+    cluster.pass_s(2)  # The leader samples its records for the first report.
+    if seconds == "1000":
+        sweep.sweep_us = 0
+    counts = Reads(cluster, monkeypatch).in_ticks(150)
+    assert (max(counts), sum(counts)) == (3, KEYS)
+    assert not sweep.has_due(1 << 62)
+    assert client.ask("DBSIZE") == b":%d\r\n" % KEYS
+
+
 def test_few_large_values_expire_in_each_tick():
     client = filled("PX", "10")
     size = KEYS

@@ -51,7 +51,8 @@ _ENTRIES_PER_SWEEP = 20
 _ENTRIES_PER_SWEEP_MAX = 320
 """The next part of the sweep is larger and follows at once if most entries of the last one were left over."""
 _SWEEP_BYTES = 1 << 20
-"""A part of the sweep also ends when its records have this many bytes. It pauses for each such amount."""
+"""A part of the sweep also ends when its records have this many bytes. The sweep pauses for each such amount
+of records whose entries stay."""
 _REST_US = 5_000_000
 """The pause of the sweep after the end of the index. A key whose expiry time changes all the time leaves many
 deleted entries in the engine. If the index is short, each part of the sweep passes over all of them."""
@@ -78,6 +79,8 @@ class Expiry(Service):
     swept     the index key at which the next part of the sweep begins, and `sweep_us` when it does
     sweep_entries  how many entries that part has
     passed    the index key up to which `has_expired` has found only lost keys
+    read_bytes  the size of all records that were read to check entries. Even a leftover entry can name a
+              large record, because a flushed key may have been written again
     """
 
     def __init__(self, clock: Clock, engine: Engine, shards: Shards, commands: Dispatcher) -> None:
@@ -95,6 +98,7 @@ class Expiry(Service):
         self.sweep_us = 0
         self.sweep_entries = _ENTRIES_PER_SWEEP
         self.passed = _INDEX_LOW
+        self.read_bytes = 0
 
     @property
     def waiting(self) -> int:
@@ -151,11 +155,13 @@ class Expiry(Service):
         found = [index_key for index_key, _ in entries]
         is_end = len(found) < self.sweep_entries
         stale: dict[bytes, bytes | None] = {}
-        size = 0
+        size = checked = 0
+        read_max = self.read_bytes + _SWEEP_BYTES
         for index_key in found:
-            if size >= _SWEEP_BYTES:
+            if self.read_bytes >= read_max:
                 is_end = False
                 break
+            checked += 1
             raw = self._record_due(index_key)
             if raw is None:
                 stale[index_key] = None
@@ -164,7 +170,7 @@ class Expiry(Service):
             self.swept = index_key + b"\0"
         if stale:
             self.engine.write([([], stale)])
-        if len(stale) > len(found) // 2 and size < _SWEEP_BYTES:
+        if len(stale) > checked // 2 and size < _SWEEP_BYTES:
             self.sweep_entries = min(2 * self.sweep_entries, _ENTRIES_PER_SWEEP_MAX)
             self.sweep_us = now_us
         else:
@@ -185,6 +191,7 @@ class Expiry(Service):
             except CommandError:
                 # If the key is still lost after that time, the entry was a field's, or is outdated.
                 return None if expire_ms + _GRACE_MS < self.clock.wall_ms() else b""
+        self.read_bytes += len(raw or b"")
         if raw is None or expire_ms not in (expiry_of(raw), field_expiry_of(raw)):
             return None
         return raw
@@ -211,7 +218,7 @@ class Expiry(Service):
         keys: dict[tuple[int, int], list[bytes]] = {}
         hashes: list[tuple[int, int, bytes]] = []
         looks = 0
-        room = _STEP_BYTES * most // _READS_MIN
+        read_max = self.read_bytes + _STEP_BYTES * most // _READS_MIN
         self.cursor, cursor = b"", self.cursor
         entries = self.engine.scan(cursor or _INDEX_LOW, high)
         for number, (index_key, _) in enumerate(entries, 1):
@@ -222,7 +229,6 @@ class Expiry(Service):
             if is_due or expire_ms + _GRACE_MS < wall_ms:
                 looks += 1
                 raw = self._record_due(index_key)
-                room -= len(raw or b"")
                 if raw is None:
                     stale[index_key] = None
                 elif raw and is_due and not self._is_locked(shard, (db, key)):
@@ -234,7 +240,7 @@ class Expiry(Service):
                         hashes.append((shard, db, key))
             if (
                 looks >= most
-                or room <= 0
+                or self.read_bytes >= read_max
                 or number >= _SKIPPED_PER_READ * most
                 or (not number % 32 and self.clock.now_us() >= until_us)
             ):
