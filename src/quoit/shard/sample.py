@@ -11,6 +11,7 @@ from quoit.data.collections import open_collection
 from quoit.data.errors import CommandError
 from quoit.data.keys import MAIN, position_of, shard_ranges, split_physical
 from quoit.data.record import PAGED, TYPE
+from quoit.data.view import View
 from quoit.shard.replica import Replica
 
 __all__ = ["RECORDS", "Sample", "take_sample"]
@@ -18,7 +19,9 @@ __all__ = ["RECORDS", "Sample", "take_sample"]
 RECORDS = 200
 _READ_BYTES_MAX = 4 * 1024 * 1024
 _PAGED_COST_BYTES = 64 * 1024
-"""To estimate the pages of a value counts as reading so many bytes."""
+"""To estimate the pages of a value counts as reading at least so many bytes."""
+_PAGED_COST_BYTES_MAX = _READ_BYTES_MAX // 8
+"""It counts as no more than these, so that one value with large elements does not end the sample."""
 
 
 class Sample(msgspec.Struct):
@@ -51,19 +54,33 @@ def take_sample(replica: Replica, keys: int, now_us: int) -> Sample:
 
 def _sizes(replica: Replica) -> Iterator[tuple[int, int]]:
     """(bytes, slot) of the first keys, with their pages."""
-    view, left = replica.view, _READ_BYTES_MAX
+    left = _READ_BYTES_MAX
     for low, high in shard_ranges(replica.state.slot_low, replica.state.slot_high):
         # A scan would first move the engine's whole buffer, for which clients would wait.
         for physical, raw in replica.engine.walk(low, high) if low.startswith(MAIN) else ():
             size = len(physical) + len(raw)
             left -= size
             if raw[0] & PAGED:
-                left -= _PAGED_COST_BYTES
-                view.begin_read(lambda: 0)  # Expired keys take room, too.
-                with suppress(CommandError):  # The disk has lost its pages.
-                    size += open_collection(
-                        view, *split_physical(physical), raw[0] & TYPE
-                    ).about_bytes()
+                pages_bytes, read_bytes = _estimate_pages(replica, physical, raw[0] & TYPE)
+                size += pages_bytes
+                left -= min(max(read_bytes, _PAGED_COST_BYTES), _PAGED_COST_BYTES_MAX)
             yield size, position_of(physical) >> 32
             if left <= 0:
                 return
+
+
+def _estimate_pages(replica: Replica, physical: bytes, type_: int) -> tuple[int, int]:
+    """(about how many bytes the pages of a key take, how many were read to find that out)."""
+    size = read_bytes = 0
+
+    def read(address: bytes) -> bytes | None:
+        nonlocal read_bytes
+        raw = replica.engine.read(address)
+        read_bytes += len(raw or b"")
+        return raw
+
+    view = View(read, replica.engine.walk, replica.state.slot_low, replica.state.slot_high)
+    view.begin_read(lambda: 0)  # Expired keys take room, too.
+    with suppress(CommandError):  # The disk has lost its pages.
+        size = open_collection(view, *split_physical(physical), type_).about_bytes()
+    return size, read_bytes
