@@ -15,6 +15,7 @@ from quoit.data.collections.expiring import Expiring, Value
 from quoit.data.collections.map import Map
 from quoit.data.collections.pages import PAGE_BYTES
 from quoit.data.collections.tree import Inner, Leaf, Tree
+from quoit.data.layers import WARY_COMMANDS
 from quoit.data.record import HASH
 from quoit.data.view import View
 
@@ -26,6 +27,8 @@ _REMOVED_BYTES_MAX = 1 << 20
 """Opening a hash removes at most this many expired fields, and none after it has changed pages with so many
 bytes. So the command stays short and has room. The others remain invisible until a later batch removes
 them."""
+_REMOVED_QUICKLY = 64
+"""A command that removes more fields is no longer short, even if it is HLEN."""
 _REMOVED_FROM_EXCERPT_MAX = 4
 """If an excerpt has more expired fields, they are left to its shard, because each would take a round trip."""
 _MAKE_UP_PART = 8
@@ -64,6 +67,11 @@ class Hash(Map):
             self._order = Tree(self.pages, _ORDER, next_, root, sorted_=True)
         return self._order
 
+    @property
+    def removable(self) -> int:
+        """How many expired fields a batch removes one by one, at most, when it opens the hash."""
+        return min(self._due, _REMOVED_MAX) if len(self) else 0
+
     def _remove_due(self) -> None:
         view = self.view
         if self._large is None:
@@ -82,7 +90,7 @@ class Hash(Map):
             return
         self.changed = True
         if len(self):
-            self._remove_first(min(self._due, _REMOVED_MAX), _REMOVED_BYTES_MAX)
+            self._remove_first(self.removable, _REMOVED_BYTES_MAX)
         else:
             # All fields have expired, so `save` deletes the whole key.
             view.tell(self.db, self.key, "hexpired")
@@ -103,6 +111,8 @@ class Hash(Map):
             if changed_bytes > bytes_max:
                 break
         self._due -= removed
+        if removed > _REMOVED_QUICKLY:
+            self.view.wary = WARY_COMMANDS
         if order is not None:
             order.splice(0, removed, [])
         self.view.tell(self.db, self.key, "hexpired")

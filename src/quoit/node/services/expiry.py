@@ -10,9 +10,10 @@ from itertools import islice
 
 from quoit.base.seams import Clock
 from quoit.base.slots import home_slot, slot_of
+from quoit.data.collections import Hash
 from quoit.data.errors import CommandError
 from quoit.data.keys import split_index_key, split_physical
-from quoit.data.record import expiry_of, field_expiry_of, is_lost
+from quoit.data.record import PAGED, expiry_of, field_expiry_of, is_lost
 from quoit.data.table import COMMANDS
 from quoit.node.dispatcher import Dispatcher
 from quoit.node.service import Service
@@ -39,6 +40,9 @@ _LOOKING_SHARE = 10
 about as long again."""
 _SKIPPED_PER_READ = 4
 """A step passes over at most this many entries for each key that it may read."""
+_FIELDS_PER_READ = 4
+"""So many expired fields of a large hash count as one more key that the step has read. A small hash has few,
+and to count them would slow down its expiry."""
 _KEYS_PER_COMMAND = 64
 _GRACE_MS = 10_000
 """How long the entry of a key in another node's shard may be due before this node looks whether the key still
@@ -238,6 +242,9 @@ class Expiry(Service):
                         keys.setdefault((shard, db), []).append(key)
                     else:
                         hashes.append((shard, db, key))
+                        if raw[0] & PAGED:
+                            fields = self._removable(shard, (db, key), times[shard])
+                            looks += fields // _FIELDS_PER_READ
             if (
                 looks >= most
                 or self.read_bytes >= read_max
@@ -255,6 +262,15 @@ class Expiry(Service):
         for shard, db, name in hashes:
             self._read(shard, db, [b"HLEN", name])
         return bool(self.asked or stale)
+
+    def _removable(self, shard: int, key: Key, now_ms: int) -> int:
+        """How many fields a read of this hash will remove. Clients' writes wait for all reads of a step."""
+        view = self.shards.serving[shard].view
+        view.begin_read(lambda: now_ms)
+        try:
+            return Hash(view, *key).removable
+        except (CommandError, ValueError):
+            return 0  # After damage, its pages can be lost, or have more fields than its record counts.
 
     def _read(self, shard: int, db: int, args: list[bytes]) -> None:
         """Let the shard's replica here run this command."""
