@@ -207,7 +207,7 @@ class Exchange(Service):
         deaf = [
             peer
             for peer in liveness.detector.peers
-            if peer not in links.connected or liveness.is_away(peer)
+            if peer not in links.connected or liveness.is_unheard(peer)
         ]
         near = [one for one in self.heard if one in links.near and one in links.connected]
         self._own = Figures(

@@ -40,7 +40,7 @@ class FrameNode(msgspec.Struct, kw_only=True):
     disk      The size of its disk.
     fsync     99th percentile of the time of its log writes in milliseconds.
     clock     By how many milliseconds its clock is ahead of the asked node's.
-    hears     The nodes that it is connected to and does not take for unreachable.
+    hears     The nodes that it is connected to, unless they are unreachable or answer only through others.
     trips     Node -> round trip in milliseconds, for up to 16 nodes that share a shard with it.
     paused_s  For how many more seconds a CLIENT PAUSE holds its clients; absent without one.
     """

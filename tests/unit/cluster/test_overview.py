@@ -4,6 +4,7 @@ import msgspec
 import pytest
 
 from quoit.base.histogram import Histogram, percentile_ms
+from quoit.cli.status import _broken_links
 from quoit.cluster.changes import SetSettings
 from quoit.cluster.frame import Frame
 from quoit.cluster.membership import Request
@@ -59,6 +60,23 @@ def test_a_node_that_never_answers_is_shown_without_figures(cluster: Cluster) ->
     cluster.members[3].exchange.received = lambda *_: None
     node = look(cluster).nodes[2]
     assert (node.seen, node.reported, node.hears, node.replicas) == ("live", None, None, 1)
+
+
+@pytest.mark.parametrize("stalled", [{(2, 3), (3, 2)}, {(3, 2)}])
+def test_a_link_that_stays_open_but_carries_nothing_is_named(
+    cluster: Cluster, stalled: set[tuple[int, int]]
+) -> None:
+    def lines(asked: int) -> list[str]:
+        return _broken_links(msgspec.to_builtins(look(cluster, asked).nodes))
+
+    cluster.slow |= stalled
+    cluster.pass_s(4)
+    for asked in (1, 2):
+        (line,) = lines(asked)
+        assert line.startswith("No connection between n2 and n3, although")
+    cluster.release()
+    cluster.pass_s(1)
+    assert not lines(1) and not lines(2)
 
 
 def test_a_restart_of_a_node_is_no_burst_of_commands(cluster: Cluster) -> None:

@@ -127,3 +127,15 @@ def test_only_the_ends_of_a_broken_link_know_that_the_leader_must_not_stop():
     cluster.pass_s(1)
     assert answers(cluster, leader) == ALL_WELL | WAIT
     assert all(losses(cluster.members[end].status(), leader) for end in ends)
+
+
+def test_even_the_ends_of_a_stalled_link_let_the_leader_stop():
+    """run-a-cluster.md states this limit."""
+    cluster = Cluster()
+    leader, (one, other) = cluster.leader(), cluster.followers()
+    cluster.slow |= {(one, other), (other, one)}
+    cluster.pass_s(6)
+    assert answers(cluster, leader) == ALL_WELL
+    cluster.stop(leader)
+    cluster.pass_s(2)
+    assert all(leaderless(member.status()) for member in cluster.members.values())

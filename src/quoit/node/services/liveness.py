@@ -163,6 +163,11 @@ class Liveness(Service):
         """Whether `peer` is unreachable or dead."""
         return self.state_of(peer) in (PeerState.UNREACHABLE, PeerState.DEAD)
 
+    def is_unheard(self, peer: int) -> bool:
+        """Whether `peer` is away, or answers only through other nodes. Its connection may still be open."""
+        known = self.detector.peers.get(peer)
+        return self.is_away(peer) or (known is not None and known.vouched_us > 0)
+
     def phi_of(self, peer: int) -> float:
         """The current phi of `peer` (detector/phi.py), or 0 if it is not watched."""
         if peer not in self.detector.peers:
