@@ -24,6 +24,8 @@ __all__ = ["frame_of"]
 
 _UNFINISHED = 0.99
 """A copy's size is an estimate until it ends, so no running copy is shown as further than this."""
+_LATE_US = 10_000_000
+"""An answer that took this long says nothing about a clock, because the error can be half of that time."""
 
 
 def frame_of(member: Member, status: NodeStatus) -> Frame:
@@ -191,7 +193,8 @@ class _Merge:
         if number not in self.up:
             return node
         node.since = self._time(heard.at_us - figures.uptime_us)
-        node.clock, node.memory = heard.clock_ms, machine.memory
+        node.clock = heard.clock_ms if heard.trip_us < _LATE_US else None
+        node.memory = machine.memory
         node.clients = figures.vitals.traffic.clients
         if paused_s := figures.vitals.traffic.paused_s:
             node.paused_s = paused_s

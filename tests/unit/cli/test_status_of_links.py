@@ -39,6 +39,12 @@ def test_a_node_that_is_down_or_has_no_figures_has_no_broken_link(troubles):
     assert not troubles(n1={"hears": [2]}, n3={"seen": "unreachable", "hears": None})
 
 
+def test_a_frozen_node_looks_like_a_broken_link_until_all_others_have_noticed(troubles):
+    """run-a-cluster.md states this limit."""
+    (line,) = troubles(n2={"hears": [1]}, n3={"seen": "suspect", "hears": None})
+    assert line.startswith("No connection between n2 and n3") and "If that lasts" in line
+
+
 def test_a_wrong_clock_is_named(troubles):
     assert not troubles(n2={"clock": 4000}, n3={"clock": -4000})
     (line,) = troubles(n2={"clock": 5}, n3={"clock": -90_000_000})

@@ -4,7 +4,7 @@ import msgspec
 import pytest
 
 from quoit.base.histogram import Histogram, percentile_ms
-from quoit.cli.status import _broken_links
+from quoit.cli.status import _broken_links, _wrong_clocks
 from quoit.cluster.changes import SetSettings
 from quoit.cluster.frame import Frame
 from quoit.cluster.membership import Request
@@ -77,6 +77,16 @@ def test_a_link_that_stays_open_but_carries_nothing_is_named(
     cluster.release()
     cluster.pass_s(1)
     assert not lines(1) and not lines(2)
+
+
+def test_a_very_late_answer_is_not_taken_for_a_wrong_clock(cluster: Cluster) -> None:
+    cluster.slow.add((4, 3))
+    look(cluster)
+    cluster.pass_s(22)
+    cluster.release()
+    assert not _wrong_clocks(msgspec.to_builtins(look(cluster).nodes))
+    cluster.pass_s(1)
+    assert [node.clock for node in look(cluster).nodes] == [0, 0, 0, 0]
 
 
 def test_a_restart_of_a_node_is_no_burst_of_commands(cluster: Cluster) -> None:
