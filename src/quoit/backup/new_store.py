@@ -11,7 +11,7 @@ import shutil
 import tempfile
 import time
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from contextlib import closing
 from itertools import islice
 from pathlib import Path
@@ -43,6 +43,7 @@ from quoit.storage.api import Engine
 __all__ = ["build_store"]
 
 _RECORDS = 5000
+_PART_BYTES = 4 * 1024 * 1024
 _START_S = 120.0
 _POLL_S = 0.005
 _NAME_LETTERS = 58
@@ -137,12 +138,23 @@ def _index(engine: Engine) -> dict[int, int]:
     engine.write([([pair for pair in copies if next(engine.scan(*pair), None)], {})])
     records = engine.scan(MAIN, MAIN + bytes((META_DB,)))
     counts: Counter[int] = Counter()
-    while part := dict(islice(records, _RECORDS)):
+    while part := _next_part(records):
         census = Census(iter(part.items()))
         census.step(_RECORDS)
         counts.update(census.total())
         engine.write([([], index_keys(part))])
     return dict(counts)
+
+
+def _next_part(records: Iterator[tuple[bytes, bytes]]) -> dict[bytes, bytes]:
+    """The next few records. Their size counts too, because one can hold a string of many megabytes."""
+    part, size = {}, 0
+    for key, raw in islice(records, _RECORDS):
+        part[key] = raw
+        size += len(key) + len(raw)
+        if size >= _PART_BYTES:
+            break
+    return part
 
 
 def _restore_record(engine: Engine, old: ClusterState) -> ClusterState:
