@@ -32,12 +32,19 @@ def rounds(monkeypatch):
     return counts
 
 
-@pytest.mark.parametrize(("names", "day"), [("a", 8990), ("a", 8100), ("abc", 8990)])
+@pytest.mark.parametrize(("names", "day"), [("a", 8990), ("a", 8100)])
 def test_a_short_loop_does_not_use_up_the_time_of_a_script(client, rounds, names, day):
     for name in names:
         client.ask("SET", f"{name}{day}", "rate")
     assert client.ask("EVAL", LATEST, "0", *names) == b":%d\r\n" % day
     assert max(rounds) < 1500
+
+
+def test_each_further_loop_gets_a_longer_round(client, rounds):
+    """This limit is in docs/reference/limits.md."""
+    client.ask("MSET", "a8990", "rate", "b8990", "rate", "c8990", "rate")
+    assert client.ask("EVAL", LATEST, "0", *"abc") == b":8990\r\n"
+    assert rounds[0] < 1500 < rounds[1] < 3000 < rounds[2] < 5000
 
 
 def test_the_later_scripts_of_a_transaction_end_soon_too(client, rounds):
@@ -71,3 +78,22 @@ def test_a_long_loop_runs_until_the_time_of_the_script_is_over(client, rounds):
     client.ask("SET", "a7000", "rate")
     assert client.ask("EVAL", LATEST, "0", "a") == b":7000\r\n"
     assert max(rounds) > 5000
+
+
+def test_long_branches_that_are_not_taken_do_not_cost_a_round_each(rounds):
+    client = Client(Cluster(1, shards=2, script_us_max=1_000_000), 1)
+    client.ask("MSET", *[word for day in range(1, 13) for word in (f"day:{day}", "cached")])
+    source = (
+        "for day = 1, 12 do if not redis.call('GET', 'day:' .. day) then "
+        "for minute = 1, 1440 do redis.call('GET', day .. ':' .. minute) end end end return 1"
+    )
+    assert client.ask("EVAL", source, "0") == b":1\r\n"
+    assert len(rounds) <= 6
+
+
+def test_a_round_that_is_cut_short_guesses_no_further_keys(client, monkeypatch):
+    calls = []
+    monkeypatch.setattr(Borrowed, "_relatives", lambda *args: calls.append(args) or {})
+    client.ask("SET", "a8990", "rate")
+    assert client.ask("EVAL", LATEST, "0", "a") == b":8990\r\n"
+    assert not calls
