@@ -80,3 +80,28 @@ def test_the_jobs_of_the_last_queue_are_still_guessed(client, rounds, needed, ro
     assert client.ask("EVAL", script, "10", *QUEUES) == b":%d\r\n" % (2000 + needed)
     assert len(rounds) <= rounds_max
     assert max(rounds) < 600
+
+
+@pytest.mark.parametrize(
+    ("queue", "workers", "guesses"), [("q", 1, False), ("q", 4, True), ("{q}", 4, False)]
+)
+def test_workers_fetch_the_following_jobs_whatever_their_size(queue, workers, guesses, monkeypatch):
+    """This limit is in docs/reference/limits.md."""
+    cluster = Cluster(1, shards=2)
+    clients = [Client(cluster, 1) for _ in range(workers)]
+    ids, job = [str(number) for number in range(100, 150)], bytes(100_000)
+    clients[0].ask("MSET", *[word for one in ids for word in (f"{queue}:{one}", job)])
+    clients[0].ask("RPUSH", queue, *ids)
+    sizes, add = [], borrowed.Borrowed.add
+
+    def counting(self, keys, lent, *rest):
+        sizes.append(sum(len(raw) for _, raw in lent.records))
+        add(self, keys, lent, *rest)
+
+    monkeypatch.setattr(borrowed.Borrowed, "add", counting)
+    script = "return #redis.call('GET', KEYS[1] .. ':' .. redis.call('LPOP', KEYS[1]))"
+    for _ in range(2):
+        tickets = {one: one.send("EVAL", script, "1", queue) for one in clients}
+        cluster.pass_ms(100)
+        assert {one.replies[ticket] for one, ticket in tickets.items()} == {b":100000\r\n"}
+    assert (sum(sizes) > len(ids) * len(job)) == guesses
