@@ -7,6 +7,7 @@ module only if there is a cache, because redis-py 5.0 has none.
 import contextlib
 import copy
 from typing import Any
+from weakref import ref
 
 import redis.connection
 from redis.cache import CacheEntryStatus, CacheKey
@@ -103,6 +104,28 @@ class _View:
         return call_releasing(lock, self.cache.set, entry)
 
 
+class _NewsHandler:
+    """What the parser calls with news. redis-py gives it a method of the proxy, which then refers to itself.
+    The pool would never find that an exception has lost such a proxy (quick.py)."""
+
+    def __init__(self, proxy: "Caching", cache: Any, lock: Any) -> None:
+        self._proxy, self._cache, self._lock = ref(proxy), cache, lock
+
+    @property
+    def __self__(self) -> "Caching | None":
+        """The proxy, as for a method, or None if it is gone."""
+        return self._proxy()
+
+    def __call__(self, data: Any) -> Any:
+        if (proxy := self._proxy()) is not None:
+            proxy.invalidate(data)
+        else:
+            # The cache's entries keep the connection that has read them, even without its proxy.
+            with self._lock:
+                self._cache.flush()
+        return NEWS
+
+
 class Caching(CacheProxyConnection):
     """redis-py's proxy for one of quoit's connections.
 
@@ -125,6 +148,7 @@ class Caching(CacheProxyConnection):
         proxy._cached_db = proxy._conn.db
         proxy.encoder = proxy._conn.encoder  # A monitor needs it.
         proxy.retry_on_error = proxy._conn.retry_on_error  # redis-py 5 reads it after a failure.
+        proxy._on_invalidation_callback = _NewsHandler(proxy, proxy._cache.cache, lock)
         proxy._conn.serve_cache(lock)
 
     @property
@@ -195,7 +219,8 @@ class Caching(CacheProxyConnection):
         with self._cache_lock:
             super()._process_pending_invalidations()
 
-    def _on_invalidation_callback(self, data: Any) -> Any:
+    def invalidate(self, data: Any) -> None:
+        """Remove the entries that a message names."""
         # redis-py raises KeyError if a message names two keys of the same reply, such as that to an MGET.
         kind, keys = data
         for part in [None] if keys is None else [[key] for key in keys]:
@@ -205,4 +230,3 @@ class Caching(CacheProxyConnection):
                 # An exception of the program has left a key in the cache's index without its entry, or
                 # redis-py has taken a binary key for UTF-8.
                 super()._on_invalidation_callback([kind, None])
-        return NEWS
