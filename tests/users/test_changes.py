@@ -242,6 +242,18 @@ def test_a_consumer_keeps_its_place_if_a_flush_deletes_its_offset(cluster, start
     assert db.get("sum") == b"10"
 
 
+def test_after_a_flush_a_consumer_that_was_behind_commits_a_change_again(cluster):
+    """This limit is documented. Only the deleted offset knew how far the other consumer was."""
+    db = cluster.client()
+    db.set("orders:1", 1)
+    db.set("orders:2", 10)
+    behind, ahead = (quoit.changes(db, "orders:*", name="sum", block=False) for _ in range(2))
+    assert add(next(behind))
+    assert [add(change) for change in ahead] == [True]
+    db.flushdb()
+    assert [change.key for change in behind if change.value and add(change)] == [b"orders:2"]
+
+
 @pytest.mark.parametrize(
     ("writes", "watches"),
     [
