@@ -6,7 +6,7 @@ import pytest
 import redis
 
 import quoit
-from quoit.client import nodes
+from quoit.client import nodes, simulated_lines
 from quoit.client.simulated import SimulatedCluster
 from tests.client.plain import KINDS, Plain
 
@@ -71,6 +71,21 @@ def test_a_client_that_moves_does_not_go_back_in_time(cluster):
     assert cluster.client(2, max_age=60).get("k") == b"old"
     cluster.after(1, cluster.heal)
     assert db.get("k") == b"new"
+
+
+def test_a_name_with_several_addresses_can_lead_back_in_time(cluster, monkeypatch):
+    """This limit is documented."""
+    cluster.client(2).set("k", "old")
+    assert is_old(cluster, 2, cluster.client(2, max_age=60))
+    cluster.partition(2)
+    cluster.run(2)
+    db = cluster.client(1, max_age=60)
+    db.set("k", "new")
+    cluster.kill(1)
+    channel = simulated_lines._Channel
+    # The same name now leads to its second address.
+    monkeypatch.setattr(simulated_lines, "_Channel", lambda cluster, host: channel(cluster, "n2"))
+    assert db.get("k") == b"old"
 
 
 def test_an_asyncio_client_that_moves_does_not_go_back_in_time(cluster):
