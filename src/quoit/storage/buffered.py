@@ -13,12 +13,12 @@ than that index but never older. Applying the log again from there produces the 
 contain complete records, not changes to them.
 """
 
-from bisect import bisect_left
 from collections.abc import Iterator
 from itertools import chain, islice
 
 from quoit.storage.api import Engine, Group, dropped_range
 from quoit.storage.cache import NOTHING, RecordCache
+from quoit.storage.sorted_keys import SortedKeys
 
 __all__ = ["BufferedEngine"]
 
@@ -36,6 +36,8 @@ _DELETIONS_MAX = 10_000
 _PIECE_BYTES = 512 * 1024
 """One call of `settle` moves about this many bytes, and twice as many as were written since the last one."""
 _STEP_RECORDS = 32
+_FEW_PART = 16
+"""New keys are put in order one by one if they are at most this part of the others."""
 
 Items = dict[bytes, bytes | None]
 
@@ -45,41 +47,60 @@ def _is_mixed(first: bytes, last: bytes) -> bool:
 
 
 class SortedLayer:
-    """Buffered items that can be iterated in order. Each iteration sorts only new keys."""
+    """Buffered items that can be iterated in order. Each iteration sorts only new keys, unless they are many.
 
-    __slots__ = ("_items", "_keys")
+    _items  the owner may add and replace items, but never removes one
+    _keys   the keys of the first `_listed` items
+    """
+
+    __slots__ = ("_items", "_keys", "_listed")
 
     def __init__(self, items: Items) -> None:
         self._items = items
-        self._keys: list[bytes] = []
+        self._keys = SortedKeys()
+        self._listed = 0
 
     def over(
         self, below: Iterator[tuple[bytes, bytes]], low: bytes, high: bytes
     ) -> Iterator[tuple[bytes, bytes]]:
         """The pairs of `below` merged with these items. Valid until the next write."""
-        items, keys = self._items, self._keys
-        if len(keys) < len(items):
-            keys.extend(islice(reversed(items), len(items) - len(keys)))
-            keys.sort()
-        at, end = bisect_left(keys, low), bisect_left(keys, high)
-        return _merge_items(below, items, keys, at, end) if at < end else below
+        items = self._items
+        if not items:
+            return below
+        if self._listed < len(items):
+            self._list_new()
+        keys = self._keys.between(low, high)
+        first = next(keys, None)
+        return below if first is None else _merge_items(below, items, first, keys)
+
+    def _list_new(self) -> None:
+        new = list(islice(reversed(self._items), len(self._items) - self._listed))
+        if len(new) * _FEW_PART <= self._listed:
+            for key in new:
+                self._keys.add(key)
+        else:
+            self._keys = SortedKeys(chain(self._keys, new))
+        self._listed += len(new)
 
 
 def _merge_items(
-    below: Iterator[tuple[bytes, bytes]], items: Items, keys: list[bytes], at: int, end: int
+    below: Iterator[tuple[bytes, bytes]], items: Items, ahead: bytes | None, rest: Iterator[bytes]
 ) -> Iterator[tuple[bytes, bytes]]:
+    """The pairs of `below` merged with the items under the key `ahead` and the `rest`, which follow it."""
+    last = None
     for key, value in below:
-        while at < end and keys[at] <= key:
-            newer = items[keys[at]]
+        while ahead is not None and ahead <= key:
+            newer = items[ahead]
             if newer is not None:
-                yield keys[at], newer
-            at += 1
-        if not at or keys[at - 1] != key:
+                yield ahead, newer
+            last, ahead = ahead, next(rest, None)
+        if last != key:
             yield key, value
-    for newer_key in keys[at:end]:
-        newer = items[newer_key]
-        if newer is not None:
-            yield newer_key, newer
+    if ahead is not None:
+        for key in chain((ahead,), rest):
+            newer = items[key]
+            if newer is not None:
+                yield key, newer
 
 
 class BufferedEngine:

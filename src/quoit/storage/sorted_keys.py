@@ -1,4 +1,4 @@
-"""The order of the keys in memory.py. It is kept in short blocks, so that a change moves only a few keys."""
+"""The order of keys in memory. It is kept in short blocks, so that a change moves only a few keys."""
 
 from bisect import bisect_left, bisect_right, insort
 from collections.abc import Iterable, Iterator
