@@ -15,7 +15,7 @@ exceeds limits.ENTRY_BYTES_MAX. The bound is HEAD_BYTES_MAX, and for each item t
 plus ITEM_HEAD_BYTES_MAX.
 """
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 
 import msgspec
 
@@ -89,8 +89,8 @@ class Effects(msgspec.Struct, array_like=True, gc=False, tag=1):
         items = [physical for physical in self.items if physical[0] == _MAIN_BYTE]
         if not self.ranges and len(items) == sum(keys_of_databases(self.counts).values()):
             return {}  # all of them are new keys
-        replaced = {physical: get(physical) for physical in items}
-        return dict.fromkeys(index_keys(replaced))
+        # One after the other, because the old records together may not fit into the memory.
+        return dict.fromkeys(_index_items(zip(items, map(get, items), strict=True)))
 
     def groups(self) -> list[Group]:
         """The writes for the engine, including new entries of the expiry index."""
@@ -127,8 +127,12 @@ def index_keys(items: Mapping[bytes, bytes | None]) -> dict[bytes, bytes | None]
     """The items of the expiry index for `items`. Each node derives them when it applies the effects. The
     value is WHOLE if the whole key expires then, and empty if only a field does, or if an older release wrote
     the item."""
+    return _index_items(items.items())
+
+
+def _index_items(pairs: Iterable[tuple[bytes, bytes | None]]) -> dict[bytes, bytes | None]:
     found: dict[bytes, bytes | None] = {}
-    for physical, raw in items.items():
+    for physical, raw in pairs:
         if raw is None or not raw[0] & INDEXED or physical[0] != _MAIN_BYTE:
             continue
         for expire_ms, what in ((field_expiry_of(raw), b""), (expiry_of(raw), WHOLE)):
