@@ -613,4 +613,15 @@ TRANSACTION_MUTANTS = [
         test="tests/unit/node/test_room_for_commits.py"
         "::test_a_commit_that_has_lost_its_room_does_not_prevent_deletions",
     ),
+    Mutant(
+        id="xOVERTAKE1",
+        what="a script overtakes a command of its pipeline that another shard has sent back",
+        module="quoit.node.session",
+        function="Pipeline.may_overtake",
+        old="place < ticket",
+        new="False",
+        checks="test",
+        test="tests/unit/node/test_scripts_in_pipelines.py"
+        "::test_a_script_does_not_overtake_a_command_that_another_shard_has_sent_back",
+    ),
 ]

@@ -114,6 +114,11 @@ class Pipeline(Account):
         if self.sent_to:
             self.sent_to = {}
 
+    def may_overtake(self, ticket: int) -> bool:
+        """Whether this command, which is under way, may have earlier ones that have not run. Another shard
+        can have sent them back."""
+        return self.under_way > 1 or any(place < ticket for place, _, _, _ in self.waiting)
+
     def note_throttled(self, shard: int, next_tick_us: int) -> None:
         """Another node refused a command for the shard, because the client must first receive earlier
         replies. If none has come since the last refusal, the node still runs a command that was sent before
