@@ -202,8 +202,8 @@ def test_a_scan_finds_what_is_there_all_the_time_however_the_map_changes():
         opened.save()
         found, place = {}, 0
         while True:
-            place, part = Map(view, 0, b"k", HASH).scan(place, 10)
-            found |= part
+            place, part = Map(view, 0, b"k", HASH).scan(place, 10, None)
+            found |= dict.fromkeys(part)
             if not place:
                 break
             opened = Map(view, 0, b"k", HASH)

@@ -39,6 +39,14 @@ def test_hgetex_stops_reading_at_the_limit(shard: Shard) -> None:
     assert reply.startswith(TOO_LARGE)
 
 
+def test_hgetdel_stops_reading_at_the_limit(shard: Shard) -> None:
+    shard.view.bytes_max = limits.ENTRY_BYTES_MAX
+    shard.run("HSET", "hash", *[word for name in IDS for word in (name, LARGE)])
+    reply = run_in_little_memory(shard, "HGETDEL", "hash", "FIELDS", TIMES, *IDS)
+    assert reply.startswith(TOO_LARGE)
+    assert shard.run("HLEN", "hash") == b":%d\r\n" % TIMES
+
+
 def test_the_weights_of_sort_have_a_limit(shard: Shard) -> None:
     shard.run("SET", "weight", LARGE)
     shard.run("RPUSH", "list", *["eight"] * TIMES)

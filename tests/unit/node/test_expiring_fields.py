@@ -30,7 +30,9 @@ def commands(due):
 def removed(monkeypatch):
     """The names of all fields that are removed."""
     names, erase = [], Map._erase
-    monkeypatch.setattr(Map, "_erase", lambda self, some: names.extend(some) or erase(self, some))
+    monkeypatch.setattr(
+        Map, "_erase", lambda self, some, *rest: names.extend(some) or erase(self, some, *rest)
+    )
     return names
 
 

@@ -125,6 +125,10 @@ class LinearHash(Generic[_Value]):
         """About how many bytes all pages take."""
         return self.size + self.count * _HEADS_BYTES + self.width * PAGE_HEAD_BYTES
 
+    def has_long_items(self) -> bool:
+        """Whether an average name and its value fill a page. If so, callers should not hold them all."""
+        return self.size > self.count * PAGE_BYTES
+
     def walk(self) -> Iterator[dict[bytes, _Value]]:
         """Names and values, page by page. Fetches pages in advance, so callers should consume all of them."""
         if self.changed:
@@ -141,26 +145,27 @@ class LinearHash(Generic[_Value]):
             yield number
             place = number + covers
 
-    def scan(self, place: int, count: int) -> tuple[int, dict[bytes, _Value]]:
-        """(next place, or 0 at the end; about `count` names with values), starting at `place`. A whole
-        iteration returns every name that exists all the time, even if the table grows or shrinks between
-        calls. A call may return no names although more follow."""
-        found: dict[bytes, _Value] = {}
+    def scan(self, place: int, count: int, visit: Callable[[dict[bytes, _Value]], None]) -> int:
+        """Pass pages with about `count` names to `visit`, starting at `place`, and return the next place, or
+        0 at the end. A whole iteration visits every name that exists all the time, even if the table grows or
+        shrinks between calls. A call may find no names although more follow."""
         empty = 0
-        while place < PLACES and len(found) < count and empty < _EMPTY_PAGES_MAX:
+        while place < PLACES and count > 0 and empty < _EMPTY_PAGES_MAX:
             # Fetching several pages at once is not faster here (benchmarks/prefetch.py).
             number, covers = self._cover(place)
-            page = self._load(number)
-            found |= page
-            empty += not page
+            if page := self._load(number):
+                visit(page)
+                count -= len(page)
+            else:
+                empty += 1
             place = number + covers
-        return place % PLACES, found
+        return place % PLACES
 
     def sample(
-        self, count: int, is_live: Callable[[_Value], bool], *, distinct: bool
-    ) -> list[tuple[bytes, _Value]] | None:
-        """`count` random names with their values, among those that `is_live` accepts. The table must have
-        more of them than that.
+        self, count: int, keep: Callable[[_Value], bytes | None], *, distinct: bool
+    ) -> list[tuple[bytes, bytes]] | None:
+        """`count` random names, each with what `keep` returns for its value. None rejects a name. The table
+        must have more than `count` acceptable ones.
 
         Returns None after too many attempts. That happens only if nearly all names have expired, or if a few
         pages contain nearly all names, because a client has chosen names with similar CRC32s. The caller
@@ -169,7 +174,7 @@ class LinearHash(Generic[_Value]):
         draw = self.pages.view.draw
         widest = PLACES >> (self.width.bit_length() - 1)
         tries = 4 * self.count // self.width + 4
-        found: list[tuple[bytes, _Value]] = []
+        found: list[tuple[bytes, bytes]] = []
         seen: set[bytes] = set()
         for _ in range(_ATTEMPTS_MIN + _ATTEMPTS_PER_NAME * count):
             number, covers = self._cover(draw(PLACES))
@@ -179,10 +184,10 @@ class LinearHash(Generic[_Value]):
             if at >= len(page):
                 continue
             name, value = list(page.items())[at]
-            if (distinct and name in seen) or not is_live(value):
+            if (distinct and name in seen) or (kept := keep(value)) is None:
                 continue
             seen.add(name)
-            found.append((name, value))
+            found.append((name, kept))
             if len(found) == count:
                 return found
         return None
@@ -226,20 +231,25 @@ class LinearHash(Generic[_Value]):
         """Remove a name and return its value, or None if the name did not exist."""
         return self.discard([name]).get(name)
 
-    def discard(self, names: Iterable[bytes]) -> dict[bytes, _Value]:
-        """Remove names and return those that existed with their values. Writes each page only once."""
+    def discard(
+        self, names: Iterable[bytes], keep: Callable[[_Value], _Value] | None = None
+    ) -> dict[bytes, _Value]:
+        """Remove names and return those that existed with their values, or with what `keep` leaves of these.
+        Writes each page only once."""
         pages: dict[int, list[bytes]] = {}
         for name in names:
             pages.setdefault(self._cover(crc32(name))[0], []).append(name)
         gone: dict[bytes, _Value] = {}
         for number, some in pages.items():
             page = self._load(number)
-            found = {name: page.pop(name) for name in some if name in page}
-            if found:
+            before = len(page)
+            for name in some:
+                if (value := page.pop(name, None)) is not None:
+                    self.size -= len(name) + len(value)
+                    gone[name] = value if keep is None else keep(value)
+            if len(page) < before:
                 self._store(number, page)
-                gone |= found
         self.count -= len(gone)
-        self.size -= sum(len(name) + len(value) for name, value in gone.items())
         for _ in range(_RESIZES_PER_NAME * len(gone)):
             if self.width == 1 or self._is_full(self.width // 4) or not self._may_resize():
                 break

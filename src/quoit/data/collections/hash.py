@@ -6,7 +6,7 @@ nothing extra. If the hash has pages, part 1 orders the fields by expiry time (t
 
 When a batch opens the hash, it removes the expired fields. A read that finds some reports that (view.py)."""
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from itertools import islice
 
 import msgspec
@@ -162,8 +162,10 @@ class Hash(Map):
             self.field_expire_ms = self.field_expire_ms or value.expire_ms
         return old
 
-    def _erase(self, names: Iterable[bytes]) -> dict[bytes, Value]:
-        gone = super()._erase(names)
+    def _erase(
+        self, names: Iterable[bytes], keep: Callable[[Value], Value] | None = None
+    ) -> dict[bytes, Value]:
+        gone = super()._erase(names, keep)
         if self.field_expire_ms:
             for name, old in gone.items():
                 self._forget(name, old)

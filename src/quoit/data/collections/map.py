@@ -6,7 +6,8 @@ record with pages      [number of names, bytes of names and values, number of pa
 The value of a hash field with an expiry time is [expire_ms, value].
 """
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from typing import TypeVar
 
 import msgspec
 
@@ -28,10 +29,15 @@ _TOO_MANY = (
     "can be drawn at once; repeat the command for more"
 )
 
+_Item = TypeVar("_Item")
 
 _encode = msgspec.msgpack.Encoder().encode
 _decode_values = msgspec.msgpack.Decoder(dict[bytes, bytes | Expiring]).decode
 _decode_large = msgspec.msgpack.Decoder(tuple[int, int, int]).decode
+
+
+def _emptied(value: Value) -> Value:
+    return b"" if isinstance(value, bytes) else Expiring(value.expire_ms, b"")
 
 
 class Map(Collection):
@@ -91,55 +97,79 @@ class Map(Collection):
             for page in self._large.walk():
                 yield from self._live_items(page.items())
 
-    def scan(self, place: int, count: int) -> tuple[int, dict[bytes, bytes]]:
-        """See `LinearHash.scan`."""
-        following, found = (
-            (0, self._small) if self._large is None else self._large.scan(place, count)
-        )
-        return following, dict(self._live_items(found.items()))
+    def scan(
+        self,
+        place: int,
+        count: int,
+        matches: Callable[[bytes], bool] | None,
+        *,
+        with_values: bool = False,
+    ) -> tuple[int, list[bytes]]:
+        """(next place, matching names). With `with_values`, each name is followed by its value. See
+        `LinearHash.scan`."""
+        found: list[bytes] = []
+
+        def visit(page: dict[bytes, Value]) -> None:
+            for name, stored in page.items():
+                value = stored if isinstance(stored, bytes) else self._live(stored)
+                if value is not None and (matches is None or matches(name)):
+                    found.append(name)
+                    if with_values:
+                        found.append(value)
+
+        if self._large is None:
+            visit(self._small)
+            return 0, found
+        return self._large.scan(place, count, visit), found
 
     def sample(self, count: int, *, with_values: bool = False) -> list[tuple[bytes, bytes]]:
         """Random names with their values: `count` distinct ones, or all if there are fewer. A negative
-        `count` returns -count names that may repeat. The collection must not be empty.
+        `count` returns -count names that may repeat. The collection must not be empty. Without `with_values`,
+        the values may be empty.
 
         Repeated long names could fill the memory. So this raises CommandError if the names, and with
         `with_values` their values, would be too large.
         """
+        if not count:
+            return []
+        if count < -limits.RANDOM_MEMBERS_MAX:
+            raise CommandError(_TOO_MANY)
+        large, drawn = self._large, None
+        if large is not None:
+            if abs(count) * _NAMES_PER_DRAW < len(self):
+                keep = self._live if with_values else lambda one: self._live(_emptied(one))
+                drawn = large.sample(abs(count), keep, distinct=count > 0)
+            if drawn is None and large.has_long_items():
+                drawn = self._draw_by_rank(count, with_values)
+        if drawn is None:
+            drawn = self._draw(count, list(self.items()))
         if count < 0:
-            drawn = self._draw(-count)
             size = sum(len(name) + (len(value) if with_values else 0) for name, value in drawn)
             if size > limits.FORWARDED_REPLY_BYTES_MAX:
                 raise CommandError(_TOO_MANY)
-            return drawn
-        if not count:
-            return []
-        few = self._draw_few(count, distinct=True)
-        if few is not None:
-            return few
-        items = list(self.items())
+        return drawn
+
+    def _draw(self, count: int, items: list[_Item]) -> list[_Item]:
+        """Random items, with `count` as in `sample`. Reorders the list."""
+        if count < 0:
+            return [items[self.view.draw(len(items))] for _ in range(-count)]
         if count < len(items):
             for at in range(count):
                 other = at + self.view.draw(len(items) - at)
                 items[at], items[other] = items[other], items[at]
         return items[:count]
 
-    def _draw(self, count: int) -> list[tuple[bytes, bytes]]:
-        if count > limits.RANDOM_MEMBERS_MAX:
-            raise CommandError(_TOO_MANY)
-        few = self._draw_few(count, distinct=False)
-        if few is not None:
-            return few
-        items = list(self.items())
-        return [items[self.view.draw(len(items))] for _ in range(count)]
-
-    def _draw_few(self, count: int, *, distinct: bool) -> list[tuple[bytes, bytes]] | None:
-        """`count` random names with their values, or None if reading all names is faster."""
-        if self._large is None or count * _NAMES_PER_DRAW >= len(self):
-            return None
-        found = self._large.sample(
-            count, lambda one: self._live(one) is not None, distinct=distinct
-        )
-        return None if found is None else list(self._live_items(found))
+    def _draw_by_rank(self, count: int, with_values: bool) -> list[tuple[bytes, bytes]] | None:
+        """Read all names, but keep only the drawn ones. Returns None if some are missing, because the length
+        still includes pages that a damaged disk has lost."""
+        ranks = self._draw(count, list(range(len(self))))
+        wanted = set(ranks)
+        found = {
+            rank: (name, value if with_values else b"")
+            for rank, (name, value) in enumerate(self.items())
+            if rank in wanted
+        }
+        return [found[rank] for rank in ranks] if len(found) == len(wanted) else None
 
     # Writing
 
@@ -152,12 +182,15 @@ class Map(Collection):
         self._small[name] = value
         return old
 
-    def _erase(self, names: Iterable[bytes]) -> dict[bytes, Value]:
-        """Remove names and return those that existed with their stored values."""
+    def _erase(
+        self, names: Iterable[bytes], keep: Callable[[Value], Value] | None = None
+    ) -> dict[bytes, Value]:
+        """Remove names and return those that existed with their stored values. A map with pages returns only
+        what `keep` leaves of each value."""
         if self._large is None:
             gone = {name: self._small.pop(name) for name in names if name in self._small}
         else:
-            gone = self._large.discard(names)
+            gone = self._large.discard(names, keep)
         self.changed = self.changed or bool(gone)
         return gone
 
@@ -179,7 +212,7 @@ class Map(Collection):
 
     def discard(self, names: Iterable[bytes]) -> int:
         """Remove names and return how many existed. Faster than `remove` for each."""
-        return sum(1 for _ in self._live_items(self._erase(names).items()))
+        return sum(1 for _ in self._live_items(self._erase(names, _emptied).items()))
 
     def save(self) -> None:
         """Write all changes. If the collection is empty, delete the key."""

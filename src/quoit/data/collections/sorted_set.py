@@ -9,7 +9,7 @@ the number: a double with its sign bit flipped, or with all bits flipped if it i
 
 import struct
 from bisect import bisect_left
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from itertools import chain, islice
 from math import expm1
 
@@ -150,12 +150,24 @@ class SortedSet(Collection):
         for entry in found:
             yield entry[SCORE_BYTES:], unpack_score(entry)
 
-    def scan(self, place: int, count: int) -> tuple[int, dict[bytes, float]]:
-        """See `LinearHash.scan`."""
+    def scan(
+        self, place: int, count: int, matches: Callable[[bytes], bool] | None = None
+    ) -> tuple[int, dict[bytes, float]]:
+        """(next place, matching members with scores). See `LinearHash.scan`."""
         if self._scores is None:
-            return 0, dict(self.walk())
-        following, found = self._scores.scan(place, count)
-        return following, {member: unpack_score(score) for member, score in found.items()}
+            return 0, {one: score for one, score in self.walk() if matches is None or matches(one)}
+        found: dict[bytes, float] = {}
+
+        def visit(page: dict[bytes, bytes]) -> None:
+            for member, score in page.items():
+                if matches is None or matches(member):
+                    found[member] = unpack_score(score)
+
+        return self._scores.scan(place, count, visit), found
+
+    def has_long_members(self) -> bool:
+        """See `LinearHash.has_long_items`."""
+        return self._scores is not None and self._scores.has_long_items()
 
     # Writing
 

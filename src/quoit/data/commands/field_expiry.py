@@ -7,7 +7,7 @@ different errors for some mistakes. We follow Redis.
 from quoit.data.collections import Hash
 from quoit.data.commands.expiry import UNITS
 from quoit.data.commands.parse import at_least, integer
-from quoit.data.commands.values import Room, values_reply
+from quoit.data.commands.values import Room, bounded, values_reply
 from quoit.data.errors import CommandError, expire_error, wrong_arity
 from quoit.data.table import Context, Handler, command
 from quoit.data.view import View
@@ -191,7 +191,7 @@ def hpersist(view: View, args: list[bytes], context: Context) -> bytes:
 def hgetdel(view: View, args: list[bytes], context: Context) -> bytes:
     """HGETDEL key FIELDS numfields field [field ...]."""
     fields = _open(view, args, context)
-    values = [fields.remove(name) for name in _names(args, 2)]
+    values = bounded(map(fields.remove, _names(args, 2)))
     fields.save()
     return values_reply(values, context.proto)
 

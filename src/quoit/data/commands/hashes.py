@@ -1,7 +1,7 @@
 """Commands on hashes."""
 
 from quoit.data.collections import Hash
-from quoit.data.commands.keyspace import scan_matches, scan_options, scan_reply, scan_start
+from quoit.data.commands.keyspace import scan_filter, scan_options, scan_reply, scan_start
 from quoit.data.commands.parse import INT64_MAX, INT64_MIN, integer, integer_or_none, negatable
 from quoit.data.commands.values import values_reply
 from quoit.data.errors import NOT_A_FLOAT, OVERFLOW, SYNTAX, CommandError, wrong_arity
@@ -317,7 +317,6 @@ def hscan(view: View, args: list[bytes], context: Context) -> bytes:
     if not len(fields):
         return scan_reply(0, [])
     glob, count, no_values = scan_options(args[3:], b"NOVALUES")
-    following, found = fields.scan(place, count)
-    pairs = [pair for pair in found.items() if glob is None or scan_matches(view, glob, pair[0])]
-    parts = [name for name, _ in pairs] if no_values else [part for pair in pairs for part in pair]
-    return scan_reply(following, parts)
+    return scan_reply(
+        *fields.scan(place, count, scan_filter(view, glob), with_values=not no_values)
+    )

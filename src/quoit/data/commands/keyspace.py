@@ -1,6 +1,6 @@
 """Commands that iterate over the keys of a database, count them, or delete them all."""
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from itertools import islice
 
 from quoit.base.check import invariant
@@ -20,7 +20,7 @@ __all__ = [
     "WITHIN",
     "scan",
     "scan_count",
-    "scan_matches",
+    "scan_filter",
     "scan_options",
     "scan_reply",
     "scan_start",
@@ -87,10 +87,17 @@ def scan_reply(following: int, found: list[bytes]) -> bytes:
     return resp.array([resp.bulk(b"%d" % following), resp.bulk_array(found)])
 
 
-def scan_matches(view: View, glob: Glob, name: bytes) -> bool:
-    """Whether a member or field matches. Its length counts for the deadline, because it may be huge."""
-    view.spend(len(name) >> 6)
-    return glob.matches(name)
+def scan_filter(view: View, glob: Glob | None) -> Callable[[bytes], bool] | None:
+    """A function that says whether a member or field matches, or None if all do. The length of each name
+    counts for the deadline, because it may be huge."""
+    if glob is None:
+        return None
+
+    def matches(name: bytes) -> bool:
+        view.spend(len(name) >> 6)
+        return glob.matches(name)
+
+    return matches
 
 
 def scan_options(args: list[bytes], special: bytes = b"") -> tuple[Glob | None, int, bytes | None]:

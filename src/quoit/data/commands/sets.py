@@ -1,9 +1,10 @@
 """Commands on sets."""
 
 from collections.abc import Callable
+from operator import itemgetter
 
 from quoit.data.collections import Map
-from quoit.data.commands.keyspace import scan_matches, scan_options, scan_reply, scan_start
+from quoit.data.commands.keyspace import scan_filter, scan_options, scan_reply, scan_start
 from quoit.data.commands.parse import at_least, negatable
 from quoit.data.errors import SYNTAX, BatchFull, CommandError
 from quoit.data.record import SET
@@ -190,10 +191,7 @@ def sscan(view: View, args: list[bytes], context: Context) -> bytes:
     if not len(members):
         return scan_reply(0, [])
     glob, count, _ = scan_options(args[3:])
-    following, found = members.scan(place, count)
-    return scan_reply(
-        following, [name for name in found if glob is None or scan_matches(view, glob, name)]
-    )
+    return scan_reply(*members.scan(place, count, scan_filter(view, glob)))
 
 
 # Several sets
@@ -206,9 +204,13 @@ def _sets(view: View, keys: list[bytes], context: Context) -> list[Map]:
     return [opened[key] for key in keys]
 
 
-def _contains(members: Map, names: int) -> Callable[[bytes], bytes | None]:
-    """The fastest function for looking up `names` members. It returns None for names that do not exist."""
-    return members.get if names * _NAMES_PER_GET < len(members) else dict(members.items()).get
+def _missing(members: Map, names: list[bytes]) -> set[bytes]:
+    """Those of the names that a set does not have."""
+    if len(names) * _NAMES_PER_GET < len(members):
+        return {name for name in names if members.get(name) is None}
+    missing = set(names)
+    missing.difference_update(map(itemgetter(0), members.items()))
+    return missing
 
 
 def _intersection(sets: list[Map]) -> list[bytes]:
@@ -217,8 +219,8 @@ def _intersection(sets: list[Map]) -> list[bytes]:
     for members in others:
         if not found:
             break
-        contains = _contains(members, len(found))
-        found = [name for name in found if contains(name) is not None]
+        missing = _missing(members, found)
+        found = [name for name in found if name not in missing]
     return found
 
 
@@ -246,8 +248,8 @@ def _difference(sets: list[Map]) -> list[bytes]:
     for members in others:
         if not found:
             break
-        contains = _contains(members, len(found))
-        found = [name for name in found if contains(name) is None]
+        missing = _missing(members, found)
+        found = [name for name in found if name in missing]
     return found
 
 

@@ -2,7 +2,7 @@
 
 from quoit.base import limits
 from quoit.data.collections import SortedSet
-from quoit.data.commands.keyspace import scan_matches, scan_options, scan_start
+from quoit.data.commands.keyspace import scan_filter, scan_options, scan_start
 from quoit.data.commands.parse import INT64_MAX, double, negatable
 from quoit.data.commands.sorted_sets.scored import (
     GROUP,
@@ -225,6 +225,10 @@ def _sample(members: SortedSet, count: int) -> list[Scored]:
         ranks = list(chosen)
     if len(ranks) * MEMBERS_PER_READ < length:
         found = [next(members.walk(rank)) for rank in ranks]
+    elif members.has_long_members():
+        wanted = set(ranks)
+        kept = {rank: pair for rank, pair in enumerate(members.walk()) if rank in wanted}
+        found = [kept[rank] for rank in ranks]
     else:
         everything = list(members.walk())
         found = [everything[rank] for rank in ranks]
@@ -269,9 +273,8 @@ def zscan(view: View, args: list[bytes], context: Context) -> bytes:
     members = SortedSet(view, context.db, args[1])
     # Redis ignores the options if the key does not exist.
     glob, count, _ = scan_options(args[3:]) if len(members) else (None, 1, None)
-    following, found = members.scan(place, count)
+    following, found = members.scan(place, count, scan_filter(view, glob))
     parts: list[bytes] = []
     for member, score in found.items():
-        if glob is None or scan_matches(view, glob, member):
-            parts += [member, resp.number(score)]
+        parts += [member, resp.number(score)]
     return resp.array([resp.bulk(b"%d" % following), resp.bulk_array(parts)])

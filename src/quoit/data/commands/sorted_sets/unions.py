@@ -48,10 +48,13 @@ class _Source:
 
     def among(self, members: dict[bytes, float]) -> dict[bytes, float]:
         """The weighted scores of those `members` that this set has."""
-        if len(self) < len(members) * MEMBERS_PER_READ:
-            own = self.scores()
-            return {member: own[member] for member in members if member in own}
         opened = self._open()
+        if len(self) < len(members) * MEMBERS_PER_READ:
+            if isinstance(opened, Map):
+                own = {member: 1.0 for member, _ in opened.items() if member in members}
+            else:
+                own = {member: score for member, score in opened.walk() if member in members}
+            return {member: own[member] * self.weight for member in members if member in own}
         if isinstance(opened, Map):
             return {member: self.weight for member in members if opened.get(member) is not None}
         found = ((member, opened.get(member)) for member in members)
