@@ -1,7 +1,7 @@
 """An open RocksDB: its options, its scans and its errors."""
 
 import contextlib
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from typing import Any
 
 from rocksdict import (
@@ -111,13 +111,9 @@ class Rocks:
         try:
             # `items()` would end at a damaged block as if that were the end of the data.
             cursor = self.db.iter(options)
-            if reverse:
-                cursor.seek_for_prev(high)
-            else:
-                cursor.seek(low)
         except Exception as error:
             raise translated(error, "a scan failed") from error
-        return _pairs(cursor, cursor.prev if reverse else cursor.next, low, high)
+        return _pairs(cursor, low, high, reverse)
 
     def number(self, name: str) -> int:
         """The value of one of RocksDB's properties."""
@@ -133,11 +129,16 @@ class Rocks:
         self.db.cancel_all_background(False)
 
 
-def _pairs(
-    cursor: Any, step: Callable[[], None], low: bytes, high: bytes
-) -> Iterator[tuple[bytes, bytes]]:
+def _pairs(cursor: Any, low: bytes, high: bytes, reverse: bool) -> Iterator[tuple[bytes, bytes]]:
     key, value = cursor.key, cursor.value
+    step = cursor.prev if reverse else cursor.next
     try:
+        # The seek waits for the first read. From then on, the cursor holds a block of each table that it
+        # merges, and a block is as large as its values.
+        if reverse:
+            cursor.seek_for_prev(high)
+        else:
+            cursor.seek(low)
         # RocksDB does not apply the lower bound to steps backwards, so compare the key too.
         while (found := key()) is not None and low <= found < high:
             yield found, value()

@@ -77,6 +77,23 @@ def test_the_digests_of_many_shards_share_a_tick(monkeypatch, unit, most):
     assert client.node.counters["digests_compared"] == 8
 
 
+def test_few_digests_stand_at_large_values_at_a_time(monkeypatch):
+    monkeypatch.setattr(digests, "_BYTES_PER_TICK", len(VALUE))
+    step, standing, counts = digests._Running.step, {}, []
+
+    def noted_step(running):
+        count, size = step(running)
+        standing[id(running)] = size >= len(VALUE)
+        counts.append(sum(standing.values()))
+        return count, size
+
+    monkeypatch.setattr(digests._Running, "step", noted_step)
+    client = filled(shards=24, digest_interval_us=2_000_000)
+    client.cluster.pass_ms(3500)
+    assert max(counts) == 8
+    assert client.node.counters["digests_compared"] == 24
+
+
 def test_a_split_counts_few_large_values_in_each_tick(monkeypatch):
     client = filled()
     reads = Reads(client.cluster, monkeypatch)

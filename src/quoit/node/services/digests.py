@@ -39,6 +39,8 @@ _BYTES_PER_TICK = 4 << 20
 _ALL_RECORDS_PER_TICK = 16 * _RECORDS_PER_TICK
 _ALL_BYTES_PER_TICK = 4 * _BYTES_PER_TICK
 """The same for all digests of a node together, because those of all shards begin at the same time."""
+_LARGE_MAX = 8
+"""While so many digests read large values, the others wait. Between its steps, each holds several values."""
 _LOOK_US_MAX = 1_000_000
 
 
@@ -74,6 +76,8 @@ class _Running(msgspec.Struct):
     pairs: Iterator[tuple[bytes, bytes]]
     hash: "blake2b"
     begun_us: int
+    is_large: bool = False
+    """Whether the size of the values ended its last step."""
 
     def step(self) -> tuple[int, int]:
         """Add the records of one tick. Returns their number and size."""
@@ -85,6 +89,7 @@ class _Running(msgspec.Struct):
             size += len(key) + len(value)
             if size >= _BYTES_PER_TICK:
                 break
+        self.is_large = size >= _BYTES_PER_TICK
         return count, size
 
 
@@ -154,14 +159,19 @@ class Digests(Service):
     def _continue(self, now_us: int) -> None:
         """Let the running digests read their next records, in turn, as far as one tick allows."""
         records, room = _ALL_RECORDS_PER_TICK, _ALL_BYTES_PER_TICK
+        large = sum(running.is_large for running in self.running.values())
         for shard in list(self.running):
             if records <= 0 or room <= 0:
                 return
+            if large >= _LARGE_MAX and not self.running[shard].is_large:
+                continue
             running = self.running.pop(shard)
+            large -= running.is_large
             count, size = running.step()
+            large += running.is_large
             records -= count
             room -= size
-            if count == _RECORDS_PER_TICK or size >= _BYTES_PER_TICK:
+            if count == _RECORDS_PER_TICK or running.is_large:
                 self.running[shard] = running
             else:
                 self._finish(shard, running, now_us)
