@@ -34,6 +34,14 @@ def test_skipped_keys_of_another_shard_do_not_fail_a_script(monkeypatch):
     assert client.ask("EVAL", WEEK, "0", "{a}", "{b}") == b":1\r\n"
 
 
+def test_skipped_keys_can_count_toward_the_limit_unless_the_tested_keys_are_named(monkeypatch):
+    """This limit is in docs/reference/limits.md."""
+    client = client_with_a_week(monkeypatch, "{a}", "{a}")
+    assert client.ask("EVAL", WEEK, "0", "{a}", "{a}").startswith(b"-ERR too much is needed")
+    totals = [f"{{a}}{day}" for day in range(1, 8)]
+    assert client.ask("EVAL", WEEK, "8", "{b}", *totals, "{a}", "{a}") == b":1\r\n"
+
+
 @pytest.mark.parametrize(
     ("name", "bound", "stalls"), [("a", "-1e9", True), ("a", "8900", False), ("{a}", "-1e9", False)]
 )
