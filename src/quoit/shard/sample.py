@@ -1,5 +1,5 @@
-"""Estimates the size of a shard from its first records. Records are ordered by the hashes of their keys, so
-these are a fair sample."""
+"""Estimates the size of a shard from its first records. Within a database, records are ordered by the hashes
+of their keys, so these are a fair sample of the lowest database."""
 
 from collections.abc import Iterator
 from contextlib import suppress
@@ -21,7 +21,7 @@ _READ_BYTES_MAX = 4 * 1024 * 1024
 _PAGED_COST_BYTES = 64 * 1024
 """To estimate the pages of a value counts as reading at least so many bytes."""
 _PAGED_COST_BYTES_MAX = _READ_BYTES_MAX // 8
-"""It counts as no more than these, so that one value with large elements does not end the sample."""
+"""It counts as no more than these, so that one value with large elements does not stand for all others."""
 
 
 class Sample(msgspec.Struct):
@@ -53,20 +53,36 @@ def take_sample(replica: Replica, keys: int, now_us: int) -> Sample:
 
 
 def _sizes(replica: Replica) -> Iterator[tuple[int, int]]:
-    """(bytes, slot) of the first keys, with their pages."""
-    left = _READ_BYTES_MAX
+    """(bytes, slot) of the first keys, with their pages. When enough pages were read, further values with
+    pages count like earlier ones. The sample goes on, because many small keys may follow."""
+    left = left_for_pages = _READ_BYTES_MAX
+    estimates: list[tuple[int, int]] = []
     for low, high in shard_ranges(replica.state.slot_low, replica.state.slot_high):
         # A scan would first move the engine's whole buffer, for which clients would wait.
         for physical, raw in replica.engine.walk(low, high) if low.startswith(MAIN) else ():
-            size = len(physical) + len(raw)
+            size, slot = len(physical) + len(raw), position_of(physical) >> 32
             left -= size
             if raw[0] & PAGED:
-                pages_bytes, read_bytes = _estimate_pages(replica, physical, raw[0] & TYPE)
+                left -= _PAGED_COST_BYTES
+                if left_for_pages > 0:
+                    pages_bytes, read_bytes = _estimate_pages(replica, physical, raw[0] & TYPE)
+                    estimates.append((pages_bytes, slot))
+                    left_for_pages -= min(max(read_bytes, _PAGED_COST_BYTES), _PAGED_COST_BYTES_MAX)
+                elif alike := _comparable(estimates, slot):
+                    pages_bytes = sum(alike) // len(alike)
+                else:
+                    return
                 size += pages_bytes
-                left -= min(max(read_bytes, _PAGED_COST_BYTES), _PAGED_COST_BYTES_MAX)
-            yield size, position_of(physical) >> 32
+            yield size, slot
             if left <= 0:
                 return
+
+
+def _comparable(estimates: list[tuple[int, int]], slot: int) -> list[int]:
+    """The sizes that may stand for a value in `slot`. Those in the slot with the largest one stand only for
+    that slot."""
+    _, heavy = max(estimates)
+    return [size for size, other in estimates if (other == heavy) == (slot == heavy)]
 
 
 def _estimate_pages(replica: Replica, physical: bytes, type_: int) -> tuple[int, int]:

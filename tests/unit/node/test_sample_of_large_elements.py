@@ -29,3 +29,49 @@ def test_a_list_with_large_elements_does_not_end_the_sample():
     for number in range(50):
         client.ask("SET", f"k{number}", "v")
     assert take_sample(client.node.serving[0], 51, 0).bytes_of(51) < 5_000_000
+
+
+def estimate_with_another_database(client: Client, keys: int, value: bytes) -> int:
+    """The estimated bytes of the shard after database 1 has got so many keys with this value."""
+    client.session.db = 1
+    client.ask("MSET", *[word for number in range(keys) for word in (f"k{number}", value)])
+    replica = client.node.serving[0]
+    total = replica.state.counts[0] + keys
+    return take_sample(replica, total, 0).bytes_of(total)
+
+
+def test_some_lists_with_large_elements_do_not_hide_the_next_database():
+    client = Client(Cluster(size=1), 1)
+    for number in range(10):
+        client.ask("RPUSH", f"l{number}", *[bytes(150_000)] * 4)
+    assert estimate_with_another_database(client, 190, b"v") == pytest.approx(6_000_000, rel=0.01)
+
+
+@pytest.mark.parametrize(("first", "second"), [(2_000, 1), (1, 2_000)])
+def test_the_keys_of_the_lowest_database_stand_for_those_of_the_others(first, second):
+    """placement.md states this limit."""
+    client = Client(Cluster(size=1), 1)
+    client.ask("MSET", *[word for number in range(200) for word in (f"k{number}", bytes(first))])
+    size = estimate_with_another_database(client, 800, bytes(second))
+    assert size / 1_000 == pytest.approx(first, abs=100)
+
+
+def test_large_lists_of_one_slot_do_not_stand_for_the_lists_of_another_one():
+    client = Client(Cluster(size=1), 1)
+    client.ask("SET", "k", "v")
+    for db, lists, element in ((1, 8, bytes(150_000)), (2, 50, bytes(1_000))):
+        client.session.db = db
+        for number in range(lists):
+            client.ask("RPUSH", f"l{number}", *[element] * 4)
+    assert take_sample(client.node.serving[0], 59, 0).bytes_of(59) < 5_500_000
+
+
+def test_eight_lists_with_large_elements_stand_for_the_lists_after_them():
+    """placement.md states this limit."""
+    client = Client(Cluster(size=1), 1)
+    for db, element in enumerate((bytes(150_000), bytes(1_000))):
+        client.session.db = db
+        for number in range(8):
+            client.ask("RPUSH", f"l{number}", *[element] * 4)
+    sample = take_sample(client.node.serving[0], 16, 0)
+    assert sample.bytes_of(16) == pytest.approx(16 * 600_000, rel=0.01)
