@@ -89,6 +89,16 @@ def test_a_very_late_answer_is_not_taken_for_a_wrong_clock(cluster: Cluster) -> 
     assert [node.clock for node in look(cluster).nodes] == [0, 0, 0, 0]
 
 
+def test_the_sender_on_a_link_that_stalls_in_one_direction_misses_it(cluster: Cluster) -> None:
+    """run-a-cluster.md states this limit."""
+    look(cluster, 3)
+    cluster.slow.add((3, 2))
+    cluster.pass_s(4)
+    for asked in cluster.members:
+        lines = _broken_links(msgspec.to_builtins(look(cluster, asked).nodes))
+        assert bool(lines) == (asked != 3)
+
+
 def test_a_restart_of_a_node_is_no_burst_of_commands(cluster: Cluster) -> None:
     look(cluster)
     cluster.stop(3)
