@@ -1,8 +1,12 @@
 """A new cluster begins only when all of its founders have met."""
 
+import asyncio
+import json
 import random
+from types import SimpleNamespace
 
 from quoit.base.slots import META_SHARD
+from quoit.gateways.admin.nodes import NodeRoutes
 from quoit.node.services.peers import Peers
 from quoit.sim.disk import SimDisk
 from quoit.storage.memory import MemoryEngine
@@ -105,3 +109,21 @@ def test_a_founder_that_others_had_to_leave_behind_follows_them():
     cluster.connect(1, 2)
     cluster.pass_ms(1000)
     assert cluster.members[3].status().missing_founders == []
+
+
+def test_the_admin_port_shows_default_settings_until_the_cluster_has_begun():
+    """run-a-cluster.md states this limit."""
+    cluster = Cluster(2, meta_shard=True, replication_factor=2)
+    for number in (1, 2):
+        cluster.stop(number)
+        wipe(cluster, number)
+    cluster.start(1)
+    routes = NodeRoutes(SimpleNamespace(member=cluster.members[1]), trust=object())
+
+    def factor():
+        return json.loads(asyncio.run(routes.settings(None)).body)["replication_factor"]
+
+    assert factor() == 3
+    cluster.start(2)
+    cluster.pass_s(2)
+    assert factor() == 2
