@@ -219,6 +219,27 @@ def test_the_bytes_of_remembered_keys_are_bounded(cache, monkeypatch):
     assert [key for some in cache.news() for key in some] + list(cache.tracking.readers) == keys
 
 
+def test_the_readers_of_a_key_do_not_count_toward_the_limits(cluster, cache, monkeypatch):
+    """docs/reference/limits.md states this."""
+    monkeypatch.setattr(tracking, "_KEYS_MAX", 10)
+    monkeypatch.setattr(tracking, "_KEY_BYTES_MAX", 10)
+    for _ in range(50):
+        cache.tracking.note(Cache(cluster, cache.client.number), [b"a", b"b"])
+    assert sum(map(len, cache.tracking.readers.values())) == 100
+
+
+def test_a_client_that_has_gone_stays_under_its_own_key_until_that_changes(cluster, cache):
+    """docs/reference/limits.md states this."""
+    gone = Cache(cluster, cache.client.number)
+    gone.read("a")
+    cache.tracking.end(gone)
+    cluster.pass_ms(1500)
+    assert gone in cache.tracking.readers[b"a"]
+    Client(cluster, 1).ask("SET", "a", "1")
+    cluster.run()
+    assert not cache.tracking.readers
+
+
 def test_clients_that_have_gone_do_not_pile_up_under_a_key(cluster, cache):
     for _ in range(20):
         other = Cache(cluster, cache.client.number)
