@@ -1,5 +1,5 @@
-"""Estimates the size of a shard from its first records. Within a database, records are ordered by the hashes
-of their keys, so these are a fair sample of the lowest database."""
+"""Estimates the size of a shard from the first records of each database. They are ordered by the hashes of
+their keys, so these are a fair sample."""
 
 from collections.abc import Iterator
 from contextlib import suppress
@@ -9,9 +9,9 @@ import msgspec
 
 from quoit.data.collections import open_collection
 from quoit.data.errors import CommandError
-from quoit.data.keys import MAIN, position_of, shard_ranges, split_physical
+from quoit.data.keys import MAIN, database_ranges, position_of, split_physical
 from quoit.data.record import PAGED, TYPE
-from quoit.data.view import View
+from quoit.data.tally import keys_of_databases
 from quoit.shard.replica import Replica
 
 __all__ = ["RECORDS", "Sample", "take_sample"]
@@ -19,15 +19,15 @@ __all__ = ["RECORDS", "Sample", "take_sample"]
 RECORDS = 200
 _READ_BYTES_MAX = 4 * 1024 * 1024
 _PAGED_COST_BYTES = 64 * 1024
-"""To estimate the pages of a value counts as reading at least so many bytes."""
-_PAGED_COST_BYTES_MAX = _READ_BYTES_MAX // 8
-"""It counts as no more than these, so that one value with large elements does not stand for all others."""
+"""To estimate the pages of a value counts as reading so many bytes."""
+_SHARE_MIN = 0.1
+"""The databases share the work by their numbers of keys, but each gets at least this part."""
 
 
 class Sample(msgspec.Struct):
     """mean   the usual size of a key with its value, in bytes
-    extra  by how much the values in the slot with the largest one exceed that. They count only once, or one
-           large value would stand for thousands
+    extra  by how much the unusual values exceed that: the largest one, those with its tag, and those of
+           databases with fewer keys. They count only once, or one large value would stand for thousands
     keys   how many keys the shard had
     """
 
@@ -43,60 +43,42 @@ class Sample(msgspec.Struct):
 
 def take_sample(replica: Replica, keys: int, now_us: int) -> Sample:
     """A sample of a shard that has so many keys."""
-    sizes = list(islice(_sizes(replica), RECORDS))
+    parts = [
+        _of_database(replica, db, count, max(count / max(keys, count), _SHARE_MIN))
+        for db, count in keys_of_databases(replica.state.counts).items()
+        if count > 0
+    ]
+    mean = max(parts, key=lambda part: part.keys).mean if parts else 0.0
+    extra = sum(part.extra + part.keys * (part.mean - mean) for part in parts)
+    return Sample(mean, extra, now_us, keys)
+
+
+def _of_database(replica: Replica, db: int, keys: int, share: float) -> Sample:
+    sizes = list(islice(_sizes(replica, db, share), round(RECORDS * share)))
     if not sizes:
-        return Sample(0.0, 0.0, now_us, keys)
+        return Sample(0.0, 0.0, 0, keys)
     _, heavy = max(sizes)
-    usual = [size for size, slot in sizes if slot != heavy] or [size for size, _ in sizes]
+    usual = [size for size, group in sizes if group != heavy] or [size for size, _ in sizes]
     mean = sum(usual) / len(usual)
-    return Sample(mean, sum(size - mean for size, _ in sizes), now_us, keys)
+    return Sample(mean, sum(size - mean for size, _ in sizes), 0, keys)
 
 
-def _sizes(replica: Replica) -> Iterator[tuple[int, int]]:
-    """(bytes, slot) of the first keys, with their pages. When enough pages were read, further values with
-    pages count like earlier ones. The sample goes on, because many small keys may follow."""
-    left = left_for_pages = _READ_BYTES_MAX
-    estimates: list[tuple[int, int]] = []
-    for low, high in shard_ranges(replica.state.slot_low, replica.state.slot_high):
+def _sizes(replica: Replica, db: int, share: float) -> Iterator[tuple[int, int]]:
+    """(bytes with pages, group) of the first keys. In database 0, the keys of a slot form a group, because a
+    tag can bring related ones together. Any other database has only one slot, so each key stands alone."""
+    view, left = replica.view, _READ_BYTES_MAX
+    for low, high in database_ranges(db, replica.state.slot_low, replica.state.slot_high):
         # A scan would first move the engine's whole buffer, for which clients would wait.
         for physical, raw in replica.engine.walk(low, high) if low.startswith(MAIN) else ():
-            size, slot = len(physical) + len(raw), position_of(physical) >> 32
+            size = len(physical) + len(raw)
             left -= size
             if raw[0] & PAGED:
-                left -= _PAGED_COST_BYTES
-                if left_for_pages > 0:
-                    pages_bytes, read_bytes = _estimate_pages(replica, physical, raw[0] & TYPE)
-                    estimates.append((pages_bytes, slot))
-                    left_for_pages -= min(max(read_bytes, _PAGED_COST_BYTES), _PAGED_COST_BYTES_MAX)
-                elif alike := _comparable(estimates, slot):
-                    pages_bytes = sum(alike) // len(alike)
-                else:
-                    return
-                size += pages_bytes
-            yield size, slot
+                left -= int(_PAGED_COST_BYTES / share)
+                view.begin_read(lambda: 0)  # Expired keys take room, too.
+                with suppress(CommandError):  # The disk has lost its pages.
+                    size += open_collection(
+                        view, *split_physical(physical), raw[0] & TYPE
+                    ).about_bytes()
+            yield size, position_of(physical) >> (0 if db else 32)
             if left <= 0:
                 return
-
-
-def _comparable(estimates: list[tuple[int, int]], slot: int) -> list[int]:
-    """The sizes that may stand for a value in `slot`. Those in the slot with the largest one stand only for
-    that slot."""
-    _, heavy = max(estimates)
-    return [size for size, other in estimates if (other == heavy) == (slot == heavy)]
-
-
-def _estimate_pages(replica: Replica, physical: bytes, type_: int) -> tuple[int, int]:
-    """(about how many bytes the pages of a key take, how many were read to find that out)."""
-    size = read_bytes = 0
-
-    def read(address: bytes) -> bytes | None:
-        nonlocal read_bytes
-        raw = replica.engine.read(address)
-        read_bytes += len(raw or b"")
-        return raw
-
-    view = View(read, replica.engine.walk, replica.state.slot_low, replica.state.slot_high)
-    view.begin_read(lambda: 0)  # Expired keys take room, too.
-    with suppress(CommandError):  # The disk has lost its pages.
-        size = open_collection(view, *split_physical(physical), type_).about_bytes()
-    return size, read_bytes

@@ -8,7 +8,8 @@ from tests.unit.node.harness import Client, Cluster
 LISTS = 20
 
 
-def test_a_sample_reads_few_lists_with_large_elements(monkeypatch):
+def test_a_sample_reads_elements_whatever_their_size(monkeypatch):
+    """placement.md states this limit."""
     client = Client(Cluster(size=1), 1)
     element = bytes(150_000)
     for number in range(LISTS):
@@ -18,7 +19,7 @@ def test_a_sample_reads_few_lists_with_large_elements(monkeypatch):
     page = view.page
     monkeypatch.setattr(view, "page", lambda *args: sizes.append(len(page(*args))) or page(*args))
     sample = take_sample(replica, LISTS, 0)
-    assert 0 < sum(sizes) < 5_000_000
+    assert sum(sizes) > LISTS * len(element)
     assert sample.bytes_of(LISTS) == pytest.approx(LISTS * 4 * len(element), rel=0.01)
 
 
@@ -48,12 +49,11 @@ def test_some_lists_with_large_elements_do_not_hide_the_next_database():
 
 
 @pytest.mark.parametrize(("first", "second"), [(2_000, 1), (1, 2_000)])
-def test_the_keys_of_the_lowest_database_stand_for_those_of_the_others(first, second):
-    """placement.md states this limit."""
+def test_each_database_has_its_own_sample(first, second):
     client = Client(Cluster(size=1), 1)
     client.ask("MSET", *[word for number in range(200) for word in (f"k{number}", bytes(first))])
     size = estimate_with_another_database(client, 800, bytes(second))
-    assert size / 1_000 == pytest.approx(first, abs=100)
+    assert size / 1_000 == pytest.approx(0.2 * first + 0.8 * second, abs=100)
 
 
 def test_large_lists_of_one_slot_do_not_stand_for_the_lists_of_another_one():
@@ -66,12 +66,18 @@ def test_large_lists_of_one_slot_do_not_stand_for_the_lists_of_another_one():
     assert take_sample(client.node.serving[0], 59, 0).bytes_of(59) < 5_500_000
 
 
-def test_eight_lists_with_large_elements_stand_for_the_lists_after_them():
-    """placement.md states this limit."""
+def test_large_lists_do_not_stand_for_those_of_the_next_database():
     client = Client(Cluster(size=1), 1)
     for db, element in enumerate((bytes(150_000), bytes(1_000))):
         client.session.db = db
         for number in range(8):
             client.ask("RPUSH", f"l{number}", *[element] * 4)
     sample = take_sample(client.node.serving[0], 16, 0)
-    assert sample.bytes_of(16) == pytest.approx(16 * 600_000, rel=0.01)
+    assert sample.bytes_of(16) == pytest.approx(8 * 604_000, rel=0.01)
+
+
+def test_a_large_value_of_another_database_does_not_stand_for_new_keys():
+    client = Client(Cluster(size=1), 1)
+    client.ask("MSET", *[word for number in range(300) for word in (f"k{number}", "v")])
+    assert estimate_with_another_database(client, 1, bytes(1_000_000)) > 1_000_000
+    assert take_sample(client.node.serving[0], 301, 0).bytes_of(3_000) < 1_200_000
