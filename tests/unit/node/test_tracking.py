@@ -1,5 +1,7 @@
 """Clients with a cache hear of every change of what they have read, whichever node leads."""
 
+import random
+
 import pytest
 
 from quoit.node.services import tracking
@@ -219,13 +221,19 @@ def test_the_bytes_of_remembered_keys_are_bounded(cache, monkeypatch):
     assert [key for some in cache.news() for key in some] + list(cache.tracking.readers) == keys
 
 
-def test_the_readers_of_a_key_do_not_count_toward_the_limits(cluster, cache, monkeypatch):
-    """docs/reference/limits.md states this."""
-    monkeypatch.setattr(tracking, "_KEYS_MAX", 10)
-    monkeypatch.setattr(tracking, "_KEY_BYTES_MAX", 10)
-    for _ in range(50):
-        cache.tracking.note(Cache(cluster, cache.client.number), [b"a", b"b"])
-    assert sum(map(len, cache.tracking.readers.values())) == 100
+def test_the_readers_of_the_keys_are_bounded(cluster, cache, monkeypatch):
+    monkeypatch.setattr(tracking, "_KEY_BYTES_MAX", 50 * tracking._READER_BYTES)
+    rng, service = random.Random(1), cache.tracking
+    caches = [Cache(cluster, cache.client.number) for _ in range(20)]
+    keys = [b"%d" % number for number in range(20)]
+    for step in range(1000):
+        service.note(rng.choice(caches), [rng.choice(keys)])
+        assert sum(map(len, service.readers.values())) < 80
+        if not step % 10:
+            service.end(caches.pop(0))
+            caches.append(Cache(cluster, cache.client.number))
+    service._forget(keys)
+    assert service._bytes == 0
 
 
 def test_a_client_that_has_gone_stays_under_its_own_key_until_that_changes(cluster, cache):

@@ -35,6 +35,8 @@ _KEYS_MAX = 1_000_000
 """How many keys a node remembers for its clients. Beyond that, they have to forget the oldest ones."""
 _KEY_BYTES_MAX = 128 * 1024 * 1024
 """The same for the bytes of these keys."""
+_READER_BYTES = 50
+"""Each reader of a key, except the first, counts as so many bytes."""
 _FORGOTTEN_PART = 500
 """This part of them is forgotten at once. To find its first key, a dict passes over all that were deleted
 before it, which takes up to a millisecond."""
@@ -92,7 +94,7 @@ class Tracking(Service):
     caches   the clients that want to know of changes -> the prefixes of the keys that concern them. None
              stands for the keys that they have read
     _listeners  prefix -> the clients in `caches` that have it; _prefixes: the same prefixes, for searching
-    _bytes   the bytes of the keys in `readers`
+    _bytes   the bytes of the keys in `readers`, and of their further readers
     _alone   client -> the tuple with only this client
     peers    the nodes that want to know which keys change
     _aware   the peers that know that this node wants the same
@@ -174,7 +176,7 @@ class Tracking(Service):
         if excess > 0:
             # Make room first. The client gets these names before the reply, so the keys of the reply must
             # stay.
-            oldest = list(islice(readers, excess + _KEYS_MAX // _FORGOTTEN_PART))
+            oldest = list(islice(readers, excess + len(readers) // _FORGOTTEN_PART))
             _notify(self._take_readers(oldest))
         alone = self._alone[cache]
         for key in keys:
@@ -183,10 +185,13 @@ class Tracking(Service):
                 readers[key] = alone
                 self._bytes += len(key)
             elif type(found) is dict and len(found) < 2 * len(caches):
-                found[cache] = None
+                if cache not in found:
+                    found[cache] = None
+                    self._bytes += _READER_BYTES
             elif found is not alone:
                 # Clients that have gone must not pile up under a key that never changes.
                 readers[key] = {**{one: None for one in found if one in caches}, cache: None}
+                self._bytes += _READER_BYTES * (len(readers[key]) - len(found))
 
     def look_again(self, cache: Cache, keys: list[bytes]) -> None:
         """The client gets the values of these keys only now. If it has already heard of a change, it has to
@@ -236,7 +241,7 @@ class Tracking(Service):
         found: dict[Cache, list[bytes]] = {}
         for key in keys:
             if key in self.readers:
-                self._bytes -= len(key)
+                self._bytes -= len(key) + _READER_BYTES * (len(self.readers[key]) - 1)
             for cache in self.readers.pop(key, ()):
                 if cache in self.caches:
                     found.setdefault(cache, []).append(key)
