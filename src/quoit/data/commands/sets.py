@@ -244,13 +244,17 @@ def _union_to_store(sets: list[Map]) -> list[bytes]:
 
 def _difference(sets: list[Map]) -> list[bytes]:
     first, *others = sets
-    found = [name for name, _ in first.items()]
+    found = dict(first.items())
     for members in others:
         if not found:
             break
-        missing = _missing(members, found)
-        found = [name for name in found if name in missing]
-    return found
+        if len(found) * _NAMES_PER_GET < len(members):
+            found = {name: b"" for name in found if members.get(name) is None}
+        else:
+            # Many small sets may follow a large one, so do not pass over the result for each of them.
+            for name, _ in members.items():
+                found.pop(name, None)
+    return list(found)
 
 
 _Combine = Callable[[list[Map]], list[bytes]]
