@@ -8,6 +8,7 @@ from functools import cache
 
 import pytest
 
+from quoit.base import limits
 from quoit.data.table import COMMANDS
 from quoit.data.view import View
 from quoit.shard.batch import Runner
@@ -160,3 +161,30 @@ def test_a_draw_pairs_fields_with_their_values_even_if_pages_are_lost(shard, cou
         names, values = words[2::4], words[4::4]
         assert len(set(names) if count > 0 else names) == abs(min(count, left))
         assert values == [VALUES[int(name) - 1] for name in names]
+
+
+def draw_peak(shard, *options) -> tuple[bytes, int]:
+    """The reply of HRANDFIELD, and the memory that it takes at its peak."""
+    tracemalloc.start()
+    try:
+        return shard.run("HRANDFIELD", "k", *options), tracemalloc.get_traced_memory()[1]
+    finally:
+        tracemalloc.stop()
+
+
+def test_a_draw_holds_large_values_that_hide_among_many_small_ones(shard):
+    """A documented limit."""
+    shard.run("HSET", "k", *range(1000, 13_000))
+    _, before = draw_peak(shard, 200)
+    shard.run(*arguments("HSET k <pairs>"))
+    _, peak = draw_peak(shard, 200)
+    assert peak - before > COUNT * VALUE_BYTES // 2
+
+
+def test_a_draw_holds_its_values_before_it_is_refused_as_too_large(shard, monkeypatch):
+    """A documented limit."""
+    monkeypatch.setattr(limits, "FORWARDED_REPLY_BYTES_MAX", VALUE_BYTES)
+    shard.run(*arguments("HSET k <pairs>"))
+    reply, peak = draw_peak(shard, -1000, "WITHVALUES")
+    assert b"can be drawn at once" in reply
+    assert peak > COUNT * VALUE_BYTES // 2
