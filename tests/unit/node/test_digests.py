@@ -1,5 +1,7 @@
 """Replicas compare their data; who differs stops."""
 
+from itertools import cycle
+
 import pytest
 
 from quoit.base.errors import Diverged
@@ -193,3 +195,20 @@ def test_a_long_digest_is_followed_by_a_pause_of_the_same_length(monkeypatch):
     assert cluster.nodes[1].replicas[0].core.last_index == index
     cluster.pass_ms(500)
     assert counted(cluster, "digests_compared") == 2
+
+
+def test_a_follower_that_cannot_finish_before_the_next_digest_is_not_compared(monkeypatch):
+    """A documented limit."""
+    monkeypatch.setattr(digests, "_RECORDS_PER_TICK", 100)
+    cluster = a_cluster()
+    wrong = cluster.follower()
+    corrupt(cluster, wrong)
+    service = cluster.members[wrong].digests
+    step, turns = service._continue, cycle([True, False, False])
+    with monkeypatch.context() as slowed:
+        slowed.setattr(service, "_continue", lambda now_us: next(turns) and step(now_us))
+        cluster.pass_ms(6 * INTERVAL_MS)
+    assert counted(cluster, "digests_compared") >= 8
+    assert counted(cluster, "digests_differ") == 0
+    with pytest.raises(Diverged, match=f"remove-replica 0 {wrong}"):
+        cluster.pass_ms(3 * INTERVAL_MS)
