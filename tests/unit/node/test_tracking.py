@@ -369,3 +369,12 @@ def test_a_late_answer_for_an_earlier_client_does_not_hide_a_change(cluster):
     cluster.release()
     cluster.run()
     assert cache.news() == [None]
+
+
+def test_a_read_of_many_keys_does_not_empty_all_caches_at_the_limit(cluster, cache, monkeypatch):
+    monkeypatch.setattr(tracking, "_KEY_BYTES_MAX", 2_000 * tracking._READER_BYTES)
+    keys = [b"%d" % number for number in range(100)]
+    cache.tracking.note(cache, keys)
+    for _ in range(21):
+        cache.tracking.note(Cache(cluster, cache.client.number), keys)
+    assert 0 < sum(map(len, cache.news())) < 10

@@ -12,7 +12,7 @@ replies to all commands that it has sent so far (gateways/resp/caching.py).
 
 from collections.abc import Iterable, Sequence
 from functools import cached_property
-from itertools import chain, islice
+from itertools import chain
 from typing import Protocol
 
 import msgspec
@@ -171,13 +171,10 @@ class Tracking(Service):
         """The client reads these keys."""
         readers, caches = self.readers, self.caches
         excess = len(readers) + len(keys) - _KEYS_MAX
-        if self._bytes > _KEY_BYTES_MAX:
-            excess = max(excess, len(keys))
-        if excess > 0:
+        if excess > 0 or self._bytes > _KEY_BYTES_MAX:
             # Make room first. The client gets these names before the reply, so the keys of the reply must
             # stay.
-            oldest = list(islice(readers, excess + len(readers) // _FORGOTTEN_PART))
-            _notify(self._take_readers(oldest))
+            _notify(self._take_readers(self._oldest(excess)))
         alone = self._alone[cache]
         for key in keys:
             found = readers.get(key)
@@ -192,6 +189,19 @@ class Tracking(Service):
                 # Clients that have gone must not pile up under a key that never changes.
                 readers[key] = {**{one: None for one in found if one in caches}, cache: None}
                 self._bytes += _READER_BYTES * (len(readers[key]) - len(found))
+
+    def _oldest(self, excess: int) -> list[bytes]:
+        """The keys to forget: a few more than `excess`, and enough to get below the limit of bytes."""
+        if excess > 0:
+            excess += _KEYS_MAX // _FORGOTTEN_PART
+        excess_bytes = self._bytes - _KEY_BYTES_MAX + _KEY_BYTES_MAX // _FORGOTTEN_PART
+        oldest: list[bytes] = []
+        for key, found in self.readers.items():
+            if len(oldest) >= excess and excess_bytes <= 0:
+                break
+            oldest.append(key)
+            excess_bytes -= len(key) + _READER_BYTES * (len(found) - 1)
+        return oldest
 
     def look_again(self, cache: Cache, keys: list[bytes]) -> None:
         """The client gets the values of these keys only now. If it has already heard of a change, it has to
