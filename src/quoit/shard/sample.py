@@ -21,13 +21,14 @@ _READ_BYTES_MAX = 4 * 1024 * 1024
 _PAGED_COST_BYTES = 64 * 1024
 """To estimate the pages of a value counts as reading so many bytes."""
 _SHARE_MIN = 0.1
-"""The databases share the work by their numbers of keys, but each gets at least this part."""
+"""Databases share the work on pages by their numbers of keys, but each gets at least this part. The lowest
+one always gets the full amount, because only database 0 can be divided by a split."""
 
 
 class Sample(msgspec.Struct):
     """mean   the usual size of a key with its value, in bytes
     extra  by how much the unusual values exceed that: the largest one, those with its tag, and those of
-           databases with fewer keys. They count only once, or one large value would stand for thousands
+           other databases. They count only once, or one large value would stand for thousands
     keys   how many keys the shard had
     """
 
@@ -43,18 +44,20 @@ class Sample(msgspec.Struct):
 
 def take_sample(replica: Replica, keys: int, now_us: int) -> Sample:
     """A sample of a shard that has so many keys."""
-    parts = [
-        _of_database(replica, db, count, max(count / max(keys, count), _SHARE_MIN))
-        for db, count in keys_of_databases(replica.state.counts).items()
-        if count > 0
-    ]
-    mean = max(parts, key=lambda part: part.keys).mean if parts else 0.0
+    parts: list[Sample] = []
+    for db, count in sorted(keys_of_databases(replica.state.counts).items()):
+        if count > 0:
+            share = max(count / max(keys, count), _SHARE_MIN) if parts else 1.0
+            parts.append(_of_database(replica, db, count, share))
+    # New keys probably go to the lowest or the fullest database. A mean that is too large would cause a
+    # needless split, while a small one only delays a split until the next sample.
+    mean = min(parts[0].mean, max(parts, key=lambda part: part.keys).mean) if parts else 0.0
     extra = sum(part.extra + part.keys * (part.mean - mean) for part in parts)
     return Sample(mean, extra, now_us, keys)
 
 
 def _of_database(replica: Replica, db: int, keys: int, share: float) -> Sample:
-    sizes = list(islice(_sizes(replica, db, share), round(RECORDS * share)))
+    sizes = list(islice(_sizes(replica, db, share), RECORDS))
     if not sizes:
         return Sample(0.0, 0.0, 0, keys)
     _, heavy = max(sizes)

@@ -515,3 +515,31 @@ def test_a_growing_cluster_does_not_take_new_halves_for_empty():
     record.until(lambda: len(record.state.shards) == 6)
     widths = [shard.slot_high - shard.slot_low for shard in record.state.shards]
     assert max(widths) < 3 * min(widths)
+
+
+def store(cluster, db, keys, size):
+    client = Client(cluster, 1)
+    client.session.db = db
+    words = [word for number in range(keys) for word in (f"k{number}", bytes(size))]
+    assert client.ask("MSET", *words) == OK
+
+
+def test_new_small_keys_do_not_count_like_the_large_ones_of_a_later_database():
+    cluster = Cluster(1, meta_shard=True)
+    store(cluster, 0, 200, 1)
+    store(cluster, 1, 300, 1_000)
+    record = Record(cluster, split_bytes=1_000_000)
+    cluster.pass_s(3)
+    store(cluster, 0, 3_000, 1)
+    cluster.pass_s(10)
+    assert len(record.state.shards) == 1
+
+
+@pytest.mark.parametrize("db", [1, 2, 15])
+def test_the_splits_end_when_a_large_database_has_its_own_shard(db):
+    cluster = Cluster(1, meta_shard=True)
+    store(cluster, 0, 1_000, 1)
+    store(cluster, db, 300, 1_000)
+    record = Record(cluster, split_bytes=200_000)
+    cluster.pass_s(25)
+    assert [one.slot_low == one.slot_high for one in record.state.shards] == [False, True, False]

@@ -2,6 +2,7 @@
 
 import pytest
 
+from quoit.data.keys import physical_key
 from quoit.shard.sample import take_sample
 from tests.unit.node.harness import Client, Cluster
 
@@ -81,3 +82,55 @@ def test_a_large_value_of_another_database_does_not_stand_for_new_keys():
     client.ask("MSET", *[word for number in range(300) for word in (f"k{number}", "v")])
     assert estimate_with_another_database(client, 1, bytes(1_000_000)) > 1_000_000
     assert take_sample(client.node.serving[0], 301, 0).bytes_of(3_000) < 1_200_000
+
+
+def in_stored_order(db: int, keys: int) -> list[str]:
+    names = [f"k{number}" for number in range(keys)]
+    return sorted(names, key=lambda name: physical_key(db, name.encode()))
+
+
+def test_many_keys_of_another_database_do_not_hide_a_long_queue():
+    client = Client(Cluster(size=1), 1)
+    for place, name in enumerate(in_stored_order(0, 30)):
+        client.ask("RPUSH", name, *[bytes(1_000)] * (1_000 if place == 20 else 10))
+    assert estimate_with_another_database(client, 1_000, b"v") > 1_000_000
+
+
+def estimate_with_large_first_values(values: int, size: int) -> int:
+    """The estimated bytes of a shard with 2,000 keys in database 0, and 200 in database 1."""
+    client = Client(Cluster(size=1), 1)
+    client.ask("MSET", *[word for number in range(2_000) for word in (f"k{number}", "v")])
+    estimate_with_another_database(client, 200, b"v")
+    for name in in_stored_order(1, 200)[:values]:
+        client.ask("SET", name, bytes(size))
+    return take_sample(client.node.serving[0], 2_200, 0).bytes_of(2_200)
+
+
+def test_a_database_with_a_small_part_of_the_keys_gets_a_whole_sample():
+    assert estimate_with_large_first_values(2, 500_000) < 1_200_000
+
+
+def test_a_first_value_of_4_mib_stands_for_its_whole_database():
+    """placement.md states this limit."""
+    assert estimate_with_large_first_values(1, 4 << 20) > 200 * (4 << 20)
+
+
+def test_a_database_with_few_keys_can_hide_a_long_queue():
+    """placement.md states this limit."""
+    client = Client(Cluster(size=1), 1)
+    client.ask("MSET", *[word for number in range(300) for word in (f"k{number}", "v")])
+    client.session.db = 1
+    for place, name in enumerate(in_stored_order(1, 8)):
+        client.ask("RPUSH", name, *[bytes(1_000)] * (1_000 if place == 7 else 10))
+    assert take_sample(client.node.serving[0], 308, 0).bytes_of(308) < 200_000
+
+
+def test_a_flushed_database_counts_until_the_next_sample():
+    """placement.md states this limit."""
+    client = Client(Cluster(size=1), 1)
+    client.ask("SET", "k", "v")
+    estimate_with_another_database(client, 100, bytes(1_000))
+    sample = take_sample(client.node.serving[0], 101, 0)
+    client.ask("FLUSHDB")
+    assert sample.bytes_of(1) > 99_000
+    assert take_sample(client.node.serving[0], 1, 0).bytes_of(1) < 100
