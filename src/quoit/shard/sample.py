@@ -74,7 +74,8 @@ def _sizes(replica: Replica, db: int, share: float) -> Iterator[tuple[int, int]]
         # A scan would first move the engine's whole buffer, for which clients would wait.
         for physical, raw in replica.engine.walk(low, high) if low.startswith(MAIN) else ():
             size = len(physical) + len(raw)
-            left -= size
+            # If one value could end the sample, it might stand for all others.
+            left -= min(size, _READ_BYTES_MAX // 2)
             if raw[0] & PAGED:
                 left -= int(_PAGED_COST_BYTES / share)
                 view.begin_read(lambda: 0)  # Expired keys take room, too.
