@@ -33,6 +33,10 @@ __all__ = ["Chronicler"]
 _BEAT_S = 1.0
 _ANSWERS_S = 0.1
 """How long the peers' answers get before the frame is made. Later ones go into the next frame."""
+_RECENT_US = 250_000
+"""Figures of this age need no new question. A peer would mostly repeat them."""
+_LOOKS, _LOOK_S = 20, 0.02
+"""How often `unheard` looks for the peers' answers, and how long it waits each time."""
 _IDLE_S = 10.0
 _WATCHED_S = 10.0
 """For so long after a request, somebody counts as watching."""
@@ -127,6 +131,20 @@ class Chronicler:
         if self._frame is None or self._age("frame") > self._pace_s + 2 * _ANSWERS_S:
             return self._look()[0]
         return self._frame
+
+    async def unheard(self) -> dict[int, list[int]]:
+        """Node -> the nodes that it does not hear. If a peer answers too late, its last report counts."""
+        member = self._member
+        since_us = member.clock.now_us() - _RECENT_US
+        for look in range(_LOOKS):
+            recent = {node for node, one in member.exchange.heard.items() if one.at_us >= since_us}
+            if recent >= {member.links.own, *member.links.connected}:
+                break
+            if not look:
+                member.exchange.ask()
+                self._kick()
+            await asyncio.sleep(_LOOK_S)
+        return {node: one.figures.deaf for node, one in member.exchange.heard.items()}
 
     async def news(self) -> None:
         """Wait until there is a new frame, or the node stops."""

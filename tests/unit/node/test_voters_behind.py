@@ -119,7 +119,7 @@ def test_a_refusal_says_that_a_voter_is_behind_because_it_is_silent():
     assert f"n{away}, which does not answer" in losses(status, status.node_id)[0]
 
 
-def test_only_the_ends_of_a_broken_link_know_that_the_leader_must_not_stop():
+def test_only_the_ends_of_a_broken_link_see_it_in_their_own_status():
     """run-a-cluster.md states this limit."""
     cluster = Cluster()
     leader, ends = cluster.leader(), cluster.followers()

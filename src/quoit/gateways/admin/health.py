@@ -3,6 +3,9 @@
 All results are the view of one node: a voter counts while it is connected to that node, unless the
 shard's leader says that it is behind. The node's own replica must not be damaged or incomplete."""
 
+from collections.abc import Mapping
+from itertools import combinations
+
 from quoit.base.words import count, shard_text
 from quoit.cluster.naming import number_of
 from quoit.cluster.status import NodeStatus, ShardStatus
@@ -11,6 +14,7 @@ from quoit.quorum.members import quorums
 __all__ = [
     "CATCHING_UP",
     "RECORD_CHECK",
+    "divided",
     "find_node",
     "leaderless",
     "led_without_room",
@@ -73,11 +77,10 @@ def losses(status: NodeStatus, without: int = 0, *, needs_room: bool = False) ->
     is_needed = any(one.id == without and one.connected and not one.full for one in status.peers)
     full = {one.id: one.name for one in status.peers if one.full and (is_needed or needs_room)}
     live.difference_update(full)
-    mode = "all" if status.consensus.endswith("/all") else "majority"
     found = {}
     for shard in status.every_shard:
         voters = [node for node in shard.replicas if node in live and _counts(status, shard, node)]
-        need = quorums(mode, len(shard.replicas)).write
+        need = _needs(status, shard)
         if len(voters) < need:
             found[shard.id] = (
                 f"{shard_text(shard.id)} has {len(voters)} of {count(len(shard.replicas), 'voter')} "
@@ -93,6 +96,32 @@ def losses(status: NodeStatus, without: int = 0, *, needs_room: bool = False) ->
             if names := [full[node] for node in shard.replicas if node in full]:
                 found[shard.id] += f" (disk full: {', '.join(names)})"
     return found
+
+
+def divided(status: NodeStatus, without: int, unheard: Mapping[int, list[int]]) -> dict[int, str]:
+    """The shards in which broken links would keep every voter from a quorum if node `without` stopped, each
+    with the reason. `unheard` says whom each node does not hear."""
+    names = {one.id: one.name for one in status.peers if one.connected and one.id != without}
+    found = {}
+    for shard in status.every_shard:
+        voters = sorted(
+            one for one in shard.replicas if one in names and _counts(status, shard, one)
+        )
+        broken = [
+            (one, other)
+            for one, other in combinations(voters, 2)
+            if other in unheard.get(one, ()) or one in unheard.get(other, ())
+        ]
+        reached = (len(voters) - sum(node in link for link in broken) for node in voters)
+        if broken and max(reached) < _needs(status, shard):
+            pairs = ", ".join(f"{names[one]} and {names[other]}" for one, other in broken)
+            found[shard.id] = f"{shard_text(shard.id)} has no connection between {pairs}"
+    return found
+
+
+def _needs(status: NodeStatus, shard: ShardStatus) -> int:
+    mode = "all" if status.consensus.endswith("/all") else "majority"
+    return quorums(mode, len(shard.replicas)).write
 
 
 def _counts(status: NodeStatus, shard: ShardStatus, node: int) -> bool:

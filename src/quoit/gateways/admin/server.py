@@ -27,6 +27,7 @@ from quoit.gateways.admin.data_client import Connect, DataClients
 from quoit.gateways.admin.described import described_routes
 from quoit.gateways.admin.guard import Guard
 from quoit.gateways.admin.health import (
+    divided,
     find_node,
     leaderless,
     led_without_room,
@@ -291,8 +292,9 @@ class _Routes:
         return web.Response(text=text, status=200 if good else 503)
 
     async def cluster_health(self, request: web.Request) -> web.Response:
-        status = self._status()
         name = request.query.get("maintenance", "")
+        unheard = await self.host.chronicler.unheard() if name else {}
+        status = self._status()
         node = find_node(status, name) if name else 0
         if name and not node:
             known = " ".join(peer.name for peer in status.peers)
@@ -301,11 +303,11 @@ class _Routes:
             )
         # Full disks must not hold up the restart that gives a node more room.
         full = {} if name else led_without_room(status)
-        short = losses(status, node, needs_room=not name)
+        short = divided(status, node, unheard) | losses(status, node, needs_room=not name)
         # Founders can share a name, and the caller may mean any of them.
         for peer in status.peers:
             if peer.name == name and peer.id != node:
-                short |= losses(status, peer.id)
+                short |= divided(status, peer.id, unheard) | losses(status, peer.id)
         lost = {**unserved(status), **leaderless(status), **short, **full}
         if not lost:
             return web.Response(text="ok\n")

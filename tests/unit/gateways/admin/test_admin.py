@@ -68,6 +68,7 @@ class FakeDriver:
         self.options = NodeOptions(node=config, secret=b"s", data_dir="unused")
         self.member = FakeMember()
         self.connections = SimpleNamespace(why_rejected=lambda name: "")
+        self.chronicler = SimpleNamespace(unheard=lambda: asyncio.sleep(0, {}))
 
 
 Client = Callable[..., Awaitable[tuple[int, str, Any]]]

@@ -1,0 +1,54 @@
+"""The check before maintenance asks the remaining nodes whether they reach each other."""
+
+from itertools import combinations
+
+import pytest
+
+from quoit.gateways.admin.health import divided
+from quoit.runtime.chronicler import Chronicler
+from tests.unit.gateways.admin.test_admin import ask
+from tests.unit.node.harness import Cluster
+
+
+def check(cluster, stopping, kick=None):
+    """The status and the text with which the leader answers."""
+    found = []
+
+    async def questions(driver, get):
+        driver.member = cluster.members[cluster.leader()]
+        driver.chronicler = Chronicler(driver.member, kick or (lambda: cluster.pass_ms(10)))
+        found.extend((await get(f"/healthz/cluster?maintenance={stopping}"))[:2])
+
+    ask(questions)
+    return found
+
+
+def test_the_leader_must_stay_while_its_followers_cannot_reach_each_other():
+    cluster = Cluster()
+    leader, ends = cluster.leader(), sorted(cluster.followers())
+    assert check(cluster, leader) == [200, "ok\n"]
+    cluster.disconnect(*ends)
+    cluster.pass_s(1)
+    status, text = check(cluster, leader)
+    assert status == 412 and f"shard 0 has no connection between n{ends[0]} and n{ends[1]}" in text
+    assert [check(cluster, end)[0] for end in ends] == [200, 200]
+    cluster.connect(*ends)
+    cluster.pass_s(1)
+    assert check(cluster, leader) == [200, "ok\n"]
+
+
+def test_peers_that_send_no_figures_do_not_fail_the_check():
+    cluster = Cluster()
+    assert check(cluster, cluster.leader(), kick=lambda: None) == [200, "ok\n"]
+
+
+@pytest.mark.parametrize(
+    ("working", "is_divided"), [({(1, 2), (1, 3)}, False), ({(1, 2), (3, 4)}, True)]
+)
+def test_it_is_enough_if_one_voter_reaches_a_quorum(working, is_divided):
+    status = Cluster(5).members[5].status()
+    status.shards[0].replicas = [1, 2, 3, 4, 5]
+    unheard = {}
+    for one, other in set(combinations(range(1, 5), 2)) - working:
+        unheard.setdefault(one, []).append(other)
+    assert bool(divided(status, 5, unheard)) == is_divided
