@@ -163,7 +163,16 @@ def sentence(status: dict[str, Any]) -> tuple[bool, str]:
         text += f" At the last start, {status['mended']}. Check the disk."
     if status.get("job"):
         text += f" Under way: {status['job']}."
-    troubles = (record_lost, damaged, late, full, status.get("rebuilding"), status.get("lost"))
+    own = [peer for peer in observers if peer["id"] == status.get("node_id")]
+    lacks_room = any(peer.get("full") for peer in (*peers, *own))
+    troubles = (
+        record_lost,
+        damaged,
+        late,
+        lacks_room,
+        status.get("rebuilding"),
+        status.get("lost"),
+    )
     return writable and not any(troubles) and not thin and live == len(peers), text
 
 

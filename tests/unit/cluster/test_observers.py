@@ -336,3 +336,17 @@ def test_the_stream_of_changes_takes_several_round_trips():
     cluster = observed_site().cluster
     Client(cluster, 1).ask("SET", "a", "1")
     assert round_trips(cluster, "XREAD STREAMS __keyspace@0__:a 0", changes=False) > 2
+
+
+@pytest.mark.slow
+def test_a_full_observer_fails_only_its_own_check():
+    site = observed_site()
+    cluster = site.cluster
+    cluster.disks[4].free_bytes = lambda: 1000
+    site.until(lambda: "No room for writes on n4" in said(site)[1])
+    assert Client(cluster, 4).ask("SET", "key", "value") == b"+OK\r\n"
+    assert said(site)[0]
+    assert not sentence(msgspec.to_builtins(cluster.members[4].status()))[0]
+    cluster.disks[3].free_bytes = lambda: 1000
+    site.until(lambda: "No room for writes on n3, n4" in said(site)[1])
+    assert not said(site)[0]
