@@ -237,6 +237,12 @@ def spare_text(state: ClusterState, own: int) -> str | None:
     if any(own in shard.replicas for shard in state.shards):
         return ""
     count = sum(len(shard.replicas) for shard in state.shards)
+    if count >= sum(one.is_holder for one in state.nodes):
+        return (
+            "This node has no data, because the cluster's placement gives it no replica. Its weight or its "
+            "zone may leave it a share of less than one (see `quoit ring show`). To change that, use `quoit "
+            "node set` or `quoit shard split`."
+        )
     return (
         f"This node has no data yet, because the cluster has more nodes than replicas ({count}). It will "
         "split a shard and move a part of the data here, unless `split` or `rebalance` is off (see `quoit "

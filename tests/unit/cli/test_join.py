@@ -41,6 +41,14 @@ def test_a_node_that_gets_no_replica_says_so_when_that_is_decided() -> None:
     assert spare_text(_planned(state, 1, 2, 4), 4) == ""
 
 
+def test_a_node_whose_share_is_too_small_is_promised_no_split() -> None:
+    node = NodeRecord(id=4, name="n4", weight=0.2)
+    state = change_cluster(record(nodes=3, shards=4), Join(node), 0)
+    state = change_cluster(state, NodeSeen(node), 0)
+    text = spare_text(_planned(state, 1, 2, 3), 4) or ""
+    assert "weight" in text and "more nodes than replicas" not in text and "will split" not in text
+
+
 @pytest.mark.parametrize(
     ("theirs", "founders", "adopted"),
     [
