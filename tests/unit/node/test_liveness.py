@@ -206,3 +206,18 @@ def test_a_peer_is_watched_although_it_changed_its_group_during_a_pause():
     cluster.cut = {(1, peer) for peer in (2, 3, 4)}
     cluster.pass_s(15)
     assert cluster.members[4].liveness.state_of(1) is not PeerState.LIVE
+
+
+@pytest.mark.slow
+def test_a_dead_node_that_stops_again_is_no_longer_shown_as_returned(cluster):
+    victim, leader = kill(cluster)
+    cluster.start(victim)
+    cluster.pass_ms(100)
+
+    def shown():
+        return [peer.id for peer in cluster.members[leader].status().peers if peer.returned]
+
+    assert shown() == [victim]
+    cluster.stop(victim)
+    cluster.pass_s(6)
+    assert shown() == []
