@@ -3,6 +3,8 @@
 import pytest
 
 from quoit.base.slots import META_SHARD
+from quoit.cluster.changes import Join
+from quoit.cluster.state import NodeRecord
 from tests.unit.cluster.site import Site
 
 pytestmark = pytest.mark.slow
@@ -28,3 +30,26 @@ def test_a_shard_is_not_rebuilt_while_its_leader_cannot_reach_that_of_the_record
         site.operate("leader", 0, 3)
     site.until(lambda: not site.state.running(), seconds=20)
     assert len(site.members_of(0)) == 3 and 5 not in site.members_of(0)
+
+
+@pytest.mark.parametrize(("number", "state"), [(3, "dead"), (4, "joining")])
+def test_a_node_is_not_taken_in_while_it_cannot_reach_the_leader_of_the_record(number, state):
+    """This pins a limit of docs/how-to/change-a-cluster.md."""
+    site = Site()
+    cluster = site.cluster
+    if state == "dead":
+        site.settings(dead_after_s=1)
+        cluster.stop(number)
+        site.until(lambda: site.state.node(number).state == "dead")
+    else:
+        # Any peer would take in a node whose address or version differs from the record.
+        node = NodeRecord(id=number, name=f"n{number}", version=site.state.node(1).version)
+        cluster.members[1].cluster.propose(Join(node), lambda outcome: None)
+        site.until(lambda: site.state.node(number))
+    cluster.start(number)
+    leader = cluster.leader(META_SHARD)
+    cluster.disconnect(leader, number)
+    site.wait(10)
+    assert site.state.node(number).state == state
+    cluster.connect(leader, number)
+    site.until(lambda: site.state.node(number).state == "live", seconds=5)
