@@ -146,6 +146,18 @@ def test_a_refused_empty_disk_is_set_aside_and_the_founder_joins(tmp_path: Path)
     assert {path.name for path in tmp_path.iterdir()} == {aside.name, "lock", "secret"}
 
 
+def test_a_link_to_another_disk_is_set_aside_with_the_refused_files(tmp_path: Path) -> None:
+    """A limit: docs/how-to/run-a-cluster.md"""
+    directory, disk = tmp_path / "node", tmp_path / "disk"
+    directory.mkdir()
+    has_run(directory, 2, refused="it was emptied")
+    (directory / "log").rename(disk)
+    (directory / "log").symlink_to(disk)
+    assert config_at(directory, "b.test").join
+    (link,) = directory.glob("refused-*/log")
+    assert link.is_symlink() and not (directory / "log").is_symlink()
+
+
 def test_a_refused_directory_that_was_part_of_the_cluster_stays(tmp_path: Path) -> None:
     """Its node was decommissioned, or somebody has restored it on purpose."""
     has_run(tmp_path, 2, refused="it was removed")
