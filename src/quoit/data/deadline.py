@@ -16,8 +16,7 @@ _LOOK_WORK = 512
 """The work between two looks at the clock. A key, a page, each change of a page, and each KiB of a value
 count as one."""
 WALK_WORK = 64
-"""What an iteration over a collection counts, even over an empty one. ZDIFF and its relatives compare all
-members of their result with each source."""
+"""What an iteration over a collection counts, even over an empty one."""
 _RUN = 16_384
 """Sorting this many items takes a few milliseconds."""
 

@@ -7,6 +7,7 @@ The value of a hash field with an expiry time is [expire_ms, value].
 """
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
+from itertools import chain
 from typing import TypeVar
 
 import msgspec
@@ -96,6 +97,13 @@ class Map(Collection):
         else:
             for page in self._large.walk():
                 yield from self._live_items(page.items())
+
+    def names(self) -> Iterator[bytes]:
+        """The names that `items` returns. This is faster unless some have an expiry time."""
+        if self.field_expire_ms:
+            return (name for name, _ in self.items())
+        self.view.spend(WALK_WORK)
+        return iter(self._small) if self._large is None else chain.from_iterable(self._large.walk())
 
     def scan(
         self,

@@ -1,7 +1,6 @@
 """Commands on sets."""
 
 from collections.abc import Callable
-from operator import itemgetter
 
 from quoit.data.collections import Map
 from quoit.data.commands.keyspace import scan_filter, scan_options, scan_reply, scan_start
@@ -142,7 +141,7 @@ def srandmember(view: View, args: list[bytes], context: Context) -> bytes:
 def smembers(view: View, args: list[bytes], context: Context) -> bytes:
     """SMEMBERS key."""
     members = _open(view, args, context)
-    return resp.set_([resp.bulk(name) for name, _ in members.items()], context.proto)
+    return resp.set_([resp.bulk(name) for name in members.names()], context.proto)
 
 
 @command(
@@ -209,13 +208,13 @@ def _missing(members: Map, names: list[bytes]) -> set[bytes]:
     if len(names) * _NAMES_PER_GET < len(members):
         return {name for name in names if members.get(name) is None}
     missing = set(names)
-    missing.difference_update(map(itemgetter(0), members.items()))
+    missing.difference_update(members.names())
     return missing
 
 
 def _intersection(sets: list[Map]) -> list[bytes]:
     smallest, *others = sorted(sets, key=len)
-    found = [name for name, _ in smallest.items()]
+    found = list(smallest.names())
     for members in others:
         if not found:
             break
@@ -225,7 +224,7 @@ def _intersection(sets: list[Map]) -> list[bytes]:
 
 
 def _union(sets: list[Map]) -> list[bytes]:
-    return list(dict.fromkeys(name for members in sets for name, _ in members.items()))
+    return list(dict.fromkeys(name for members in sets for name in members.names()))
 
 
 def _union_to_store(sets: list[Map]) -> list[bytes]:
@@ -233,7 +232,7 @@ def _union_to_store(sets: list[Map]) -> list[bytes]:
     found: dict[bytes, None] = {}
     size = 0
     for members in sets:
-        for name, _ in members.items():
+        for name in members.names():
             if name not in found:
                 found[name] = None
                 size += len(name)
@@ -244,15 +243,15 @@ def _union_to_store(sets: list[Map]) -> list[bytes]:
 
 def _difference(sets: list[Map]) -> list[bytes]:
     first, *others = sets
-    found = dict(first.items())
+    found = dict.fromkeys(first.names())
     for members in others:
         if not found:
             break
         if len(found) * _NAMES_PER_GET < len(members):
-            found = {name: b"" for name in found if members.get(name) is None}
+            found = {name: None for name in found if members.get(name) is None}
         else:
             # Many small sets may follow a large one, so do not pass over the result for each of them.
-            for name, _ in members.items():
+            for name in members.names():
                 found.pop(name, None)
     return list(found)
 

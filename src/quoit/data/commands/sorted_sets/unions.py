@@ -44,17 +44,15 @@ class _Source:
         opened = self._open()
         if isinstance(opened, SortedSet):
             return {member: score * self.weight for member, score in opened.walk()}
-        return {member: self.weight for member, _ in opened.items()}
+        return dict.fromkeys(opened.names(), self.weight)
 
     def among(self, members: dict[bytes, float]) -> dict[bytes, float]:
         """The weighted scores of those `members` that this set has."""
         opened = self._open()
         if len(self) < len(members) * MEMBERS_PER_READ:
             if isinstance(opened, Map):
-                own = {member: 1.0 for member, _ in opened.items() if member in members}
-            else:
-                own = {member: score for member, score in opened.walk() if member in members}
-            return {member: own[member] * self.weight for member in members if member in own}
+                return {member: self.weight for member in opened.names() if member in members}
+            return {one: score * self.weight for one, score in opened.walk() if one in members}
         if isinstance(opened, Map):
             return {member: self.weight for member in members if opened.get(member) is not None}
         found = ((member, opened.get(member)) for member in members)
@@ -137,7 +135,8 @@ def _combine(
                 raise BatchFull
         else:
             both = source.among(found)
-            found = {member: aggregate(found[member], score) for member, score in both.items()}
+            # Keep the order of the first set, because the result is then often sorted already.
+            found = {one: aggregate(old, both[one]) for one, old in found.items() if one in both}
     return found, extra
 
 
