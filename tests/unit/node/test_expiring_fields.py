@@ -2,6 +2,7 @@
 
 import pytest
 
+from quoit.data.collections.buckets import LinearHash
 from quoit.data.collections.map import Map
 from quoit.data.keys import physical_key
 from quoit.data.table import COMMANDS
@@ -56,6 +57,13 @@ def test_a_step_of_expiry_removes_few_fields(removed):
 
 def test_large_hashes_with_few_expired_fields_share_a_step(removed):
     assert max(removed_in_ticks(2, removed)) == 2 * HASHES
+
+
+def test_a_hash_that_fits_as_a_whole_does_not_measure_a_page_for_each_field(removed, monkeypatch):
+    measured = []
+    monkeypatch.setattr(LinearHash, "page_bytes", lambda _, name: measured.append(name) or 0)
+    removed_in_ticks(10, removed)
+    assert not measured
 
 
 def test_a_batch_of_short_commands_pauses_if_they_remove_many_fields(removed):

@@ -101,21 +101,30 @@ class Hash(Map):
         """Remove the `count` fields that expired first, until pages with `bytes_max` have changed."""
         order = None if self._large is None else self._open_order()
         entries = sorted(self._small_entries()) if order is None else order.walk()
-        removed = changed_bytes = 0
-        for entry in islice(entries, count):
-            name = entry[8:]
-            super()._erase([name])
-            removed += 1
-            if self._large is not None:
-                changed_bytes += len(name) + self._large.page_bytes(name)
-            if changed_bytes > bytes_max:
-                break
+        removed = self._erase_within((entry[8:] for entry in islice(entries, count)), bytes_max)
         self._due -= removed
         if removed > _REMOVED_QUICKLY:
             self.view.wary = WARY_COMMANDS
         if order is not None:
             order.splice(0, removed, [])
         self.view.tell(self.db, self.key, "hexpired")
+
+    def _erase_within(self, names: Iterator[bytes], bytes_max: int) -> int:
+        """Remove fields until pages with `bytes_max` have changed, and return how many. The caller updates
+        the tree of expiry times."""
+        if self._large is None or self._large.about_bytes() <= bytes_max:
+            # All pages fit, and to measure them would take longer than to remove the fields.
+            together = list(names)
+            super()._erase(together)
+            return len(together)
+        removed = changed_bytes = 0
+        for name in names:
+            super()._erase([name])
+            removed += 1
+            changed_bytes += len(name) + self._large.page_bytes(name)
+            if changed_bytes > bytes_max:
+                break
+        return removed
 
     def about_bytes(self) -> int:
         """See Collection."""
