@@ -133,3 +133,47 @@ def test_a_flushed_database_counts_until_the_next_sample():
     client.ask("FLUSHDB")
     assert sample.bytes_of(1) > 99_000
     assert take_sample(client.node.serving[0], 1, 0).bytes_of(1) < 100
+
+
+def pages_and_bytes_of_sample(client: Client, monkeypatch) -> tuple[int, int]:
+    """How many pages the sample of a shard with one key reads, and its estimate."""
+    replica = client.node.serving[0]
+    view, read = type(replica.view), []
+    page = view.page
+    monkeypatch.setattr(view, "page", lambda self, one: read.append(one) or page(self, one))
+    monkeypatch.setattr(view, "page_each", lambda self, some: map(self.page, some))
+    size = take_sample(replica, 1, 0).bytes_of(1)
+    return len(read), size
+
+
+def test_a_sample_reads_the_pending_entries_of_few_groups(monkeypatch):
+    client = Client(Cluster(size=1), 1)
+    for _ in range(100):
+        client.ask("XADD", "s", "*", "f", "v")
+    for count in map(str, range(1, 100, 2)):
+        client.ask("XGROUP", "CREATE", "s", count, "0")
+        client.ask("XREADGROUP", "GROUP", count, "c", "COUNT", count, "STREAMS", "s", ">")
+    exact = int(client.ask("MEMORY", "USAGE", "s")[1:])
+    pages, size = pages_and_bytes_of_sample(client, monkeypatch)
+    assert pages < 250
+    assert size == pytest.approx(exact, rel=0.1)
+
+
+def test_a_sample_reads_all_consumers_of_a_stream(monkeypatch):
+    """placement.md states this limit."""
+    client = Client(Cluster(size=1), 1)
+    client.ask("XGROUP", "CREATE", "s", "g", "0", "MKSTREAM")
+    for number in range(600):
+        client.ask("XGROUP", "CREATECONSUMER", "s", "g", str(number))
+    assert pages_and_bytes_of_sample(client, monkeypatch)[0] >= 50
+
+
+def test_a_few_small_keys_can_hide_many_large_ones_with_tags():
+    """placement.md states this limit."""
+    client = Client(Cluster(size=1), 1)
+    for tenant in range(10):
+        names = [f"{{tenant{tenant}}}{number}" for number in range(200)]
+        client.ask("MSET", *[word for name in names for word in (name, bytes(1_000))])
+    assert take_sample(client.node.serving[0], 2_000, 0).bytes_of(2_000) > 2_000_000
+    client.ask("MSET", *[word for number in range(200) for word in (f"counter{number}", "1")])
+    assert take_sample(client.node.serving[0], 2_200, 0).bytes_of(2_200) < 300_000

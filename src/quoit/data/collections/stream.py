@@ -35,6 +35,9 @@ UNKNOWN = -1
 _COUNT_MAX = (1 << 63) - 1
 """Clients read no larger integer."""
 _GROUPS = bytes(4)
+_SAMPLED_GROUPS = 4
+"""An estimate reads pending entries of only so many groups: those that have the most. These entries differ
+little in size, because they contain no fields."""
 _AFTER = b"\xff"
 """Greater than the part of an entry after the ID, which is a msgpack array."""
 
@@ -105,7 +108,10 @@ class Stream(Collection):
 
     def about_bytes(self) -> int:
         """See Collection."""
-        pending = sum(group.pending.about_bytes() for group in self.groups())
+        trees = sorted((group.pending for group in self.groups()), key=len)
+        sampled = trees[-_SAMPLED_GROUPS:]
+        entry_bytes = sum(map(Tree.about_bytes, sampled)) / max(sum(map(len, sampled)), 1)
+        pending = round(entry_bytes * sum(map(len, trees)))
         return self._tree.about_bytes() + self.names.about_bytes() + pending
 
     # Reading
