@@ -183,7 +183,7 @@ class _Verified(_Tls):
         with redis.Connection._connect(self) as sock:  # type: ignore[no-untyped-call]
             context, name = known.context(self.host)
             if self.certfile:
-                context.load_cert_chain(self.certfile, self.keyfile)
+                context.load_cert_chain(self.certfile, self.keyfile, self.certificate_password)
             return context.wrap_socket(sock, server_hostname=name)
 
 

@@ -7,8 +7,11 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
+import redis
+from cryptography.hazmat.primitives import serialization
 
 from quoit.base.errors import UNREADABLE_TLS_FILE, BadRequest
+from quoit.cli import clients
 from quoit.cli.auto_join import placed
 from quoit.cli.credentials import Credentials
 from quoit.cli.main import dispatch
@@ -103,3 +106,31 @@ def test_copy_reports_an_authority_without_a_certificate(piped, tmp_path, monkey
         url = f"rediss://127.0.0.1:{listener.getsockname()[1]}"
         assert dispatch(["copy", f"{url}/0", f"{url}/1"]) == 3
     assert UNREADABLE_TLS_FILE in capsys.readouterr().err
+
+
+@pytest.mark.parametrize("passphrase", ["right", "wrong"])
+def test_the_passphrase_in_a_url_also_counts_with_a_named_authority(
+    passphrase, piped, tmp_path, monkeypatch
+):
+    user = AUTHORITY.for_user("shop")
+    locked = serialization.load_pem_private_key(user, None).private_bytes(
+        serialization.Encoding.PEM,
+        serialization.PrivateFormat.PKCS8,
+        serialization.BestAvailableEncryption(b"right"),
+    )
+    (tmp_path / "shop.pem").write_bytes(user)
+    (tmp_path / "shop.key").write_bytes(locked)
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("QUOIT_CA", piped(CA))
+    monkeypatch.setattr(clients, "known", Credentials())
+
+    def handshake(*args, **kwargs):
+        raise OSError("the key was loaded")
+
+    monkeypatch.setattr(ssl.SSLContext, "wrap_socket", handshake)
+    options = f"ssl_certfile=shop.pem&ssl_keyfile=shop.key&ssl_password={passphrase}"
+    expected = "the key was loaded" if passphrase == "right" else UNREADABLE_TLS_FILE
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        client = clients.connect_url(f"rediss://127.0.0.1:{listener.getsockname()[1]}?{options}")
+        with pytest.raises(redis.ConnectionError, match=expected):
+            client.ping()
