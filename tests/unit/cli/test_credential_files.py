@@ -134,3 +134,13 @@ def test_the_passphrase_in_a_url_also_counts_with_a_named_authority(
         client = clients.connect_url(f"rediss://127.0.0.1:{listener.getsockname()[1]}?{options}")
         with pytest.raises(redis.ConnectionError, match=expected):
             client.ping()
+
+
+def test_a_password_among_the_options_of_a_url_can_get_the_user_of_the_environment(monkeypatch):
+    monkeypatch.setenv("QUOIT_USER", "shop")
+    monkeypatch.setenv("QUOIT_PASSWORD", "of the environment")
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        url = f"rediss://127.0.0.1:{listener.getsockname()[1]}?password=word&ssl_ca_certs=ca.pem"
+        for connect, user in ((clients.connect_url, "shop"), (clients.connect_carefully, None)):
+            options = connect(url).connection_pool.connection_kwargs
+            assert (options.get("username"), options["password"]) == (user, "word")
