@@ -3,8 +3,8 @@
 The home's leader runs the commands on the records that it has, and notes which keys were missing. It reads
 these from all shards at once, without locks, and runs the commands again. When nothing is missing any more,
 it knows all keys. So a script that reads N keys in a loop takes a few rounds and not N (shard/guesses.py).
-Other clients may change the records meanwhile. This does no harm, because the commands run once more when the
-keys are locked.
+Other clients may change the records meanwhile, so the commands can see a state that has never existed. Only
+their last run counts, for which the keys are locked.
 
 Of the keys that a round wants, only the first one is certainly needed: the others are guesses, or the
 commands have used them because they took that one for missing. So only its shard may delay the search for
@@ -17,10 +17,12 @@ from functools import partial
 from quoit.base import limits
 from quoit.base.seams import Clock
 from quoit.data.errors import TOO_MUCH_LENT, KeyElsewhere
+from quoit.data.keys import GENERATION_BYTES, MAIN, generation_prefix
+from quoit.data.record import generation_of, with_generation
 from quoit.node.moment import Moments
 from quoit.node.router import Router
 from quoit.shard.borrowed import Borrowed
-from quoit.shard.intents import Key, decode_lent
+from quoit.shard.intents import BORROWED_SEQ, Key, Lent, decode_lent
 from quoit.shard.items import Item
 from quoit.wire import resp
 
@@ -48,12 +50,13 @@ class Search:
     bytes     shard -> size of what it has shown
     names     shard -> size of the names that it was asked for
     most      (shard, database) -> how many keys a round reads there, if one of its keys is lost or too large
+    owners    generation prefix -> the engine key of the record that these pages were read with
     ended     whether `found` or `failed` was called
     """
 
     __slots__ = (
         "borrowed", "bytes", "clock", "ended", "failed", "found", "is_led", "item", "keys", "later",
-        "moments", "most", "names", "patterns", "reader", "router", "until_us",
+        "moments", "most", "names", "owners", "patterns", "reader", "router", "until_us",
     )  # fmt: skip
 
     def __init__(
@@ -86,6 +89,11 @@ class Search:
         self.bytes: dict[int, int] = {}
         self.names: dict[int, int] = {}
         self.most: dict[tuple[int, int], int] = {}
+        self.owners = {
+            generation_prefix(physical, generation): physical
+            for physical, raw in borrowed.records.items()
+            if physical[:1] == MAIN and (generation := generation_of(raw))
+        }
         self.ended = False
 
     def go_on(self) -> None:
@@ -152,11 +160,35 @@ class Search:
             self.bytes[shard] = self.bytes.get(shard, 0) + len(reply)
             if not errors and reply[:1] != b"-":
                 now_ms = self.clock.now_us() // 1000
-                self.borrowed.add([(db, key) for key in keys], decode_lent(reply), now_ms)
+                lent = decode_lent(reply)
+                if self.reader == b"SHOW":  # Otherwise the changes of these records will be stored.
+                    self._separate(lent)
+                self.borrowed.add([(db, key) for key in keys], lent, now_ms)
         if too_much or max(self.bytes.values()) > limits.LENT_BYTES_MAX:
             self._read_less()
         else:
             self.go_on()
+
+    def _separate(self, lent: Lent) -> None:
+        """Give a value another generation if it was already read under another name. RENAME keeps the
+        addresses of pages, and two versions of a collection would damage each other there. In `lent`, pages
+        must follow their record."""
+        prefix = b""
+        for place, (physical, raw) in enumerate(lent.records):
+            if physical[:1] != MAIN:
+                if prefix:
+                    lent.records[place] = prefix + physical[GENERATION_BYTES:], raw
+                continue
+            prefix, old = b"", generation_of(raw)
+            if (
+                old
+                and self.owners.setdefault(generation_prefix(physical, old), physical) != physical
+            ):
+                # Shards count up from 0, and the commands from BORROWED_SEQ.
+                new = BORROWED_SEQ - len(self.owners)
+                prefix = generation_prefix(physical, new)
+                self.owners[prefix] = physical
+                lent.records[place] = physical, with_generation(raw, new)
 
     def _read_less(self) -> None:
         """Go on with what was locked, and read only what the commands certainly need. Fail if that was
