@@ -270,6 +270,17 @@ SQL_MUTANTS = [
         test="tests/unit/cli/test_sql.py::test_the_shell_has_written_its_output_file_when_it_ends",
     ),
     Mutant(
+        id="xSQLsave",
+        what="a rollback to the outermost savepoint deletes all tables",
+        module="quoit.client.sql.file",
+        function="File.xLock",
+        old="self._must_restart()",
+        new="False",
+        checks="test",
+        test="tests/sql/test_outermost_savepoints.py::"
+        + "test_a_rollback_keeps_the_first_tables_of_another_connection",
+    ),
+    Mutant(
         id="xRTREE",
         what="SQLite keeps its read lock, and so its old pages",
         module="quoit.client.sql.session",

@@ -35,8 +35,11 @@ class File:
     denied   the lock that it was last denied, or 0
     stale    SQLite must not trust the pages that it has cached
     failure  the exception that reading a page has raised
+    began_with_savepoint  SAVEPOINT has begun the transaction, instead of BEGIN
     _source  returns the snapshot's pages, of which there are `_count`
     _was_empty  the file was empty when SQLite last read or wrote it
+    _may_seem_empty  SQLite has found the file empty, and has not begun to write a longer one since
+    _has_restarted   `_must_restart` has ended a statement on this snapshot
     """
 
     # These two cannot fail, so apsw would drop the exception of a signal handler. No handler runs in C.
@@ -44,7 +47,8 @@ class File:
     xDeviceCharacteristics = apsw.SQLITE_IOCAP_POWERSAFE_OVERWRITE.__int__
 
     def __init__(self) -> None:
-        self.stale = self._was_empty = False
+        self.stale = self.began_with_savepoint = self._was_empty = False
+        self._may_seem_empty = True
         self.denied = 0
         self.failure: BaseException | None = None
         self.hide()
@@ -55,6 +59,7 @@ class File:
         self._count = pages_in(length)
         self.written: dict[int, bytes] = {}
         self.length = length
+        self._has_restarted = False
         self.allowed = apsw.SQLITE_LOCK_EXCLUSIVE if writable else apsw.SQLITE_LOCK_SHARED
 
     def hide(self) -> None:
@@ -112,12 +117,25 @@ class File:
         self.length = size
 
     def xFileSize(self) -> int:
+        self._may_seem_empty |= not self.length
         return self.length
 
     def xLock(self, level: int) -> None:
-        if level > self.allowed:
+        if level > self.allowed or (level == apsw.SQLITE_LOCK_RESERVED and self._must_restart()):
             self.denied = level
             raise apsw.BusyError("database is locked")
+
+    def _must_restart(self) -> bool:
+        """SQLite begins to write. Returns whether its statement has to start again, to avoid a bug.
+
+        SQLite has noted whether the file is empty before it has read the present size. If the note says so,
+        a rollback to the savepoint that began the transaction deletes all tables. The next start knows the
+        size."""
+        is_doubtful, self._may_seem_empty = self._may_seem_empty, not self.length
+        if self._has_restarted or not (is_doubtful and self.began_with_savepoint):
+            return False
+        self._has_restarted = True
+        return True
 
     def xUnlock(self, level: int) -> None:
         """Do nothing: the session asks SQLite whether the transaction has ended."""

@@ -221,6 +221,8 @@ class Session:
         until_s = real_s() + self.timeout_s
         if word == "CREATE" and text.creates_temporary(sql):
             self._has_temporary = True
+        if not self._explicit:
+            self._file.began_with_savepoint = word == "SAVEPOINT"
         alone = not (self._explicit or word in _CONTROL or self._has_temporary)
         shares = alone
         self.counters.save()
@@ -273,7 +275,8 @@ class Session:
         while True:
             try:
                 if file.denied > apsw.SQLITE_LOCK_SHARED:
-                    self._begin_writing(until_s, alone=alone)
+                    if self._writer is None:
+                        self._begin_writing(until_s, alone=alone)
                 elif file.denied:
                     self.shared.cache.refresh()
                     self._show(self.shared.cache.snapshot())
