@@ -6,6 +6,7 @@ They choose nodes and retry like those in nodes.py and careful.py, but they wait
 import asyncio
 import contextlib
 import math
+import sys
 from collections.abc import Iterator
 from typing import TYPE_CHECKING, Any
 
@@ -40,6 +41,7 @@ class _Channel:
     """A connection to a node, which takes the place of a socket.
 
     sent_us  the virtual time of the latest command
+    rest     the bytes that `read` has taken from the pipe and not returned yet
     """
 
     def __init__(self, cluster: "SimulatedCluster", host: str) -> None:
@@ -49,6 +51,15 @@ class _Channel:
         self.connection = cluster.connect(self.node, self.pipe)
         self.timeout: float | None = None
         self.sent_us = -1
+        self.rest = memoryview(b"")
+
+    def read(self, size: int, seconds: float | None) -> bytes:
+        """Like `wait`, but returns at most `size` bytes. hiredis moves its unparsed bytes after each reply,
+        so it must not get all of them at once."""
+        rest = self.rest or memoryview(self.wait(seconds))
+        # Even an empty slice would keep all the bytes in memory.
+        self.rest = rest[size:] or memoryview(b"")
+        return bytes(rest[:size])
 
     def wait(self, seconds: float | None) -> bytes:
         """The next bytes from the node, or b"" if it closed the connection. Raises TimeoutError."""
@@ -64,7 +75,7 @@ class _Channel:
 
     def take_time(self) -> None:
         """Tell the cluster if the node has answered the latest command at once."""
-        if self.pipe.replies and self.sent_us == self.end_us(0):
+        if (self.rest or self.pipe.replies) and self.sent_us == self.end_us(0):
             self.cluster.answered_at_once()
 
     def poll(self) -> bool:
@@ -74,7 +85,7 @@ class _Channel:
 
     def has_news(self) -> bool:
         """Whether there are unread replies, or the node has closed the connection."""
-        return bool(self.pipe.replies or self.pipe.closed)
+        return bool(self.rest or self.pipe.replies or self.pipe.closed)
 
     def arrives(self, end_us: int) -> bool:
         """Let time pass until there is news, but not beyond `end_us`. Returns whether there is any."""
@@ -95,12 +106,9 @@ class _Channel:
         self.sent_us = self.end_us(0)
 
     def recv_into(self, buffer: bytearray) -> int:
-        data = self.wait(self.timeout)
-        size = min(len(data), len(buffer))
-        buffer[:size] = data[:size]
-        if data[size:]:
-            self.pipe.replies.insert(0, data[size:])
-        return size
+        data = self.read(len(buffer), self.timeout)
+        buffer[: len(data)] = data
+        return len(data)
 
     def settimeout(self, seconds: float | None) -> None:
         self.timeout = seconds
@@ -196,6 +204,9 @@ class _Stream(asyncio.StreamReader):
 
     async def read(self, n: int = -1) -> bytes:
         channel = self.channel
+        size = sys.maxsize if n < 0 else n
+        if channel.rest:
+            return channel.read(size, 0)
         # Let other tasks send their commands before virtual time passes.
         await asyncio.sleep(0)
         if not self.connection._logs_in:
@@ -207,7 +218,7 @@ class _Stream(asyncio.StreamReader):
             if slice_us == end_us:
                 break
             await asyncio.sleep(0)
-        return channel.wait(0)
+        return channel.read(size, 0)
 
     def at_eof(self) -> bool:
         """Whether there are unread replies, or the node has closed the connection."""
