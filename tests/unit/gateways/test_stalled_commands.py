@@ -119,3 +119,14 @@ def test_a_command_that_asks_one_shard_after_the_other_waits_for_no_tick(command
     assert [number for _, number, _ in effects.replies] == [ticket]
     cluster.run()
     assert cluster.idle() and not node.end_turn().more
+
+
+def test_each_turn_looks_at_blocked_clients_only_if_they_have_sent_further_commands() -> None:
+    """limits.md states this cost, and how to avoid it."""
+    host = Host()
+    last, followed = host.client(), host.client()
+    last.raw(encode("LLEN", "jobs") + encode("BLPOP", "jobs", 0))
+    followed.raw(encode("BLPOP", "jobs", 0) + encode("LLEN", "jobs"))
+    assert host.client().run("SET", "a", 1) == b"+OK\r\n"
+    assert len(host.commands.blocking) == 2
+    assert list(host.commands.parking.pipelines) == [followed.connection.session]
