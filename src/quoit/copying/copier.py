@@ -243,8 +243,21 @@ class Copier:
         self._reconcile(db, pairs, tally)
         return [key for key in keys if key not in pairs]
 
+    def _is_extra(self, db: int, key: bytes) -> bool:
+        """Whether only the target has this key, and keeps it whatever its value is."""
+        return (
+            not self._options.delete
+            and not self._ledger.has_claimed(db, key)
+            and self._source.call(db, "TYPE", key) == b"none"
+            and self._target.call(self._there(db), "TYPE", key) != b"none"
+        )
+
     def _large(self, db: int, key: bytes, tally: Tally) -> None:
         try:
+            # Such a key may be unreadable, or a SQL database of gigabytes.
+            if self._is_extra(db, key):
+                tally.extra += 1
+                return
             pair = self._read_large(db, key)
         except Refused as error:
             tally.keys += 1

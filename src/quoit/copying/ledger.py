@@ -77,6 +77,10 @@ class Ledger:
         row = exact if _digests(exact) == digests else digests
         return any(descends(fingerprint, known) for known in row)
 
+    def has_claimed(self, db: int, key: bytes) -> bool:
+        """Whether any value would make this key of the target ours."""
+        return bool(self._row("owned", _name(db, key)))
+
     def _row(self, table: str, name: bytes) -> tuple[bytes, ...]:
         query = f"SELECT before, after FROM {table} WHERE name = ?"
         return self._file.execute(query, (name,)).fetchone() or ()
