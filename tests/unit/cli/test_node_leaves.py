@@ -495,3 +495,12 @@ def test_a_preview_shows_the_number_of_a_node_whose_name_means_another_one(
     nodes = (NodeRecord(id=1, name="n1"), removed, NodeRecord(id=3, name="x"))
     member.cluster.state = ClusterState(nodes=nodes)
     assert _Planner(member, Mock()).preview(action)[0].command == command
+
+
+@pytest.mark.parametrize("source", [1, 2])
+def test_a_preview_shows_the_numbers_of_founders_that_share_a_name(source: int) -> None:
+    member = Mock()
+    nodes = (NodeRecord(id=1, name="x"), NodeRecord(id=2, name="x"), NodeRecord(id=3, name="n3"))
+    member.cluster.state = ClusterState(nodes=nodes)
+    found, _ = _Planner(member, Mock()).preview(Action("move", shard=0, source=source, to=3))
+    assert found.command == f"quoit shard move 0 {source} n3"

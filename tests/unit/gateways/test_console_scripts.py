@@ -975,3 +975,19 @@ def test_an_event_from_before_the_clock_was_set_back_has_its_date(tab):
     for (const ahead of given) say(dated(ui.live.t + ahead));
     """
     assert tab(script, [-3600, 2, 90000]) == ["02:46:40", "03:46:42", "1970-01-03 04:46:40"]
+
+
+def test_the_link_of_a_node_that_shares_its_name_leads_to_that_node(tab):
+    script = """
+    const { Node } = await import('./parts.js');
+    await connect();
+    ui.live = prepare(given);
+    for (const id of [1, 2, 3]) {
+      await visit(Node(id)[0].props.href);
+      await draw(NodeView);
+    }
+    """
+    frame = large_frame(3, 1)
+    frame.nodes[0].name = frame.nodes[1].name = "db"
+    for page, word in zip(tab(script, frame), ("1", "2", "n3"), strict=True):
+        assert f"quoit node drain {word}" in page

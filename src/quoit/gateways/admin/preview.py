@@ -26,7 +26,7 @@ from quoit.cluster.planning import cancel_job, kept
 from quoit.cluster.planning import preview as planned
 from quoit.cluster.rules import change_cluster
 from quoit.cluster.splits import growth
-from quoit.cluster.state import DECOMMISSIONING, LIVE, ClusterState, NodeRecord
+from quoit.cluster.state import DECOMMISSIONING, LIVE, REMOVED, ClusterState, NodeRecord
 from quoit.gateways.admin.answers import Wrong, as_json, asked, error, not_leader
 from quoit.gateways.admin.audit import USER
 from quoit.gateways.admin.guard import Guard, needed_right
@@ -171,7 +171,9 @@ class _Planner:
 
     def _word(self, node: NodeRecord) -> str:
         """How a command line names this node. Another node may have taken the name of a removed one."""
-        return node.name if self._node(node.name) == node else str(node.id)
+        # Of founders that share a name, `quoit shard` takes the first and `quoit node` the last.
+        bearers = sum(one.name == node.name and one.state != REMOVED for one in self._state.nodes)
+        return node.name if bearers <= 1 and self._node(node.name) == node else str(node.id)
 
     def _name(self, number: int) -> str:
         node = self._state.node(number)

@@ -41,7 +41,10 @@ export function prepare(f) {
   const byId = new Map(f.nodes.map((n) => [n.id, n]));
   f.node = (id) => byId.get(id) ?? { id, name: `node ${id}`, shards: [], word: 'unknown' };
   f.all = f.consensus.endsWith('all');
+  const taken = f.nodes.map((n) => n.name);
   for (const n of f.nodes) {
+    // Founders can share a name, but links, commands and actions must mean one node.
+    if (taken.indexOf(n.name) !== taken.lastIndexOf(n.name)) n.name = String(n.id);
     n.up = n.seen === 'live' && n.state !== 'dead';
     n.word = n.state === 'dead' || n.state === 'joining' || n.up ? n.state : n.seen;
     n.full = f.full?.includes(n.id);

@@ -7,7 +7,8 @@ export const ui = {
   past: null, // the frame of `at`
   at: null, // the moment that is shown; null: now
   silent: false, // the node that served the page does not answer
-  needsTls: false, // it is silent because its port has begun to refuse http://
+  // Whether the node is silent because its port has begun to refuse http://.
+  needsTls: false,
   range: 3600, // the most seconds that the time bar covers
   // The time bar begins here at the latest, so that its scale stays while it is dragged; 0: no such time.
   from: 0,
@@ -195,7 +196,8 @@ export function show(t, playing = false, from = 0) {
   const { live } = ui, at = t === null || t > live?.t ? null : Math.max(Math.ceil(live?.oldest ?? 0), Math.round(t));
   change({ at, from, playing: playing && at !== null, note: '', past: at === null ? null : frame() });
   loadPast();
-  clearTimeout(writing); // Browsers limit how often a page may change its address.
+  // Browsers limit how often a page may change its address.
+  clearTimeout(writing);
   const { hash } = location;
   writing = setTimeout(() => location.hash === hash && history.replaceState(null, '', link(ui.view, ui.id)), 200);
 }
