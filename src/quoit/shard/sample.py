@@ -57,20 +57,26 @@ def take_sample(replica: Replica, keys: int, now_us: int) -> Sample:
 
 
 def _of_database(replica: Replica, db: int, keys: int, share: float) -> Sample:
-    sizes = list(islice(_sizes(replica, db, share), RECORDS))
+    sizes = list(islice(_sizes(replica, db, share, replica.state.slot_low), RECORDS))
     if not sizes:
         return Sample(0.0, 0.0, 0, keys)
     _, heavy = max(sizes)
+    tagged = sum(group == heavy for _, group in sizes)
+    if not db and sizes[-1][1] == heavy < replica.state.slot_high and 1 < tagged < len(sizes):
+        # The sample has ended within a tag. Only the next slots show whether such tags are usual.
+        sizes += islice(_sizes(replica, db, share, heavy + 1), RECORDS)
+        _, heavy = max(sizes)
     usual = [size for size, group in sizes if group != heavy] or [size for size, _ in sizes]
     mean = sum(usual) / len(usual)
     return Sample(mean, sum(size - mean for size, _ in sizes), 0, keys)
 
 
-def _sizes(replica: Replica, db: int, share: float) -> Iterator[tuple[int, int]]:
-    """(bytes with pages, group) of the first keys. In database 0, the keys of a slot form a group, because a
-    tag can bring related ones together. Any other database has only one slot, so each key stands alone."""
+def _sizes(replica: Replica, db: int, share: float, slot: int) -> Iterator[tuple[int, int]]:
+    """(bytes with pages, group) of the first keys from `slot` on. In database 0, the keys of a slot form a
+    group, because a tag can bring related ones together. Any other database has only one slot, so each key
+    stands alone."""
     view, left = replica.view, _READ_BYTES_MAX
-    for low, high in database_ranges(db, replica.state.slot_low, replica.state.slot_high):
+    for low, high in database_ranges(db, slot, replica.state.slot_high):
         # A scan would first move the engine's whole buffer, for which clients would wait.
         for physical, raw in replica.engine.walk(low, high) if low.startswith(MAIN) else ():
             size = len(physical) + len(raw)

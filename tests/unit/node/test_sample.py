@@ -168,12 +168,11 @@ def test_a_sample_reads_all_consumers_of_a_stream(monkeypatch):
     assert pages_and_bytes_of_sample(client, monkeypatch)[0] >= 50
 
 
-def test_a_few_small_keys_can_hide_many_large_ones_with_tags():
-    """placement.md states this limit."""
+def test_a_few_small_keys_do_not_hide_many_large_ones_with_tags():
     client = Client(Cluster(size=1), 1)
     for tenant in range(10):
         names = [f"{{tenant{tenant}}}{number}" for number in range(200)]
         client.ask("MSET", *[word for name in names for word in (name, bytes(1_000))])
     assert take_sample(client.node.serving[0], 2_000, 0).bytes_of(2_000) > 2_000_000
     client.ask("MSET", *[word for number in range(200) for word in (f"counter{number}", "1")])
-    assert take_sample(client.node.serving[0], 2_200, 0).bytes_of(2_200) < 300_000
+    assert take_sample(client.node.serving[0], 2_200, 0).bytes_of(2_200) > 1_500_000
