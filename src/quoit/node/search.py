@@ -161,7 +161,8 @@ class Search:
             if not errors and reply[:1] != b"-":
                 now_ms = self.clock.now_us() // 1000
                 lent = decode_lent(reply)
-                if self.reader == b"SHOW":  # Otherwise the changes of these records will be stored.
+                # The changes of locked records will be stored, so these must keep their addresses.
+                if self.reader == b"SHOW" or not self.borrowed.is_whole(db):
                     self._separate(lent)
                 self.borrowed.add([(db, key) for key in keys], lent, now_ms)
         if too_much or max(self.bytes.values()) > limits.LENT_BYTES_MAX:

@@ -3,6 +3,7 @@
 import pytest
 
 from quoit.data.scripts import interpreter
+from quoit.shard.borrowed import Borrowed
 from tests.unit.node.harness import Client, Cluster
 from tests.unit.node.held_letters import HeldReads, another_leaders_shard, key_in
 
@@ -13,9 +14,9 @@ def _two_far_keys(cluster):
     return f"{{{tag}}}a", f"{{{tag}}}b"
 
 
-@pytest.mark.parametrize("is_named", [True, False])
-def test_a_renamed_collection_shares_no_pages_with_its_old_name(monkeypatch, is_named):
-    """Otherwise their tree could get a cycle, which a command would follow for five seconds."""
+@pytest.fixture
+def ranges(monkeypatch):
+    """What each LRANGE of a script has returned."""
     ranges, call = [], interpreter.call
 
     def noted(view, args, *rest):
@@ -25,6 +26,12 @@ def test_a_renamed_collection_shares_no_pages_with_its_old_name(monkeypatch, is_
         return reply
 
     monkeypatch.setattr(interpreter, "call", noted)
+    return ranges
+
+
+@pytest.mark.parametrize("is_named", [True, False])
+def test_a_renamed_collection_shares_no_pages_with_its_old_name(ranges, is_named):
+    """Otherwise their tree could get a cycle, which a command would follow for five seconds."""
     cluster = Cluster(shards=3)
     old, new = _two_far_keys(cluster)
     client, other = Client(cluster, cluster.leader()), Client(cluster, 1)
@@ -64,3 +71,66 @@ def test_a_search_can_follow_a_cycle_that_has_never_existed_until_its_time_is_ov
     cluster.pass_ms(100)
     assert client.replies[1] == b":1\r\n"
     assert len(calls) > 100
+
+
+def _after_listing(cluster):
+    """The beginning of a script that locks a database of shard 0, and then searches for further keys.
+    It goes on in database 0, which is not locked. The key `cached` expires after 100 ms."""
+    db = cluster.nodes[1].commands.router.home.index(0, 1)
+    client = Client(cluster, 1)
+    client.session.db = db
+    client.ask("SET", "cached", "1", "PX", "100")
+    return f"""redis.call('SELECT', {db}) redis.call('KEYS', 'other:*')
+        local cached = redis.call('GET', 'cached') redis.call('SELECT', 0) """
+
+
+def test_a_renamed_collection_shares_no_pages_while_another_database_is_locked(ranges):
+    cluster = Cluster(shards=3)
+    old, new = _two_far_keys(cluster)
+    client, other = Client(cluster, cluster.leader()), Client(cluster, 1)
+    jobs = [b"job-%d" % number for number in range(500)]
+    other.ask("RPUSH", old, *jobs)
+    script = f"if redis.call('LPOP', '{old}') then redis.call('LRANGE', '{new}', 0, -1) end"
+    reads = HeldReads(cluster, b"HELD")
+    client.ask("EVAL", _after_listing(cluster) + script, "2", key_in(cluster, 0), old + "x")
+    source, target, frame = reads.held.pop()
+    cluster.nodes[target].on_frame(source, frame)
+    cluster.run()
+    assert other.ask("RENAME", old, new) == b"+OK\r\n"
+    reads.release()
+    cluster.pass_ms(100)
+    assert ranges == [[], jobs]
+    assert client.replies[1] == b"$-1\r\n"
+    assert other.ask("LRANGE", new, "0", "-1").split()[2::2] == jobs
+
+
+@pytest.mark.parametrize("shard", [1, 2], ids=["shard of a named key", "another shard"])
+def test_the_last_run_uses_no_key_that_the_search_has_read_without_a_lock(monkeypatch, shard):
+    """A key expires right after the search, so the script takes another branch. That would overwrite the
+    other client's push, or stop the node because the shard is not part of the transaction."""
+    cluster = Cluster(shards=3)
+    search = Borrowed.search
+
+    def slow(borrowed, *args):
+        missing = search(borrowed, *args)
+        if not missing:
+            cluster.clock.us += 101_000
+        return missing
+
+    monkeypatch.setattr(Borrowed, "search", slow)
+    queue = key_in(cluster, shard, "queue")
+    client, other = Client(cluster, cluster.leader()), Client(cluster, cluster.leader(shard))
+    script = f"if not cached then return redis.call('RPUSH', '{queue}', 'refresh') end"
+    reads = HeldReads(cluster, b"HELD")
+    named = key_in(cluster, 0), key_in(cluster, 1)
+    client.ask("EVAL", _after_listing(cluster) + script, "2", *named)
+    source, target, frame = reads.held.pop()
+    cluster.slow.add((target, source))
+    cluster.nodes[target].on_frame(source, frame)
+    cluster.run()
+    assert other.ask("RPUSH", queue, "job") == b":1\r\n"
+    cluster.release()
+    reads.release()
+    cluster.pass_ms(100)
+    assert other.ask("LRANGE", queue, "0", "-1").split()[2::2] == [b"job", b"refresh"]
+    assert client.replies[1] == b":2\r\n"
