@@ -134,3 +134,23 @@ def test_the_last_run_uses_no_key_that_the_search_has_read_without_a_lock(monkey
     cluster.pass_ms(100)
     assert other.ask("LRANGE", queue, "0", "-1").split()[2::2] == [b"job", b"refresh"]
     assert client.replies[1] == b":2\r\n"
+
+
+def test_a_run_that_has_lost_its_lock_can_mix_up_pages_but_changes_nothing(ranges):
+    """docs/reference/limits.md states this limit."""
+    cluster = Cluster(shards=3)
+    old, new = _two_far_keys(cluster)
+    client, other = Client(cluster, cluster.leader()), Client(cluster, cluster.leader())
+    jobs = [b"job-%d" % number for number in range(500)]
+    other.ask("RPUSH", old, *jobs)
+    script = f"""redis.call('KEYS', '*b')
+        if redis.call('LPOP', '{old}') then return redis.call('LRANGE', '{new}', 0, -1) end"""
+    reads = HeldReads(cluster, b"MATCHING")
+    client.ask("EVAL", script, "2", key_in(cluster, 0), old)
+    cluster.move_leader(another_leaders_shard(cluster))
+    assert other.ask("RENAME", old, new) == b"+OK\r\n"
+    reads.release()
+    cluster.pass_ms(1500)
+    assert ranges == [jobs[1:]]
+    assert client.replies[1] == b"$-1\r\n"
+    assert other.ask("LRANGE", new, "0", "-1").split()[2::2] == jobs
