@@ -17,6 +17,7 @@ from quoit.cli.credentials import Credentials
 from quoit.cli.main import dispatch
 from quoit.cli.securing import protect
 from quoit.runtime.authority import Authority
+from quoit.runtime.tls import ANY_NODE
 
 AUTHORITY = Authority(b"s" * 32, "test")
 CA = AUTHORITY.certificate
@@ -144,3 +145,32 @@ def test_a_password_among_the_options_of_a_url_can_get_the_user_of_the_environme
         for connect, user in ((clients.connect_url, "shop"), (clients.connect_carefully, None)):
             options = connect(url).connection_pool.connection_kwargs
             assert (options.get("username"), options["password"]) == (user, "word")
+
+
+@pytest.mark.parametrize(("more", "connects"), [("", True), ("&ssl_ca_certs=ca.pem", False)])
+def test_the_lowest_tls_version_in_a_url_counts_only_with_its_own_authority(
+    more, connects, tmp_path, monkeypatch
+):
+    """This pins a limit in docs/reference/cli.md."""
+    if "ssl_min_version" not in redis.connection.URL_QUERY_ARGUMENT_PARSERS:
+        pytest.skip("this redis-py cannot take the version from a URL")
+    (tmp_path / "ca.pem").write_text(CA)
+    (tmp_path / "node.pem").write_bytes(
+        AUTHORITY.for_server(["127.0.0.1", ANY_NODE], int(time.time()) + 86400)
+    )
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr(clients, "known", Credentials(ca=CA))
+    monkeypatch.setattr(clients, "look_here", lambda _: None)
+    server = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    server.load_cert_chain("node.pem")
+    server.maximum_version = ssl.TLSVersion.TLSv1_2
+    with socket.create_server(("127.0.0.1", 0)) as listener, ThreadPoolExecutor() as pool:
+        listener.settimeout(60)
+        handshake = pool.submit(
+            lambda: server.wrap_socket(listener.accept()[0], server_side=True).close()
+        )
+        options = f"socket_timeout=60&ssl_min_version={ssl.TLSVersion.TLSv1_3.value}{more}"
+        client = clients.connect_url(f"rediss://127.0.0.1:{listener.getsockname()[1]}?{options}")
+        with pytest.raises(redis.ConnectionError):
+            client.ping()
+        assert (handshake.exception() is None) == connects
