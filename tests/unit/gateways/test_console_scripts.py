@@ -5,14 +5,17 @@ import json
 import shutil
 import subprocess
 import zlib
+from unittest.mock import Mock
 
 import msgspec
 import pytest
 
 from quoit.cluster.chronicle import Chronicle, Scene
 from quoit.cluster.overview import frame_of
+from quoit.cluster.state import ClusterState, NodeRecord
 from quoit.gateways.admin.overview import _KINDS
 from quoit.gateways.admin.page import compressed_files
+from quoit.gateways.admin.preview import Action, _Planner
 from tests.unit.cluster.large import large_frame, large_member
 
 PAGE = """
@@ -991,3 +994,23 @@ def test_the_link_of_a_node_that_shares_its_name_leads_to_that_node(tab):
     frame.nodes[0].name = frame.nodes[1].name = "db"
     for page, word in zip(tab(script, frame), ("1", "2", "n3"), strict=True):
         assert f"quoit node drain {word}" in page
+
+
+def test_a_peer_with_another_secret_is_not_to_be_started_if_it_shares_its_name(tab):
+    frame = large_frame(4, 1, down=(1,))
+    frame.nodes[0].name = frame.nodes[1].name = "db"
+    frame.rejected = ["db"]
+    (advice,) = tab("say(prepare(given).truth.advice);", frame)
+    assert "secret" in advice and "Start" not in advice
+
+
+def test_the_number_of_a_node_that_shares_its_name_can_be_another_founders_name(tab):
+    """This pins a limit in docs/how-to/console.md."""
+    frame, member = large_frame(3, 1), Mock()
+    for node, name in zip(frame.nodes, ("db", "db", "1"), strict=True):
+        node.name = name
+    records = tuple(NodeRecord(id=node.id, name=node.name) for node in frame.nodes)
+    member.cluster.state = ClusterState(nodes=records)
+    (shown,) = tab("say(prepare(given).node(1).name);", frame)
+    found, _ = _Planner(member, Mock()).preview(Action("drain", node=shown))
+    assert b"/v1/nodes/3/drain" in msgspec.json.encode(found)

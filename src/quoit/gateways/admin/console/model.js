@@ -43,6 +43,7 @@ export function prepare(f) {
   f.all = f.consensus.endsWith('all');
   const taken = f.nodes.map((n) => n.name);
   for (const n of f.nodes) {
+    n.rejected = f.rejected?.includes(n.name);
     // Founders can share a name, but links, commands and actions must mean one node.
     if (taken.indexOf(n.name) !== taken.lastIndexOf(n.name)) n.name = String(n.id);
     n.up = n.seen === 'live' && n.state !== 'dead';
@@ -111,7 +112,7 @@ function aboutSilent(f, when) {
 /** Starting a node does not help if it runs with another secret. */
 function withSecrets(f, told) {
   if (!f.rejected?.length) return told;
-  const explained = !f.has_lost && !f.differed && f.silent.every((n) => f.rejected.includes(n.name));
+  const explained = !f.has_lost && !f.differed && f.silent.every((n) => n.rejected);
   return { ...told, advice: `${f.node(f.asked).name} reaches ${list(f.rejected)}, but their secrets seem to differ. `
     + `Correct the wrong one, and restart that node.${explained ? '' : ` ${told.advice}`}` };
 }
