@@ -18,9 +18,10 @@ from quoit.cluster.member import Member
 from quoit.cluster.observed import Observed
 from quoit.cluster.state import LIVE, REMOVED, ClusterState, NodeRecord
 from quoit.cluster.status import NodeStatus, PeerStatus, ShardStatus
+from quoit.cluster.vitals import Rates
 from quoit.quorum.members import quorums
 
-__all__ = ["frame_of"]
+__all__ = ["frame_of", "totals_of"]
 
 _UNFINISHED = 0.99
 """A copy's size is an estimate until it ends, so no running copy is shown as further than this."""
@@ -31,6 +32,17 @@ _LATE_US = 10_000_000
 def frame_of(member: Member, status: NodeStatus) -> Frame:
     """The cluster now. `status` is the member's present status. `oldest` is the frame's own time."""
     return _Merge(member, status).frame()
+
+
+def totals_of(rates: list[Rates]) -> Totals:
+    """The rates of these nodes together. Without any, the totals are unknown."""
+    if not rates:
+        return Totals()
+    latency = added(one.latency for one in rates)
+    return Totals(
+        round(sum(one.writes for one in rates), 1), round(sum(one.reads for one in rates), 1),
+        percentile_ms(latency, 0.5), percentile_ms(latency, 0.99),
+    )  # fmt: skip
 
 
 class _Merge:
@@ -56,11 +68,6 @@ class _Merge:
         nodes = self._nodes(shards)
         heard = [one for node, one in self.heard.items() if node in self.up]
         rates = [one.rates for one in heard if one.rates is not None]
-        latency = added(one.latency for one in rates)
-        totals = Totals(
-            round(sum(one.writes for one in rates), 1), round(sum(one.reads for one in rates), 1),
-            percentile_ms(latency, 0.5), percentile_ms(latency, 0.99),
-        )  # fmt: skip
         return Frame(
             t=self.now_ms / 1000,
             cluster=status.cluster_id,
@@ -75,7 +82,7 @@ class _Merge:
             has_unserved=bool(status.unserved_shards),
             full=[peer.id for peer in status.peers if peer.full],
             missing_founders=status.missing_founders,
-            rates=totals if rates else Totals(),
+            rates=totals_of(rates),
             nodes=nodes,
             shards=shards,
             jobs=self._jobs(shards),

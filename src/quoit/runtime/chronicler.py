@@ -19,12 +19,14 @@ import structlog
 
 from quoit.base import limits
 from quoit.cluster.chronicle import Chronicle, Record, Sample, Scene
-from quoit.cluster.frame import Frame
+from quoit.cluster.figures import Figures
+from quoit.cluster.frame import Frame, Totals
 from quoit.cluster.member import Member
 from quoit.cluster.narrator import Event, Narrator, leaderless
-from quoit.cluster.overview import frame_of
+from quoit.cluster.overview import frame_of, totals_of
 from quoit.cluster.state import JOINING
 from quoit.cluster.status import NodeStatus
+from quoit.cluster.vitals import rates_between
 from quoit.runtime.chronicle_files import ChronicleFiles
 from quoit.runtime.machine import measure, used_bytes
 
@@ -67,6 +69,7 @@ class Chronicler:
     _owes_scene  whether there were events since the last scene; _scene_s: the least time after that one
     _awaits_answers  whether the frame may be older than the figures that were fetched for a new watcher
     _wrong     shards without a leader and nodes that do not answer, in the last sample
+    _sampled   node -> its figures at the last sample, if it answered then
     _jobs      work for the thread; None ends it
     _at        what -> when it was done last
     """
@@ -84,6 +87,7 @@ class Chronicler:
         self._began = self._writes_fail = self._owes_scene = self._awaits_answers = False
         self._scene_s = 0.0
         self._wrong = (0, 0)
+        self._sampled: dict[int, Figures] = {}
         self._used: int | None = None
         self._jobs: SimpleQueue[Callable[[], None] | None] = SimpleQueue()
         self._ended = asyncio.Event()
@@ -248,7 +252,8 @@ class Chronicler:
         self._did("sample")
         if span > 2 * self._idle_s:
             span = pace_s  # The node has just started, or was frozen.
-        rates = (frame.rates.writes, frame.rates.reads, frame.rates.p50, frame.rates.p99)
+        totals = self._take_totals(frame)
+        rates = (totals.writes, totals.reads, totals.p50, totals.p99)
         before, self._wrong = self._wrong, (lost, down)
         if before == self._wrong or span < 2 * pace_s:
             return [Sample(frame.t, round(span, 3), *rates, lost, down)]
@@ -257,6 +262,24 @@ class Chronicler:
             Sample(frame.t - pace_s, round(span - pace_s, 3), *rates, *before),
             Sample(frame.t, pace_s, *rates, lost, down),
         ]
+
+    def _take_totals(self, frame: Frame) -> Totals:
+        """The rates since the last sample. Those of the frame cover only a part of that time if a request has
+        fetched figures in between."""
+        before, self._sampled = self._sampled, {}
+        rates = []
+        for node in frame.nodes:
+            heard = self._member.exchange.heard.get(node.id)
+            if heard is None or node.seen != "live":
+                continue
+            new = self._sampled[node.id] = heard.figures
+            old = before.get(node.id, new)
+            seconds = (new.uptime_us - old.uptime_us) / 1e6
+            if old.life == new.life and seconds > 0:
+                rates.append(rates_between(old.vitals, new.vitals, seconds))
+            elif heard.rates is not None:
+                rates.append(heard.rates)
+        return totals_of(rates)
 
     def _own_event(self, kind: str, what: str) -> Event:
         member = self._member
