@@ -139,3 +139,14 @@ def test_even_the_ends_of_a_stalled_link_let_the_leader_stop():
     cluster.stop(leader)
     cluster.pass_s(2)
     assert all(leaderless(member.status()) for member in cluster.members.values())
+
+
+def test_a_hanging_disk_counts_only_in_shards_with_writes():
+    """run-a-cluster.md states this limit."""
+    cluster = Cluster(shards=2)
+    hanging = next(number for number, node in cluster.nodes.items() if not node.serving)
+    asked = cluster.leader()
+    cluster.held.add(hanging)
+    assert Client(cluster, asked).ask("SET", "a", "1") == b"+OK\r\n"
+    cluster.pass_s(5)
+    assert list(losses(cluster.members[asked].status(), asked)) == [1]

@@ -73,9 +73,7 @@ def losses(status: NodeStatus, without: int = 0, *, needs_room: bool = False) ->
     """The shards that have too few voters to accept writes, each with the reason, optionally as if node
     `without` had stopped. With `needs_room`, a voter whose disk is full never counts."""
     live = {peer.id for peer in status.peers if peer.connected and peer.id != without}
-    # A node with a full disk will soon fall behind. Such a one may stop itself, so that it can get room.
-    is_needed = any(one.id == without and one.connected and not one.full for one in status.peers)
-    full = {one.id: one.name for one in status.peers if one.full and (is_needed or needs_room)}
+    full = _full_nodes(status, without, needs_room=needs_room)
     live.difference_update(full)
     found = {}
     for shard in status.every_shard:
@@ -101,7 +99,8 @@ def losses(status: NodeStatus, without: int = 0, *, needs_room: bool = False) ->
 def divided(status: NodeStatus, without: int, unheard: Mapping[int, list[int]]) -> dict[int, str]:
     """The shards in which broken links would keep every voter from a quorum if node `without` stopped, each
     with the reason. `unheard` says whom each node does not hear."""
-    names = {one.id: one.name for one in status.peers if one.connected and one.id != without}
+    absent = {without, *_full_nodes(status, without)}
+    names = {one.id: one.name for one in status.peers if one.connected and one.id not in absent}
     found = {}
     for shard in status.every_shard:
         voters = sorted(
@@ -117,6 +116,13 @@ def divided(status: NodeStatus, without: int, unheard: Mapping[int, list[int]]) 
             pairs = ", ".join(f"{names[one]} and {names[other]}" for one, other in broken)
             found[shard.id] = f"{shard_text(shard.id)} has no connection between {pairs}"
     return found
+
+
+def _full_nodes(status: NodeStatus, without: int, *, needs_room: bool = False) -> dict[int, str]:
+    """The nodes that cannot stand in for `without` because their disks are full, with their names."""
+    # A node with a full disk will soon fall behind. Such a one may stop itself, so that it can get room.
+    is_needed = any(one.id == without and one.connected and not one.full for one in status.peers)
+    return {one.id: one.name for one in status.peers if one.full and (is_needed or needs_room)}
 
 
 def _needs(status: NodeStatus, shard: ShardStatus) -> int:

@@ -10,12 +10,12 @@ from tests.unit.gateways.admin.test_admin import ask
 from tests.unit.node.harness import Cluster
 
 
-def check(cluster, stopping, kick=None):
-    """The status and the text with which the leader answers."""
+def check(cluster, stopping, kick=None, at=0):
+    """The status and the text with which the node `at`, or else the leader, answers."""
     found = []
 
     async def questions(driver, get):
-        driver.member = cluster.members[cluster.leader()]
+        driver.member = cluster.members[at or cluster.leader()]
         driver.chronicler = Chronicler(driver.member, kick or (lambda: cluster.pass_ms(10)))
         found.extend((await get(f"/healthz/cluster?maintenance={stopping}"))[:2])
 
@@ -52,3 +52,41 @@ def test_it_is_enough_if_one_voter_reaches_a_quorum(working, is_divided):
     for one, other in set(combinations(range(1, 5), 2)) - working:
         unheard.setdefault(one, []).append(other)
     assert bool(divided(status, 5, unheard)) == is_divided
+
+
+def test_a_full_node_does_not_make_up_for_broken_links():
+    cluster = Cluster(5, replication_factor=5)
+    leader, (full, cut_off, *others) = cluster.leader(), cluster.followers()
+    for other in others:
+        cluster.disconnect(cut_off, other)
+    assert check(cluster, leader)[0] == 200
+    cluster.disks[full].free_bytes = lambda: 1000
+    cluster.pass_s(2)
+    status, text = check(cluster, leader)
+    assert status == 412 and "no connection between" in text
+    assert check(cluster, full)[0] == 200
+
+
+def test_a_node_notices_that_its_own_messages_get_stuck():
+    cluster = Cluster()
+    leader, (asked, other) = cluster.leader(), cluster.followers()
+    assert check(cluster, leader, at=asked)[0] == 200
+    cluster.cut.add((asked, other))
+    cluster.pass_s(3)
+    assert check(cluster, leader, at=asked)[0] == 200  # run-a-cluster.md states this delay.
+    cluster.pass_s(13)
+    assert [check(cluster, node, at=asked)[0] for node in (leader, other)] == [412, 200]
+    cluster.cut.clear()
+    cluster.pass_s(2)
+    assert check(cluster, leader, at=asked)[0] == 200
+
+
+def test_a_broken_link_is_missed_if_the_node_that_knows_of_it_cannot_be_asked():
+    """run-a-cluster.md states this limit."""
+    cluster = Cluster(4)
+    leader = cluster.leader()
+    voters = cluster.members[leader].status().shards[0].replicas
+    (asked,), (one, deaf) = cluster.nodes.keys() - voters, sorted(set(voters) - {leader})
+    cluster.cut |= {(one, deaf), (asked, deaf)}
+    cluster.pass_s(3)
+    assert [check(cluster, leader, at=node)[0] for node in (asked, leader)] == [200, 412]
