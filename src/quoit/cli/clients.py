@@ -4,6 +4,7 @@ they give up after a few seconds."""
 import os
 import re
 import socket
+import ssl
 import sys
 from contextlib import suppress
 from functools import cache
@@ -182,6 +183,9 @@ class _Verified(_Tls):
         # `with` closes it only after an error.
         with redis.Connection._connect(self) as sock:  # type: ignore[no-untyped-call]
             context, name = known.context(self.host)
+            # Early versions of redis-py lack this option. Lower values would weaken the default.
+            if getattr(self, "ssl_min_version", None) == ssl.TLSVersion.TLSv1_3:
+                context.minimum_version = ssl.TLSVersion.TLSv1_3
             if self.certfile:
                 context.load_cert_chain(self.certfile, self.keyfile, self.certificate_password)
             return context.wrap_socket(sock, server_hostname=name)

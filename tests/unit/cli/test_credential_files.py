@@ -147,11 +147,11 @@ def test_a_password_among_the_options_of_a_url_can_get_the_user_of_the_environme
             assert (options.get("username"), options["password"]) == (user, "word")
 
 
-@pytest.mark.parametrize(("more", "connects"), [("", True), ("&ssl_ca_certs=ca.pem", False)])
-def test_the_lowest_tls_version_in_a_url_counts_only_with_its_own_authority(
-    more, connects, tmp_path, monkeypatch
-):
-    """This pins a limit in docs/reference/cli.md."""
+@pytest.mark.parametrize(
+    ("more", "connects"), [("771", True), ("772", False), ("772&ssl_ca_certs=ca.pem", False)]
+)
+def test_the_lowest_tls_version_in_a_url_counts(more, connects, tmp_path, monkeypatch):
+    """771 stands for TLS 1.2, and 772 for 1.3."""
     if "ssl_min_version" not in redis.connection.URL_QUERY_ARGUMENT_PARSERS:
         pytest.skip("this redis-py cannot take the version from a URL")
     (tmp_path / "ca.pem").write_text(CA)
@@ -169,7 +169,7 @@ def test_the_lowest_tls_version_in_a_url_counts_only_with_its_own_authority(
         handshake = pool.submit(
             lambda: server.wrap_socket(listener.accept()[0], server_side=True).close()
         )
-        options = f"socket_timeout=60&ssl_min_version={ssl.TLSVersion.TLSv1_3.value}{more}"
+        options = f"socket_timeout=60&ssl_min_version={more}"
         client = clients.connect_url(f"rediss://127.0.0.1:{listener.getsockname()[1]}?{options}")
         with pytest.raises(redis.ConnectionError):
             client.ping()
