@@ -152,6 +152,9 @@ class SegmentReader:
             return (
                 False  # An older segment had these blocks, and the file system did not clear them.
             )
+        if head is not None and any(self._bytes(begin + head[1], form.RECORD_HEAD)):
+            # An interrupted write leaves zeros behind its record. Those within it may be a value's own.
+            return True
         return _HOLE not in sectors and any(sectors[: _SECTOR_BYTES - first % _SECTOR_BYTES])
 
     def is_one_record(self, offset: int, end: int) -> bool:

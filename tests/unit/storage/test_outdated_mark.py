@@ -1,0 +1,55 @@
+"""Damage to records that the mark does not cover, because a crash has taken its newest writes."""
+
+import random
+
+import pytest
+
+from quoit.base.errors import DataLost
+from quoit.quorum.agreement import EFFECTS, Entry
+from quoit.sim.disk import PAGE_BYTES, SECTOR_BYTES, SimDisk
+from quoit.storage import log_format as form
+from quoit.storage.log import Log
+from quoit.storage.salvage import Sole
+from tests.unit.storage.helpers import (
+    SEGMENT_BYTES,
+    entries,
+    new_disk,
+    open_log,
+    restart,
+    update,
+    write,
+)
+
+SEGMENT = form.segment_name(1)
+SPARSE = Entry(2, 1, EFFECTS, bytes(PAGE_BYTES) + b"a bitmap, or a page of SQLite")
+
+
+def after_power_cut(*acknowledged: Entry) -> SimDisk:
+    """A disk whose mark knows only entry 1. Each further entry has its own record."""
+    disk = new_disk()
+    log, _ = open_log(disk)
+    write(log, update(0, entries(1, 2), hard=(1, 1)))
+    for entry in acknowledged:
+        write(log, update(0, [entry]))
+    disk.crash()
+    return disk
+
+
+@pytest.mark.parametrize("unreadable", [False, True])
+def test_zeros_in_a_value_do_not_hide_a_spoiled_page(unreadable: bool) -> None:
+    disk = after_power_cut(SPARSE, *entries(3, 20))
+    if unreadable:
+        disk.lose(SEGMENT, 1)
+    else:
+        disk.open(SEGMENT).pwrite(PAGE_BYTES, random.Random(1).randbytes(PAGE_BYTES))
+    with pytest.raises(DataLost):
+        Log.open(disk, SEGMENT_BYTES, Sole(1, {0: (1, 1)}))
+    assert restart(disk)[1].shards[0].must_reach >= 19
+
+
+@pytest.mark.parametrize("sector", range(1, 9))
+def test_a_torn_record_with_zeros_in_its_value_is_cut_off(sector: int) -> None:
+    disk = after_power_cut(Entry(2, 1, EFFECTS, (bytes(400) + b"x") * 11))
+    disk.open(SEGMENT).pwrite(sector * SECTOR_BYTES, bytes(SECTOR_BYTES))
+    recovery = restart(disk)[1]
+    assert recovery.torn_bytes and not recovery.damaged
