@@ -30,6 +30,7 @@ from quoit.storage.mark import Mark
 from quoit.storage.recovery import (
     VOID,
     Found,
+    look_at,
     newer,
     origin_of,
     segment_limits,
@@ -88,7 +89,7 @@ class Sole(msgspec.Struct):
 def salvage(disk: Disk, mark: Mark, found: Found, sole: Sole) -> Found:
     """The result of `recover`, mended if necessary and possible. Raises DataLost if entries are missing."""
     sole.is_gone = sole.had_log and not found.sequence and not sole.has_peers
-    if not (sole.is_gone or _is_needed(found, sole)):
+    if not (sole.is_gone or _is_needed(disk, found, sole)):
         return found
     slack = found.slack or int(sole.is_gone)
     tails = _Salvage(disk, mark, found, sole).run()
@@ -148,13 +149,18 @@ def _remains(tails: dict[ShardId, "_Tail"], sole: Sole, slack: int) -> dict[Shar
     return found
 
 
-def _is_needed(found: Found, sole: Sole) -> bool:
+def _is_needed(disk: Disk, found: Found, sole: Sole) -> bool:
     if found.damaged:
         return True
     if sole.has_peers and sole.shared:
         return False  # Replicas that wait for a leader are common here.
     for kind, _, shard, index, *_ in found.unproven:
         if kind == form.COMPACTED and shard in sole.applied and index > sole.applied[shard][0]:
+            return True
+    if found.unproven and not found.scans:
+        # Only the unproven record can show that the segments before it are missing.
+        scans = look_at(disk).scans
+        if any(scan.damaged for shard, scan in scans.items() if shard in sole.applied):
             return True
     return _has_shed_new_shard(found, sole) or any(
         scan.damaged or scan.compacted[0] < scan.base or scan.compacted[0] > sole.applied[shard][0]

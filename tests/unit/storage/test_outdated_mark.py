@@ -53,3 +53,21 @@ def test_a_torn_record_with_zeros_in_its_value_is_cut_off(sector: int) -> None:
     disk.open(SEGMENT).pwrite(sector * SECTOR_BYTES, bytes(SECTOR_BYTES))
     recovery = restart(disk)[1]
     assert recovery.torn_bytes and not recovery.damaged
+
+
+@pytest.mark.parametrize("has_flushed", [False, True])
+def test_a_sole_voter_notices_a_missing_segment_before_its_only_record(has_flushed: bool) -> None:
+    disk = new_disk()
+    log, _ = open_log(disk)
+    write(log, update(0, entries(1, 3), hard=(1, 1)))
+    log.end_segment()
+    last = log.prepare([update(0, entries(3, 4))])
+    disk.open(form.segment_name(last.segment), create=True).pwrite(0, last.data)
+    disk.kill()
+    disk.remove(SEGMENT)
+    if has_flushed:
+        found = Log.open(disk, SEGMENT_BYTES, Sole(1, {0: (2, 1)}))[1].shards[0]
+        assert (found.damaged, found.entries) == (False, entries(3, 4))
+    else:
+        with pytest.raises(DataLost):
+            Log.open(disk, SEGMENT_BYTES, Sole(1, {0: (1, 1)}))
