@@ -71,3 +71,29 @@ def test_a_sole_voter_notices_a_missing_segment_before_its_only_record(has_flush
     else:
         with pytest.raises(DataLost):
             Log.open(disk, SEGMENT_BYTES, Sole(1, {0: (1, 1)}))
+
+
+# The following tests pin limits that storage-and-damage.md states.
+
+
+def test_a_segment_that_vanishes_in_a_power_cut_takes_the_unmarked_records_unnoticed() -> None:
+    disk = after_power_cut(*entries(2, 20))
+    disk.remove(SEGMENT)
+    recovery = Log.open(disk, SEGMENT_BYTES, Sole(1, {0: (1, 1)}, had_log=True))[1]
+    assert "nothing is missing" in recovery.mended
+    assert recovery.shards[0].entries == []
+
+
+@pytest.mark.parametrize("whole_pages", [False, True])
+def test_decay_in_the_last_record_can_look_like_a_torn_tail(whole_pages: bool) -> None:
+    disk = new_disk()
+    if whole_pages:
+        disk.open(form.WHOLE_PAGES, create=True)
+    log, _ = Log.open(disk, 4 * SEGMENT_BYTES)
+    write(log, update(0, entries(1, 2), hard=(1, 1)))
+    last = write(log, update(0, entries(2, 3, size=200) if whole_pages else [SPARSE]))
+    disk.crash()
+    disk.flip_at(SEGMENT, last.offset + 100)
+    recovery = restart(disk)[1]
+    assert recovery.torn_bytes and not recovery.damaged
+    assert recovery.shards[0].entries == entries(1, 2)
