@@ -95,7 +95,7 @@ class MemoryConnection(Common, NewsReader, AbstractConnection):
 
     def _owed(self, replies: int) -> int:
         """The channel's `owes` after it has sent commands with so many replies."""
-        return replies + self._sock.owes if self.has_cache and self._sock is not None else 1
+        return replies + self._sock.owes if self.has_cache and self._sock is not None else replies
 
     def send_packed_command(self, command: Any, check_health: bool = True) -> None:
         command = as_pipeline(command)

@@ -95,7 +95,7 @@ class AsyncMemoryConnection(Common, AsyncConnectionBase, AsyncAbstractConnection
         if self._writer is None:
             self._check_transaction()
             await self.connect_check_health(check_health=False)
-        uninterrupted(self._channel.send, command)
+        uninterrupted(self._channel.send, command, len(names))
         self._sent = names
 
     def should_reconnect(self) -> bool:

@@ -60,8 +60,8 @@ class Channel:
     first_db  the database in which the latest command, pipeline or transaction began
     is_cut  whether the store has closed the connection, or raised an exception, while it ran that
     user    the thread that has sent a command and not put the connection back, or 0
-    owes    the number of replies that nobody has read. Without a cache, only the next one counts, because the
-            pool notices the others
+    owes    the number of replies that nobody has read. Without a cache, only those to the latest command or
+            pipeline count
     listens  the client has been a subscriber, or has asked for messages. Such clients send commands without
              reading the replies first, and go on reading while they have no channels
     """
@@ -209,7 +209,11 @@ class Channel:
         )
 
     def released(self) -> None:
-        """Notice whether the pool gets this connection back because of an exception."""
+        """Notice whether the pool gets this connection back because of an exception. End a blocking
+        command that nobody waits for, because it would take an element."""
+        is_left = self.owes and self.served.is_waiting and self.pipe.notify is None
+        if is_left and self.user == get_ident() and not self.is_subscriber():
+            self.close()
         self.user = 0
         # Without one, the next commands of a pooled client belong to its transaction (careful.py).
         if self.in_transaction():

@@ -131,6 +131,7 @@ class Rule(_Connection):
     _is_sending  whether a command is being sent, so that the connection must not be opened
     _sent      the kind of what was sent last
     _is_alone  whether that followed no unanswered command, and no other one of the same attempt
+    _may_block  whether that is a single command, or a pipeline with a blocking one
     _unread    the number of replies that have yet to be read. It grows before sending and shrinks after
                reading, so an interrupted command never leaves it too small. It is -inf while the server sends
                messages that nobody has asked for
@@ -157,6 +158,7 @@ class Rule(_Connection):
     _is_sending = False
     _sent = Sent.READS
     _is_alone = True
+    _may_block = False
     _unread: float = 0
     _usual_s = 0.0
     _limits_silence = False
@@ -306,6 +308,7 @@ class Rule(_Connection):
         if self._limits_silence and self._unread >= 0:
             self.limit_silence(0)
         self._name = ""
+        self._may_block = replies == 1 or blocks_s > 0
         self._retry.has_written = sending not in HARMLESS
         self.numbers.blocks_s = blocks_s if sending is Sent.PIPELINE else 0.0
         if self._logs_in:
@@ -514,7 +517,16 @@ class Rule(_Connection):
                 self._stopped = True
             if not (self.is_connected or self.numbers.busy):
                 self._end_without_server()
+        if self._unread > 0 and self._may_have_left_pop():
+            # After True, redis-py would connect at once, and a failure would hide the program's exception.
+            self._start_anew()
         return bool(super().should_reconnect())
+
+    def _may_have_left_pop(self) -> bool:
+        """Whether an unanswered command could still take an element for nobody. redis-py closes the
+        connection only for an exception that comes while it sends or reads."""
+        is_in_use = self.numbers.busy or has_subscriber(self)
+        return self._may_block and self.is_connected and not is_in_use
 
     def _is_left_open(self) -> bool:
         """Whether the previous user has left a transaction open, and nobody goes on with it.

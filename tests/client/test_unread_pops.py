@@ -1,0 +1,115 @@
+"""An exception ends a call after its BLPOP was sent, and before the client waits for the reply. redis-py then
+leaves the connection open."""
+
+import asyncio
+import inspect
+from typing import Any
+
+import pytest
+
+from quoit.client.simulated import SimulatedCluster
+from quoit.client.testing import MemoryStore, quoit_memory
+
+__all__ = ["quoit_memory"]
+
+both = pytest.mark.parametrize("kind", ["client", "async_client"])
+
+
+class Limit(BaseException):
+    pass
+
+
+def _stop(*args: Any, **options: Any) -> None:
+    raise Limit
+
+
+async def _done(result: Any) -> Any:
+    return await result if inspect.isawaitable(result) else result
+
+
+@pytest.fixture(params=["memory", "cluster"])
+def store(request: pytest.FixtureRequest, quoit_memory: MemoryStore) -> Any:
+    return quoit_memory if request.param == "memory" else SimulatedCluster(nodes=1)
+
+
+def _keeps_a_job(store: Any) -> bool:
+    run = getattr(store, "run", lambda seconds: None)
+    with store.client() as other:
+        run(0.1)
+        other.rpush("jobs", "job")
+        run(0.1)
+        return bool(other.lpop("jobs"))
+
+
+@both
+@pytest.mark.parametrize("is_single", [False, True])
+def test_an_interrupted_pop_takes_no_later_job(store: Any, kind: str, is_single: bool) -> None:
+    async def check() -> None:
+        db = getattr(store, kind)(single_connection_client=is_single)
+        await _done(db.set("a", "A"))
+        db.parse_response = _stop
+        with pytest.raises(Limit):
+            await _done(db.blpop("jobs", 0))
+        del db.parse_response
+        is_told = not is_single or "should_reconnect" in inspect.getsource(type(db))
+        assert _keeps_a_job(store) == is_told
+        assert await _done(db.get("a")) == b"A"
+        await _done(getattr(db, "aclose", db.close)())
+
+    asyncio.run(check())
+
+
+@both
+def test_the_pop_of_a_failed_pipeline_takes_no_later_job(store: Any, kind: str) -> None:
+    async def check() -> None:
+        db = getattr(store, kind)()
+        db.set_response_callback("GET", _stop)
+        with pytest.raises(Limit):
+            await _done(db.pipeline(transaction=False).get("a").blpop("jobs", 0).execute())
+        assert _keeps_a_job(store)
+        await _done(db.connection_pool.disconnect())
+
+    asyncio.run(check())
+
+
+@both
+def test_the_next_command_does_not_get_the_reply_to_the_pop(store: Any, kind: str) -> None:
+    """These are the steps of a pipeline whose first reply cannot be converted. The newest redis-py would
+    close the connection by itself."""
+
+    async def check() -> None:
+        db = getattr(store, kind)(single_connection_client=True)
+        await _done(db.set("a", "A"))
+        connection, db.connection = db.connection, None
+        commands = connection.pack_commands([("GET", "a"), ("BLPOP", "jobs", 2)])
+        await _done(connection.send_packed_command(commands))
+        await _done(connection.read_response())
+        await _done(db.connection_pool.release(connection))
+        assert await _done(db.get("a")) == b"A"
+        await _done(getattr(db, "aclose", db.close)())
+
+    asyncio.run(check())
+
+
+def test_an_interrupted_pop_after_watch_goes_on(store: Any) -> None:
+    with store.client() as db, db.pipeline() as tx:
+        tx.watch("a")
+        tx.parse_response = _stop
+        with pytest.raises(Limit):
+            tx.blpop("jobs", 0)
+        assert not _keeps_a_job(store)
+
+
+def test_a_pop_that_somebody_awaits_survives_the_release(quoit_memory: MemoryStore) -> None:
+    async def check() -> None:
+        async with quoit_memory.async_client() as db, quoit_memory.async_client() as other:
+            single = await db.client()
+            pop = asyncio.ensure_future(single.blpop("jobs", 0))
+            while not (await other.info("clients"))["blocked_clients"]:
+                await asyncio.sleep(0)
+            await db.connection_pool.release(single.connection)
+            await other.rpush("jobs", "job")
+            assert list(await pop) == [b"jobs", b"job"]
+            single.connection = None
+
+    asyncio.run(check())
