@@ -16,7 +16,7 @@ pytestmark = [pytest.mark.real, pytest.mark.long]
 
 
 def test_what_a_preview_says_happens_at_any_node(tmp_path, monkeypatch):
-    with Cluster(tmp_path).started(4, shards=2) as cluster:
+    with Cluster(tmp_path).started(4, shards=4) as cluster:
         with client_at(port_of(cluster.nodes[0])) as db:
             db.execute_command("ACL SETUSER reader on >pw +quoit|read")
             db.execute_command("ACL SETUSER default resetpass >root")
@@ -50,6 +50,8 @@ def test_what_a_preview_says_happens_at_any_node(tmp_path, monkeypatch):
                 )
             )
 
+        # A move that began before `rebalance` was switched off can still change the shard's members.
+        until(lambda: not first.get("/v1/status")["job"])
         (spare,) = until(
             lambda: len(shard()["replicas"]) == 3 and {*browsers} - {*shard()["replicas"]}
         )
