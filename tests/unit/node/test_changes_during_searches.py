@@ -3,6 +3,7 @@
 import pytest
 
 from quoit.data.scripts import interpreter
+from quoit.node.frames import Frame, encode_frame
 from quoit.shard.borrowed import Borrowed
 from tests.unit.node.harness import Client, Cluster
 from tests.unit.node.held_letters import HeldReads, another_leaders_shard, key_in
@@ -73,13 +74,13 @@ def test_a_search_can_follow_a_cycle_that_has_never_existed_until_its_time_is_ov
     assert len(calls) > 100
 
 
-def _after_listing(cluster):
+def _after_listing(cluster, life_ms="100"):
     """The beginning of a script that locks a database of shard 0, and then searches for further keys.
-    It goes on in database 0, which is not locked. The key `cached` expires after 100 ms."""
+    It goes on in database 0, which is not locked. The key `cached` expires after `life_ms`."""
     db = cluster.nodes[1].commands.router.home.index(0, 1)
     client = Client(cluster, 1)
     client.session.db = db
-    client.ask("SET", "cached", "1", "PX", "100")
+    client.ask("SET", "cached", "1", "PX", life_ms)
     return f"""redis.call('SELECT', {db}) redis.call('KEYS', 'other:*')
         local cached = redis.call('GET', 'cached') redis.call('SELECT', 0) """
 
@@ -154,3 +155,33 @@ def test_a_run_that_has_lost_its_lock_can_mix_up_pages_but_changes_nothing(range
     assert ranges == [jobs[1:]]
     assert client.replies[1] == b"$-1\r\n"
     assert other.ask("LRANGE", new, "0", "-1").split()[2::2] == jobs
+
+
+def test_a_late_reply_about_an_unlocked_key_does_not_shorten_the_lives_of_its_neighbours():
+    """Such a reply looks as if its shard's clock were behind."""
+    cluster = Cluster(shards=3)
+    named, unused = _two_far_keys(cluster)
+    client = Client(cluster, cluster.leader())
+    client.ask("SET", named, "1", "PX", "3000")
+    script = _after_listing(cluster, "60000")
+    script += (
+        f"if not cached then redis.call('GET', '{unused}') end return redis.call('INCR', KEYS[2])"
+    )
+    expires = client.ask("PEXPIRETIME", named)
+    late = []
+
+    def hold_replies(source, target, frame):
+        if frame.replies:
+            late.append((source, target, encode_frame(Frame(replies=frame.replies))))
+            frame.replies = []
+        return frame
+
+    cluster.edit = hold_replies
+    ticket = client.send("EVAL", script, "2", key_in(cluster, 0), named)
+    cluster.pass_ms(1600)
+    assert ticket not in client.replies
+    cluster.edit = None
+    cluster.frames += late
+    cluster.run()
+    assert client.replies[ticket] == b":2\r\n"
+    assert client.ask("PEXPIRETIME", named) == expires
