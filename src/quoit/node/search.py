@@ -17,7 +17,7 @@ from functools import partial
 from quoit.base import limits
 from quoit.base.seams import Clock
 from quoit.data.errors import TOO_MUCH_LENT, KeyElsewhere
-from quoit.data.keys import GENERATION_BYTES, MAIN, generation_prefix
+from quoit.data.keys import GENERATION_BYTES, MAIN, generation_prefix, physical_key
 from quoit.data.record import generation_of, with_generation
 from quoit.node.moment import Moments
 from quoit.node.router import Router
@@ -47,6 +47,7 @@ class Search:
     keys      what the commands use
     patterns  (database, pattern) if they use all keys that match. They can only be read when the whole
               database is locked, so the search ends there
+    lacked    keys to read even if the commands no longer use them
     bytes     shard -> size of what it has shown
     names     shard -> size of the names that it was asked for
     most      (shard, database) -> how many keys a round reads there, if one of its keys is lost or too large
@@ -55,7 +56,7 @@ class Search:
     """
 
     __slots__ = (
-        "borrowed", "bytes", "clock", "ended", "failed", "found", "is_led", "item", "keys", "later",
+        "borrowed", "bytes", "clock", "ended", "failed", "found", "is_led", "item", "keys", "lacked", "later",
         "moments", "most", "names", "owners", "patterns", "reader", "router", "until_us",
     )  # fmt: skip
 
@@ -85,6 +86,7 @@ class Search:
         self.failed = failed
         self.reader = reader
         self.keys: list[Key] = []
+        self.lacked: list[Key] = []
         self.patterns: list[tuple[int, bytes | None]] = []
         self.bytes: dict[int, int] = {}
         self.names: dict[int, int] = {}
@@ -95,6 +97,11 @@ class Search:
             if physical[:1] == MAIN and (generation := generation_of(raw))
         }
         self.ended = False
+
+    def include(self, keys: list[Key], patterns: list[tuple[int, bytes | None]]) -> None:
+        """Read these keys and report these patterns, which a run has lacked, even if the commands take
+        another branch now. Otherwise runs and searches could take turns without any progress."""
+        self.lacked, self.patterns = keys, patterns
 
     def go_on(self) -> None:
         """Run the commands, and read what was missing. Wait if scripts have already kept the node from
@@ -109,7 +116,10 @@ class Search:
         try:
             missing = borrowed.search(self.item, clock.wall_ms(), clock.now_us() // 1000)
         except KeyElsewhere as elsewhere:
-            self.keys, self.patterns = elsewhere.keys, elsewhere.patterns
+            self.keys, self.patterns = elsewhere.keys, self.patterns + elsewhere.patterns
+        if not (missing or self.patterns):
+            missing = [key for key in self.lacked if physical_key(*key) not in borrowed.lent]
+            self.lacked = []
         if not missing:
             self.keys += borrowed.used
             self.ended = True

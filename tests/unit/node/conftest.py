@@ -45,6 +45,7 @@ ON_ONE_PROTOCOL = {
     "test_old_segments.py",
     "test_order.py",
     "test_parking.py",
+    "test_random_branches.py",
     "test_repetitions.py",
     "test_scripts.py",
     "test_several_shards.py",
