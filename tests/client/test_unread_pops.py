@@ -3,9 +3,11 @@ leaves the connection open."""
 
 import asyncio
 import inspect
+from functools import partial
 from typing import Any
 
 import pytest
+import redis
 
 from quoit.client.simulated import SimulatedCluster
 from quoit.client.testing import MemoryStore, quoit_memory
@@ -111,5 +113,95 @@ def test_a_pop_that_somebody_awaits_survives_the_release(quoit_memory: MemorySto
             await other.rpush("jobs", "job")
             assert list(await pop) == [b"jobs", b"job"]
             single.connection = None
+
+    asyncio.run(check())
+
+
+@both
+@pytest.mark.parametrize("closes", [False, True])
+def test_an_interrupted_pop_lets_no_transaction_run_without_its_watch(
+    store: Any, kind: str, closes: bool
+) -> None:
+    async def check() -> None:
+        db = getattr(store, kind)(single_connection_client=True)
+        await _done(db.execute_command("WATCH", "a"))
+        db.parse_response = _stop
+        with pytest.raises(Limit):
+            await _done(db.blpop("jobs", 0))
+        del db.parse_response
+        with store.client() as other:
+            other.set("a", "newer")
+        if closes:
+            await _done(db.connection.disconnect())
+        with pytest.raises(redis.RedisError if closes else redis.WatchError, match="after WATCH"):
+            await _done(db.execute_command("MULTI"))
+        await _done(getattr(db, "aclose", db.close)())
+
+    asyncio.run(check())
+
+
+@both
+def test_the_select_before_an_interrupted_pop_does_not_last(store: Any, kind: str) -> None:
+    async def check() -> None:
+        db = getattr(store, kind)()
+        pipeline = db.pipeline(transaction=False).select(1).blpop("jobs", 0).select(0)
+        pipeline.parse_response = _stop
+        with pytest.raises(Limit):
+            await _done(pipeline.execute())
+        with store.client() as other:
+            other.set("a", "A")
+        assert await _done(db.get("a")) == b"A"
+        await _done(db.connection_pool.disconnect())
+
+    asyncio.run(check())
+
+
+@both
+@pytest.mark.parametrize("is_raw", [False, True])
+def test_a_write_whose_reply_nobody_wants_keeps_its_connection(
+    store: Any, kind: str, is_raw: bool
+) -> None:
+    """Closing would discard what asyncio has not sent yet, and what the node has not begun."""
+
+    async def check() -> None:
+        db = getattr(store, kind)(single_connection_client=True)
+        await _done(db.ping())
+        connection, db.connection = db.connection, None
+        send = partial(connection.send_command, "SET", "a", "A")
+        await _done(send() if is_raw else connection.retry.call_with_retry(send, _stop))
+        await _done(db.connection_pool.release(connection))
+        assert connection.is_connected
+        await _done(db.connection_pool.disconnect())
+
+    asyncio.run(check())
+
+
+@both
+def test_a_raw_pop_survives_a_look_at_its_connection(store: Any, kind: str) -> None:
+    """kombu sends its pops in this way. redis-py calls `should_reconnect` for its debug log."""
+
+    async def check() -> None:
+        db = getattr(store, kind)(single_connection_client=True)
+        await _done(db.ping())
+        await _done(db.connection.send_command("BRPOP", "jobs", 0))
+        assert not db.connection.should_reconnect()
+        assert not _keeps_a_job(store)
+        assert await _done(db.connection.read_response()) == [b"jobs", b"job"]
+        await _done(getattr(db, "aclose", db.close)())
+
+    asyncio.run(check())
+
+
+@both
+def test_a_connection_is_replaced_after_suppressed_replies(store: Any, kind: str) -> None:
+    async def check() -> None:
+        db = getattr(store, kind)(single_connection_client=True)
+        await _done(db.client_setname("loader"))
+        commands = [("CLIENT", "REPLY", "OFF"), ("SET", "a", "A"), ("CLIENT", "REPLY", "ON")]
+        await _done(db.connection.send_packed_command(db.connection.pack_commands(commands)))
+        await _done(db.connection.read_response())
+        assert await _done(db.client_getname()) is None
+        assert await _done(db.get("a")) == b"A"
+        await _done(getattr(db, "aclose", db.close)())
 
     asyncio.run(check())

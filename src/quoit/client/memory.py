@@ -121,8 +121,10 @@ class MemoryConnection(Common, NewsReader, AbstractConnection):
             channel.store.tick(channel.served)
 
     def should_reconnect(self) -> bool:
-        if self._sock is not None:
-            self._sock.released()
+        if (channel := self._sock) is not None:
+            if self._retry.has_raised:
+                self._end_left_pop(channel)
+            channel.released()
         else:
             self._end_without_store()
         return self._should_reconnect

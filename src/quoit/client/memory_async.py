@@ -100,6 +100,8 @@ class AsyncMemoryConnection(Common, AsyncConnectionBase, AsyncAbstractConnection
 
     def should_reconnect(self) -> bool:
         if self._writer is not None:
+            if self._retry.has_raised:
+                self._end_left_pop(self._channel)
             self._channel.released()
         else:
             self._end_without_store()

@@ -56,6 +56,7 @@ class Channel:
     ready   redis-py has sent its first commands, such as SELECT. An exception can prevent that
     reason  why the store closed the connection, if it said so
     left    an exception of the program has ended a transaction in its middle
+    lost_watch  `end_left_pop` has ended a transaction, and the program has not learned that
     outer   the exception that the program was handling when the transaction began (its id)
     first_db  the database in which the latest command, pipeline or transaction began
     is_cut  whether the store has closed the connection, or raised an exception, while it ran that
@@ -74,7 +75,7 @@ class Channel:
         self.transport = self
         self.ready = False
         self.reason = ""
-        self.left = False
+        self.left = self.lost_watch = False
         self.outer = 0
         self.first_db = 0
         self.is_cut = False
@@ -160,10 +161,10 @@ class Channel:
         for that. A transaction would not survive it, so raises WatchError if there is no other way."""
         if self.is_subscriber() or has_subscriber(connection):
             return False
-        if not self.in_transaction():
+        if not (self.in_transaction() or self.lost_watch):
             return True
-        if self.served.is_waiting:
-            self.owes = 0
+        if self.served.is_waiting or self.lost_watch:
+            self.owes, self.lost_watch = 0, False
             self.close()
             raise redis.WatchError("a blocking command was interrupted after WATCH; begin again")
         self.pipe.replies.clear()
@@ -208,12 +209,15 @@ class Channel:
             or (self.left and self.in_transaction())
         )
 
-    def released(self) -> None:
-        """Notice whether the pool gets this connection back because of an exception. End a blocking
-        command that nobody waits for, because it would take an element."""
+    def end_left_pop(self) -> None:
+        """End a blocking command that nobody waits for, because it would take an element."""
         is_left = self.owes and self.served.is_waiting and self.pipe.notify is None
         if is_left and self.user == get_ident() and not self.is_subscriber():
+            self.lost_watch |= self.in_transaction()
             self.close()
+
+    def released(self) -> None:
+        """Notice whether the pool gets this connection back because of an exception."""
         self.user = 0
         # Without one, the next commands of a pooled client belong to its transaction (careful.py).
         if self.in_transaction():
@@ -322,10 +326,17 @@ class Common:
             self.db = channel.lasting_db()
             self._was_bound = channel.in_transaction() and not channel.pipe.closed
             self._choice = (channel.served.session.db, channel.outer) if self._was_bound else None
+            self._was_bound |= channel.lost_watch
+
+    def _end_left_pop(self, channel: Channel) -> None:
+        """Call this only after an exception. Otherwise a library may read the reply later, as in rule.py."""
+        channel.end_left_pop()
+        self._retry.has_raised = False
 
     def _end_without_store(self) -> None:
         """The pool gets the connection back closed. As in rule.py, the SELECT of its transaction lasts unless
         an exception is the reason."""
+        self._retry.has_raised = False
         if self._choice is not None and not is_raising(self._choice[1]):
             self.db = self._choice[0]
         self.forget_choice()

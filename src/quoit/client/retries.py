@@ -168,7 +168,12 @@ class AsyncRetry(AsyncRetryBase):
 
 
 class SingleAttempt(RetryBase):
-    """The policy of a store in memory, which repeats nothing."""
+    """The policy of a store in memory, which repeats nothing.
+
+    has_raised  whether an exception has ended a call. The connection resets this
+    """
+
+    has_raised = False
 
     def call_with_retry(
         self,
@@ -185,10 +190,15 @@ class SingleAttempt(RetryBase):
         except BROKEN as error:
             fail(*((error, 1) if with_failure_count else (error,)))
             raise
+        except BaseException:
+            self.has_raised = True
+            raise
 
 
 class AsyncSingleAttempt(AsyncRetryBase):
     """Like SingleAttempt, for asyncio."""
+
+    has_raised = False
 
     async def call_with_retry(
         self,
@@ -203,6 +213,9 @@ class AsyncSingleAttempt(AsyncRetryBase):
             raise
         except BROKEN as error:
             await fail(*((error, 1) if with_failure_count else (error,)))
+            raise
+        except BaseException:
+            self.has_raised = True
             raise
 
 

@@ -131,7 +131,8 @@ class Rule(_Connection):
     _is_sending  whether a command is being sent, so that the connection must not be opened
     _sent      the kind of what was sent last
     _is_alone  whether that followed no unanswered command, and no other one of the same attempt
-    _may_block  whether that is a single command, or a pipeline with a blocking one
+    _may_block  whether a retry policy has sent that, and it may include a blocking command. Without a
+               policy, a library may read the reply later, or not want it
     _unread    the number of replies that have yet to be read. It grows before sending and shrinks after
                reading, so an interrupted command never leaves it too small. It is -inf while the server sends
                messages that nobody has asked for
@@ -308,7 +309,9 @@ class Rule(_Connection):
         if self._limits_silence and self._unread >= 0:
             self.limit_silence(0)
         self._name = ""
-        self._may_block = replies == 1 or blocks_s > 0
+        # A single command counts as blocking until `_wait_longer` has seen its words.
+        is_single = not isinstance(packed, PackedPipeline)
+        self._may_block = self.numbers.busy and (is_single or blocks_s > 0)
         self._retry.has_written = sending not in HARMLESS
         self.numbers.blocks_s = blocks_s if sending is Sent.PIPELINE else 0.0
         if self._logs_in:
@@ -510,7 +513,7 @@ class Rule(_Connection):
             self._deadline.listens = True
 
     def should_reconnect(self) -> bool:
-        """redis-py asks this when a pool gets the connection back."""
+        """redis-py asks this when a pool gets the connection back, and at any time for its debug log."""
         if self._bound:
             error = sys.exc_info()[1]
             if id(error) != self._outer and not isinstance(error, (redis.RedisError, NoneType)):
@@ -569,6 +572,8 @@ class Rule(_Connection):
         self.numbers.waits = more_s > 0
         if more_s > 0:
             self.limit_silence(more_s)
+        else:
+            self._may_block = False
         return more_s > 0 and self._extend(more_s)
 
     def _wait_as_monitor(self) -> bool:
