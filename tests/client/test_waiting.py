@@ -84,6 +84,22 @@ def test_a_cancelled_pop_ends_although_a_child_process_has_its_socket(node: Fake
     asyncio.run(main())
 
 
+def test_an_unread_pop_ends_although_a_child_process_has_its_socket(node: FakeNode) -> None:
+    async def main() -> None:
+        db: Any = quoit.connect_async(f"redis://{node.address}")
+        await db.set("k", 1)
+        (connection,) = db.connection_pool._available_connections
+        with connection._writer.get_extra_info("socket").dup():
+            node.answers.append(SILENCE)
+            db.parse_response = lambda *args, **options: 1 / 0
+            with pytest.raises(ZeroDivisionError):
+                await db.blpop(["q"], 0)
+            assert await asyncio.to_thread(node.ended.wait, PATIENCE_S)
+        await db.aclose()
+
+    asyncio.run(main())
+
+
 def test_a_subscriber_keeps_its_messages_when_another_connection_fails() -> None:
     cluster = SimulatedCluster()
     db = cluster.client()

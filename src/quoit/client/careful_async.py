@@ -4,6 +4,7 @@ import asyncio
 import contextlib
 import copy
 import math
+import socket
 from typing import Any
 
 import redis
@@ -47,6 +48,18 @@ def _abort(transport: Any) -> bool:
         # A TLS transport of asyncio forgets its connection when it is closed a second time.
         return False
     return has_rest
+
+
+def _hang_up(writer: Any) -> None:
+    """Tell the node at once that nothing more comes, even if a forked child has the socket as well. TLS has
+    no `write_eof`, and `abort` would cancel that of uvloop."""
+    try:
+        if not writer.is_closing():
+            with writer.get_extra_info("socket").dup() as same:
+                same.shutdown(socket.SHUT_WR)
+    except (AttributeError, OSError) as error:
+        # The connection is broken or simulated.
+        raise_own(error)
 
 
 class _Opening:
@@ -130,6 +143,8 @@ class AsyncCareful(Rule, AsyncConnectionBase):
             # Up to redis-py 8.1, the Python parser for RESP3 checks only whether it has a stream.
             parser._stream = None
         elif writer is not None and not self._is_foreign():
+            if self._may_block and self._unread > 0:
+                _hang_up(writer)
             _abort(writer.transport)
         elif writer is not None:
             # If the loop was closed, the socket is closed when nobody refers to it any more.
