@@ -1307,4 +1307,59 @@ DISK_MUTANTS = [
         test="tests/unit/storage/test_nested_deletions.py"
         "::test_a_full_disk_keeps_the_deletions_in_one_memtable_until_it_has_room",
     ),
+    Mutant(
+        id="xMARK1",
+        what="zeros in a value make a spoiled page pass for a torn tail",
+        module="quoit.storage.segment_reader",
+        function="SegmentReader.is_spoiled",
+        old="any(self._bytes(begin + head[1], form.RECORD_HEAD))",
+        new="False",
+        checks="test",
+        test="tests/unit/storage/test_outdated_mark.py"
+        "::test_zeros_in_a_value_do_not_hide_a_spoiled_page",
+    ),
+    Mutant(
+        id="xMARK2",
+        what="a torn record whose last sector has arrived counts as damage",
+        module="quoit.storage.segment_reader",
+        function="SegmentReader.is_spoiled",
+        old="any(self._bytes(begin + head[1], form.RECORD_HEAD))",
+        new="True",
+        checks="test",
+        test="tests/unit/storage/test_outdated_mark.py"
+        "::test_a_sole_voter_starts_whichever_sectors_of_a_write_arrive",
+    ),
+    Mutant(
+        id="xMARK3",
+        what="a sole voter misses that the segments before its only record are gone",
+        module="quoit.storage.salvage",
+        function="_is_needed",
+        old="found.unproven and not found.scans",
+        new="False",
+        checks="test",
+        test="tests/unit/storage/test_outdated_mark.py"
+        "::test_a_sole_voter_notices_a_missing_segment_before_its_only_record",
+    ),
+    Mutant(
+        id="xMARK4",
+        what="a sole voter reports damage after a kill during its first write",
+        module="quoit.storage.salvage",
+        function="_is_needed",
+        old="any(scan.damaged for shard, scan in scans.items() if shard in sole.applied)",
+        new="True",
+        checks="test",
+        test="tests/unit/storage/test_outdated_mark.py"
+        "::test_a_sole_voter_starts_whichever_sectors_of_a_write_arrive",
+    ),
+    Mutant(
+        id="xMARK5",
+        what="four bytes of a value make a spoiled page pass for a torn tail",
+        module="quoit.storage.segment_reader",
+        function="SegmentReader.is_spoiled",
+        old="form.has_head(sectors[1:])",
+        new="form.MAGIC in sectors[1:]",
+        checks="test",
+        test="tests/unit/storage/test_outdated_mark.py"
+        "::test_a_value_that_has_the_magic_by_chance_does_not_hide_a_spoiled_page",
+    ),
 ]

@@ -86,6 +86,7 @@ __all__ = [
     "Item",
     "encode_item",
     "encode_record",
+    "has_head",
     "is_padded",
     "item_size",
     "items",
@@ -185,6 +186,13 @@ def parse_head(segment: int, offset: int, head: bytes) -> tuple[int, int, int, i
     if crc32c(_place.pack(segment, offset) + head[: _record.size]) != head_crc:
         return None
     return kind, length, sequence, payload_crc
+
+
+def has_head(data: bytes) -> bool:
+    """Whether a record for any place seems to begin in `data`. The magic alone counts only at the very end,
+    because one of 4,000 compressed values of 1 MiB contains it by chance."""
+    starts = [MAGIC + bytes([kind, 0, 0, 0]) for kind in (ORDINARY, FIRST)]
+    return any(start in data or MAGIC in data[-len(start) :] for start in starts)
 
 
 def parse_item(segment: int, offset: int, data: bytes, start: int) -> Item | None:

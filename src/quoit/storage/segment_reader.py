@@ -148,10 +148,9 @@ class SegmentReader:
         if head is not None:
             end = min(end, begin + head[1])  # The zeros behind the record are no hole.
         sectors = self._bytes(first, end - first)
-        if form.MAGIC in sectors[1:]:
-            return (
-                False  # An older segment had these blocks, and the file system did not clear them.
-            )
+        if form.has_head(sectors[1:]):
+            # An older segment had these blocks, and the file system did not clear them.
+            return False
         if head is not None and any(self._bytes(begin + head[1], form.RECORD_HEAD)):
             # An interrupted write leaves zeros behind its record. Those within it may be a value's own.
             return True

@@ -1,10 +1,11 @@
 """Damage to records that the mark does not cover, because a crash has taken its newest writes."""
 
+import itertools
 import random
 
 import pytest
 
-from quoit.base.errors import DataLost
+from quoit.base.errors import DataLost, DiskFault
 from quoit.quorum.agreement import EFFECTS, Entry
 from quoit.sim.disk import PAGE_BYTES, SECTOR_BYTES, SimDisk
 from quoit.storage import log_format as form
@@ -35,13 +36,17 @@ def after_power_cut(*acknowledged: Entry) -> SimDisk:
     return disk
 
 
+def spoil(disk: SimDisk, page: int) -> None:
+    disk.open(SEGMENT).pwrite(page * PAGE_BYTES, random.Random(1).randbytes(PAGE_BYTES))
+
+
 @pytest.mark.parametrize("unreadable", [False, True])
 def test_zeros_in_a_value_do_not_hide_a_spoiled_page(unreadable: bool) -> None:
     disk = after_power_cut(SPARSE, *entries(3, 20))
     if unreadable:
         disk.lose(SEGMENT, 1)
     else:
-        disk.open(SEGMENT).pwrite(PAGE_BYTES, random.Random(1).randbytes(PAGE_BYTES))
+        spoil(disk, 1)
     with pytest.raises(DataLost):
         Log.open(disk, SEGMENT_BYTES, Sole(1, {0: (1, 1)}))
     assert restart(disk)[1].shards[0].must_reach >= 19
@@ -73,6 +78,49 @@ def test_a_sole_voter_notices_a_missing_segment_before_its_only_record(has_flush
             Log.open(disk, SEGMENT_BYTES, Sole(1, {0: (1, 1)}))
 
 
+def test_a_value_that_has_the_magic_by_chance_does_not_hide_a_spoiled_page() -> None:
+    value = form.MAGIC + random.Random(2).randbytes(PAGE_BYTES)
+    disk = after_power_cut(Entry(2, 1, EFFECTS, value), *entries(3, 20))
+    spoil(disk, 1)
+    with pytest.raises(DataLost):
+        Log.open(disk, SEGMENT_BYTES, Sole(1, {0: (1, 1)}))
+
+
+@pytest.mark.parametrize("kind", [form.ORDINARY, form.FIRST])
+@pytest.mark.parametrize("before_end", [4, 7, 8, 9, 100])
+def test_an_old_record_in_an_uncleared_block_is_a_torn_tail(kind: int, before_end: int) -> None:
+    disk = new_disk()
+    log, _ = open_log(disk)
+    last = log.prepare([update(0, [SPARSE], hard=(1, 1))])
+    old = form.encode_record(9, 0, kind, 1, b"x" * 200)
+    disk.open(SEGMENT).pwrite(last.offset, last.data[:-before_end] + old)
+    recovery = restart(disk)[1]
+    assert recovery.torn_bytes and not recovery.damaged
+
+
+@pytest.mark.parametrize("is_first", [False, True])
+@pytest.mark.parametrize("value", [b"x" * 2000, (bytes(399) + b"x") * 5], ids=["dense", "sparse"])
+def test_a_sole_voter_starts_whichever_sectors_of_a_write_arrive(
+    value: bytes, is_first: bool
+) -> None:
+    for arrived in itertools.product([False, True], repeat=5):
+        disk = new_disk()
+        log, _ = open_log(disk)
+        acknowledged = [] if is_first else entries(1, 2)
+        if acknowledged:
+            write(log, update(0, acknowledged, hard=(1, 1)))
+        entry = Entry(len(acknowledged) + 1, 1, EFFECTS, value)
+        last = log.prepare([update(0, [entry], hard=(1, 1))])
+        file = disk.open(SEGMENT)
+        whole = file.pread(0, last.offset) + last.data
+        for at in itertools.compress(range(0, len(whole), SECTOR_BYTES), arrived):
+            file.pwrite(at, whole[at : at + SECTOR_BYTES])
+        recovery = Log.open(disk, SEGMENT_BYTES, Sole(1, {0: (0, 0)}))[1]
+        assert not recovery.damaged and not recovery.mended
+        kept = [one for shard in recovery.shards.values() for one in shard.entries]
+        assert kept == acknowledged + [entry] * all(arrived)
+
+
 # The following tests pin limits that storage-and-damage.md states.
 
 
@@ -97,3 +145,49 @@ def test_decay_in_the_last_record_can_look_like_a_torn_tail(whole_pages: bool) -
     recovery = restart(disk)[1]
     assert recovery.torn_bytes and not recovery.damaged
     assert recovery.shards[0].entries == entries(1, 2)
+
+
+def test_a_value_with_a_piece_of_a_log_hides_a_spoiled_page() -> None:
+    value = form.encode_record(9, 0, form.ORDINARY, 1, b"x" * PAGE_BYTES)
+    disk = after_power_cut(Entry(2, 1, EFFECTS, value), *entries(3, 20))
+    spoil(disk, 1)
+    recovery = restart(disk)[1]
+    assert not recovery.damaged and recovery.shards[0].entries == entries(1, 2)
+
+
+@pytest.mark.parametrize("whole_pages", [False, True])
+def test_a_spoiled_page_of_an_unacknowledged_write_is_damage_unless_pages_are_whole(
+    whole_pages: bool,
+) -> None:
+    disk = new_disk()
+    if whole_pages:
+        disk.open(form.WHOLE_PAGES, create=True)
+    log, _ = Log.open(disk, 4 * SEGMENT_BYTES)
+    write(log, update(0, entries(1, 2), hard=(1, 1)))
+    last = log.prepare([update(0, [SPARSE])])
+    disk.open(SEGMENT).pwrite(last.offset, last.data)
+    spoil(disk, (last.offset + len(last.data) - 1) // PAGE_BYTES)
+    recovery = restart(disk)[1]
+    assert recovery.damaged != whole_pages
+    assert recovery.shards[0].entries == entries(1, 2)
+
+
+def test_damage_is_reported_again_if_the_log_went_on_behind_an_unsynced_start() -> None:
+    def fail(operation: str, name: str) -> None:
+        if (operation, name) == ("sync", form.segment_name(2)):
+            raise DiskFault("the sync has failed")
+
+    disk = after_power_cut()
+    disk.on_step = fail
+    with pytest.raises(DiskFault):
+        restart(disk)
+    assert not restart(disk)[1].damaged
+    # Only this record says that segment 2 does not count.
+    disk.flip_at(form.segment_name(3), 0)
+    log, recovery = restart(disk)
+    assert recovery.damaged
+    write(log, update(0, entries(2, 9), healed=True))
+    assert not restart(disk)[1].shards[0].damaged
+    disk.crash()
+    found = restart(disk)[1].shards[0]
+    assert found.damaged and found.must_reach >= 8
