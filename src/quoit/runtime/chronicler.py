@@ -40,7 +40,7 @@ _RECENT_US = 250_000
 _LOOKS, _LOOK_S = 20, 0.02
 """How often `unheard` looks for the peers' answers, and how long it waits each time."""
 _OVERDUE_S = 5.0
-"""A peer whose regular figures are so late probably gets no messages from this node."""
+"""A peer whose regular figures and echoes are so late probably gets no messages from this node."""
 _IDLE_S = 10.0
 _WATCHED_S = 10.0
 """For so long after a request, somebody counts as watching."""
@@ -140,7 +140,8 @@ class Chronicler:
 
     async def unheard(self) -> dict[int, list[int]]:
         """Node -> the nodes that it does not hear. If a peer answers too late, its last report counts.
-        If that is overdue, the peer also counts as not hearing this node, which it cannot report unasked."""
+        If that and its echo are overdue, the peer also counts as not hearing this node, which it cannot
+        report unasked."""
         member = self._member
         since_us = member.clock.now_us() - _RECENT_US
         for look in range(_LOOKS):
@@ -151,11 +152,12 @@ class Chronicler:
                 member.exchange.ask()
                 self._kick()
             await asyncio.sleep(_LOOK_S)
-        oldest_us = since_us - (self._idle_s + _OVERDUE_S) * 1e6
-        return {
-            node: one.figures.deaf + ([member.links.own] if one.at_us < oldest_us else [])
-            for node, one in member.exchange.heard.items()
-        }
+        oldest_us = since_us - int((self._idle_s + _OVERDUE_S) * 1e6)
+        found = {}
+        for node, one in member.exchange.heard.items():
+            hears = one.at_us >= oldest_us or member.liveness.has_echoed(node, oldest_us)
+            found[node] = one.figures.deaf + ([] if hears else [member.links.own])
+        return found
 
     async def news(self) -> None:
         """Wait until there is a new frame, or the node stops."""

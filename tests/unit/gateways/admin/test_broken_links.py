@@ -90,3 +90,46 @@ def test_a_broken_link_is_missed_if_the_node_that_knows_of_it_cannot_be_asked():
     cluster.cut |= {(one, deaf), (asked, deaf)}
     cluster.pass_s(3)
     assert [check(cluster, leader, at=node)[0] for node in (asked, leader)] == [200, 412]
+
+
+@pytest.mark.parametrize("direction", [1, -1])
+def test_a_busy_link_does_not_keep_an_old_report_alive(direction):
+    cluster = Cluster()
+    leader, (asked, other) = cluster.leader(), cluster.followers()
+    cluster.cut.add((leader, other))
+    cluster.pass_s(3)
+    assert check(cluster, asked, at=asked)[0] == 412
+    cluster.cut.clear()
+    sender, receiver = (asked, other)[::direction]
+    cluster.nodes[sender].on_busy(receiver, True)
+    cluster.pass_s(16)
+    assert [check(cluster, node, at=asked)[0] for node in cluster.nodes] == [200] * 3
+
+
+def test_an_older_node_with_a_busy_link_is_not_taken_for_a_stalled_one(monkeypatch):
+    """Builds up to 286bd47a send no figures over a busy link."""
+    cluster = Cluster()
+    leader, (asked, other) = cluster.leader(), cluster.followers()
+    assert check(cluster, leader, at=asked)[0] == 200
+    monkeypatch.setattr(cluster.members[other].exchange, "received", lambda *_: None)
+    cluster.pass_s(10)
+    cluster.members[asked].exchange.ask()
+    cluster.pass_s(6)
+    assert check(cluster, leader, kick=lambda: None, at=asked)[0] == 200
+    cluster.cut.add((asked, other))
+    cluster.nodes[asked].on_busy(other, True)
+    cluster.pass_s(10)
+    assert check(cluster, leader, at=asked)[0] == 412
+
+
+def test_the_last_report_of_an_older_node_counts_while_its_link_is_busy(monkeypatch):
+    """run-a-cluster.md states this limit."""
+    cluster = Cluster()
+    leader, (one, other) = cluster.leader(), cluster.followers()
+    cluster.disconnect(one, other)
+    cluster.pass_s(1)
+    assert check(cluster, leader)[0] == 412
+    monkeypatch.setattr(cluster.members[other].exchange, "received", lambda *_: None)
+    cluster.connect(one, other)
+    cluster.pass_s(16)
+    assert [check(cluster, leader, at=node)[0] for node in (leader, other)] == [412, 200]
