@@ -153,10 +153,12 @@ class Chronicler:
                 self._kick()
             await asyncio.sleep(_LOOK_S)
         oldest_us = since_us - int((self._idle_s + _OVERDUE_S) * 1e6)
-        found = {}
-        for node, one in member.exchange.heard.items():
-            hears = one.at_us >= oldest_us or member.liveness.has_echoed(node, oldest_us)
-            found[node] = one.figures.deaf + ([] if hears else [member.links.own])
+        heard = member.exchange.heard
+        found = {node: one.figures.deaf for node, one in heard.items()}
+        for peer, connected_us in member.links.connected.items():
+            last_us = heard[peer].at_us if peer in heard else connected_us
+            if last_us < oldest_us and not member.liveness.has_echoed(peer, oldest_us):
+                found[peer] = [*found.get(peer, ()), member.links.own]
         return found
 
     async def news(self) -> None:

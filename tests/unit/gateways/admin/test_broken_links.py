@@ -133,3 +133,15 @@ def test_the_last_report_of_an_older_node_counts_while_its_link_is_busy(monkeypa
     cluster.connect(one, other)
     cluster.pass_s(16)
     assert [check(cluster, leader, at=node)[0] for node in (leader, other)] == [412, 200]
+
+
+def test_a_node_notices_a_stall_that_begins_before_the_first_report():
+    cluster = Cluster()
+    leader, (asked, other) = cluster.leader(), cluster.followers()
+    cluster.pass_s(16)
+    cluster.disconnect(asked, other)
+    cluster.connect(asked, other)
+    cluster.cut.add((asked, other))
+    assert check(cluster, leader, at=asked)[0] == 200  # The first answer may be on its way.
+    cluster.pass_s(16)
+    assert [check(cluster, node, at=asked)[0] for node in (leader, other)] == [412, 200]
