@@ -4,10 +4,11 @@ from itertools import combinations
 
 import pytest
 
-from quoit.gateways.admin.health import divided
+from quoit.gateways.admin.health import divided, readiness
+from quoit.node.services.announcements import Announcements
 from quoit.runtime.chronicler import Chronicler
 from tests.unit.gateways.admin.test_admin import ask
-from tests.unit.node.harness import Cluster
+from tests.unit.node.harness import Client, Cluster
 
 
 def check(cluster, stopping, kick=None, at=0):
@@ -145,3 +146,21 @@ def test_a_node_notices_a_stall_that_begins_before_the_first_report():
     assert check(cluster, leader, at=asked)[0] == 200  # The first answer may be on its way.
     cluster.pass_s(16)
     assert [check(cluster, node, at=asked)[0] for node in (leader, other)] == [412, 200]
+
+
+def test_a_node_without_a_replica_is_not_ready_while_announcements_are_late():
+    """run-a-cluster.md states this limit."""
+    cluster = Cluster(4)
+    leader = cluster.leader()
+    (outside,) = cluster.nodes.keys() - cluster.members[leader].status().shards[0].replicas
+
+    def hold_back(source, target, frame):
+        frame.services = [one for one in frame.services if one[0] != Announcements.number]
+        return frame
+
+    assert all(readiness(cluster.members[outside].status(), False).values())
+    cluster.edit = hold_back
+    cluster.pass_ms(1200)
+    assert not readiness(cluster.members[outside].status(), False)["every-shard-has-a-leader"]
+    assert [check(cluster, leader, at=node)[0] for node in (outside, leader)] == [412, 200]
+    assert Client(cluster, outside).ask("SET", "a", "1") == b"+OK\r\n"
