@@ -43,3 +43,23 @@ def test_a_busy_link_carries_figures_but_only_every_five_seconds():
         cluster.pass_s(1)
         seen.add(exchange.heard[2].figures.uptime_us)
     assert len(seen) == 3
+
+
+def test_a_visitor_distorts_the_curves_of_a_far_node(monkeypatch):
+    """run-a-cluster.md states this limit."""
+    monkeypatch.setattr(chronicler, "_ANSWERS_S", 0)
+    cluster, writes = Cluster(), 0
+    cluster.members[2].meter.follow(lambda: Traffic(writes=writes))
+    asked = chronicler.Chronicler(cluster.members[1], lambda: None)
+
+    async def main():
+        nonlocal writes
+        for second in range(-5, 40):
+            await asked._beat()
+            if second == 25:
+                asked.frame()
+            writes += 1000 * (second == 18)
+            cluster.pass_s(1)
+
+    asyncio.run(main())
+    assert 0 < sum((one.writes or 0) * one.span for one in asked.chronicle._samples) < 600
