@@ -27,8 +27,6 @@ __all__ = ["Answer", "Exchange", "Figures", "Heard", "LeaderFigures", "ReplicaFi
 
 _FRESH_US = 200_000
 """All who ask within this time get the same figures."""
-_BUSY_US = 5_000_000
-"""The least time between two answers that have to wait for a busy link."""
 
 
 class LeaderFigures(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -120,9 +118,7 @@ class Heard(msgspec.Struct):
 
 
 class Exchange(Service):
-    """heard     node -> what it has said last; this node is included
-    _next_us  peer -> from when it gets another answer although its link is busy
-    """
+    """heard  node -> what it has said last; this node is included"""
 
     number = 35
 
@@ -152,7 +148,6 @@ class Exchange(Service):
         self._started_us = clock.now_us()
         self._own: Figures | None = None
         self.heard: dict[int, Heard] = {}
-        self._next_us: dict[int, int] = {}
 
     def ask(self) -> None:
         """Renew this node's figures, and ask all peers for theirs in the next turn."""
@@ -165,14 +160,11 @@ class Exchange(Service):
         }
         self._take(links.own, Heard(self._figures(now_us), now_us, 0, 0))
         for peer in links.connected:
-            if not self._liveness.is_away(peer):
+            if peer not in links.busy and not self._liveness.is_away(peer):
                 links.send(peer, self.number, Question(now_us))
-                # Builds up to 286bd47a send no figures over a busy link, which would look like a stalled one.
-                self._liveness.ask_for_echo(peer)
 
     def connection(self, peer: int, connected: bool, now_us: int) -> None:
         """A peer that comes back may run an older release now, which would never replace its figures."""
-        self._next_us.pop(peer, None)
         if connected:
             self.heard.pop(peer, None)
 
@@ -183,9 +175,7 @@ class Exchange(Service):
             trip_us = max(0, now_us - message.sent_us)
             clock_ms = message.wall_ms - wall_ms + trip_us // 2000
             self._take(peer, Heard(message.figures, now_us, trip_us, clock_ms))
-        elif peer not in self._links.busy or now_us >= self._next_us.get(peer, now_us):
-            if peer in self._links.busy:
-                self._next_us[peer] = now_us + _BUSY_US
+        elif peer not in self._links.busy:
             answer = Answer(message.sent_us, wall_ms, self._figures(now_us))
             self._links.send(peer, self.number, answer)
 

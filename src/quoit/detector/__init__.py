@@ -16,7 +16,6 @@ Inputs of a `Detector`:
   tick(now)            Call it every `tick_us`, preferably after processing the frames that had arrived.
   add_peer, remove_peer  Call them when nodes join and leave.
   set_near(peers, now) Call it when other peers share a shard with this node. They are watched more closely.
-  ask_for_echo(peer)   Call it to find out whether a peer hears this node. It causes no suspicion.
   messages(), events() Call them at the end of each turn. Messages are small and may be lost. Send them as
                        urgent frames, so that bulk data do not delay them.
 

@@ -17,8 +17,6 @@ from quoit.detector.settings import DetectorSettings
 __all__ = ["Detector"]
 
 _PROBE_START_MAX = 1 << 48
-_ECHO = 1
-"""The number of all pings of `ask_for_echo`. Those of the other probes are greater."""
 _SILENT = (PeerState.SUSPECT, PeerState.UNREACHABLE)
 
 
@@ -152,10 +150,6 @@ class Detector:
         """A sync of this node's log took `latency_us`, or has already taken that long."""
         self.health.synced(latency_us)
 
-    def ask_for_echo(self, peer: NodeId) -> None:
-        """Ping a peer to find out whether it hears this node. Its answer sets `Peer.echoed_us`."""
-        self._messages.append((peer, Ping(_ECHO, self.incarnation, self.health.score)))
-
     def step(self, sender: NodeId, message: DetectorMessage, now_us: int) -> None:
         """Process a message from the detector of `sender`. Ignores nodes that are not watched."""
         self.heard(sender, now_us)
@@ -171,8 +165,6 @@ class Detector:
             self._relay(sender, message, now_us)
         elif message.target == sender:
             self._see_incarnation(peer, message.target_incarnation, now_us)
-            if message.probe == _ECHO:
-                peer.echoed_us = now_us
             if message.probe == peer.ping and now_us - peer.pinged_us <= self.settings.probe_us:
                 self.health.answered()
             relay = self._relays.take(message.probe, sender)

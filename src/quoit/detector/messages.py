@@ -13,7 +13,7 @@ class Ping(msgspec.Struct, frozen=True, array_like=True, tag=120):
     """A request for an immediate answer."""
 
     probe: int
-    """Unique and increasing during a run of the sender, except for echoes. The answer contains it."""
+    """Unique and increasing during a run of the sender. The answer contains it."""
     incarnation: int
     """Identifies the run of the sender. Increases with each start of its process."""
     health: int

@@ -54,7 +54,6 @@ class Peer:
     unreachable_us  when it became unreachable; this node's own pauses and isolation postpone it
     vouched_us      when the last probe was sent that reached it through a helper; 0 if none did so far
     ping, pinged_us  number and time of the last ping
-    echoed_us       when it last answered `Detector.ask_for_echo`; None if it never did
     until_us        end of the current round of probes
     failed          number of consecutive rounds without an answer
     probes          (probe, time) of the latest rounds
@@ -62,8 +61,8 @@ class Peer:
     """
 
     __slots__ = (
-        "asked", "buried", "echoed_us", "failed", "health", "id", "incarnation", "ping", "pinged_us",
-        "probes", "returned", "state", "unreachable_us", "until_us", "vouched_us", "window",
+        "asked", "buried", "failed", "health", "id", "incarnation", "ping", "pinged_us", "probes", "returned",
+        "state", "unreachable_us", "until_us", "vouched_us", "window",
     )  # fmt: skip
 
     def __init__(self, peer: NodeId, window: ArrivalWindow) -> None:
@@ -77,7 +76,6 @@ class Peer:
         self.unreachable_us = 0
         self.ping = 0
         self.pinged_us = 0
-        self.echoed_us: int | None = None
         self.clear_suspicion()
 
     def clear_suspicion(self) -> None:

@@ -40,7 +40,7 @@ _RECENT_US = 250_000
 _LOOKS, _LOOK_S = 20, 0.02
 """How often `unheard` looks for the peers' answers, and how long it waits each time."""
 _OVERDUE_S = 5.0
-"""A peer whose regular figures and echoes are so late probably gets no messages from this node."""
+"""If a peer's regular figures are so late, its last ones no longer count."""
 _IDLE_S = 10.0
 _WATCHED_S = 10.0
 """For so long after a request, somebody counts as watching."""
@@ -139,9 +139,8 @@ class Chronicler:
         return self._frame
 
     async def unheard(self) -> dict[int, list[int]]:
-        """Node -> the nodes that it does not hear. If a peer answers too late, its last report counts.
-        If that and its echo are overdue, the peer also counts as not hearing this node, which it cannot
-        report unasked."""
+        """Node -> the nodes that it does not hear. If a peer answers too late, its last report counts
+        until the next one is overdue. Missing reports prove nothing, because busy links carry none."""
         member = self._member
         since_us = member.clock.now_us() - _RECENT_US
         for look in range(_LOOKS):
@@ -152,14 +151,12 @@ class Chronicler:
                 member.exchange.ask()
                 self._kick()
             await asyncio.sleep(_LOOK_S)
-        oldest_us = since_us - int((self._idle_s + _OVERDUE_S) * 1e6)
-        heard = member.exchange.heard
-        found = {node: one.figures.deaf for node, one in heard.items()}
-        for peer, connected_us in member.links.connected.items():
-            last_us = heard[peer].at_us if peer in heard else connected_us
-            if last_us < oldest_us and not member.liveness.has_echoed(peer, oldest_us):
-                found[peer] = [*found.get(peer, ()), member.links.own]
-        return found
+        oldest_us = since_us - (self._idle_s + _OVERDUE_S) * 1e6
+        return {
+            node: one.figures.deaf
+            for node, one in member.exchange.heard.items()
+            if one.at_us >= oldest_us
+        }
 
     async def news(self) -> None:
         """Wait until there is a new frame, or the node stops."""

@@ -33,18 +33,6 @@ def test_a_burst_of_writes_counts_once(monkeypatch, visitor, burst_s):
     assert counted == pytest.approx(1000, rel=0.01)
 
 
-def test_a_busy_link_carries_figures_but_only_every_five_seconds():
-    cluster, seen = Cluster(), set()
-    cluster.nodes[1].on_busy(2, True)
-    cluster.nodes[2].on_busy(1, True)
-    exchange = cluster.members[1].exchange
-    for _ in range(12):
-        exchange.ask()
-        cluster.pass_s(1)
-        seen.add(exchange.heard[2].figures.uptime_us)
-    assert len(seen) == 3
-
-
 def test_a_visitor_distorts_the_curves_of_a_far_node(monkeypatch):
     """run-a-cluster.md states this limit."""
     monkeypatch.setattr(chronicler, "_ANSWERS_S", 0)

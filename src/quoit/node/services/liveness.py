@@ -152,11 +152,6 @@ class Liveness(Service):
         self.detector.readmit(peer, self.clock.now_us())
         self._send_and_trace()
 
-    def ask_for_echo(self, peer: int) -> None:
-        """Find out whether `peer` hears this node (`has_echoed`). It answers even on a busy link."""
-        self.detector.ask_for_echo(peer)
-        self._send_and_trace()
-
     # State
 
     def state_of(self, peer: int) -> PeerState:
@@ -172,11 +167,6 @@ class Liveness(Service):
         """Whether `peer` is away, or answers only through other nodes. Its connection may still be open."""
         known = self.detector.peers.get(peer)
         return self.is_away(peer) or (known is not None and known.vouched_us > 0)
-
-    def has_echoed(self, peer: int, since_us: int) -> bool:
-        """Whether `peer` has answered `ask_for_echo` since that time."""
-        known = self.detector.peers.get(peer)
-        return known is not None and known.echoed_us is not None and known.echoed_us >= since_us
 
     def phi_of(self, peer: int) -> float:
         """The current phi of `peer` (detector/phi.py), or 0 if it is not watched."""

@@ -68,20 +68,6 @@ def test_a_full_node_does_not_make_up_for_broken_links():
     assert check(cluster, full)[0] == 200
 
 
-def test_a_node_notices_that_its_own_messages_get_stuck():
-    cluster = Cluster()
-    leader, (asked, other) = cluster.leader(), cluster.followers()
-    assert check(cluster, leader, at=asked)[0] == 200
-    cluster.cut.add((asked, other))
-    cluster.pass_s(3)
-    assert check(cluster, leader, at=asked)[0] == 200  # run-a-cluster.md states this delay.
-    cluster.pass_s(13)
-    assert [check(cluster, node, at=asked)[0] for node in (leader, other)] == [412, 200]
-    cluster.cut.clear()
-    cluster.pass_s(2)
-    assert check(cluster, leader, at=asked)[0] == 200
-
-
 def test_a_broken_link_is_missed_if_the_node_that_knows_of_it_cannot_be_asked():
     """run-a-cluster.md states this limit."""
     cluster = Cluster(4)
@@ -107,47 +93,6 @@ def test_a_busy_link_does_not_keep_an_old_report_alive(direction):
     assert [check(cluster, node, at=asked)[0] for node in cluster.nodes] == [200] * 3
 
 
-def test_an_older_node_with_a_busy_link_is_not_taken_for_a_stalled_one(monkeypatch):
-    """Builds up to 286bd47a send no figures over a busy link."""
-    cluster = Cluster()
-    leader, (asked, other) = cluster.leader(), cluster.followers()
-    assert check(cluster, leader, at=asked)[0] == 200
-    monkeypatch.setattr(cluster.members[other].exchange, "received", lambda *_: None)
-    cluster.pass_s(10)
-    cluster.members[asked].exchange.ask()
-    cluster.pass_s(6)
-    assert check(cluster, leader, kick=lambda: None, at=asked)[0] == 200
-    cluster.cut.add((asked, other))
-    cluster.nodes[asked].on_busy(other, True)
-    cluster.pass_s(10)
-    assert check(cluster, leader, at=asked)[0] == 412
-
-
-def test_the_last_report_of_an_older_node_counts_while_its_link_is_busy(monkeypatch):
-    """run-a-cluster.md states this limit."""
-    cluster = Cluster()
-    leader, (one, other) = cluster.leader(), cluster.followers()
-    cluster.disconnect(one, other)
-    cluster.pass_s(1)
-    assert check(cluster, leader)[0] == 412
-    monkeypatch.setattr(cluster.members[other].exchange, "received", lambda *_: None)
-    cluster.connect(one, other)
-    cluster.pass_s(16)
-    assert [check(cluster, leader, at=node)[0] for node in (leader, other)] == [412, 200]
-
-
-def test_a_node_notices_a_stall_that_begins_before_the_first_report():
-    cluster = Cluster()
-    leader, (asked, other) = cluster.leader(), cluster.followers()
-    cluster.pass_s(16)
-    cluster.disconnect(asked, other)
-    cluster.connect(asked, other)
-    cluster.cut.add((asked, other))
-    assert check(cluster, leader, at=asked)[0] == 200  # The first answer may be on its way.
-    cluster.pass_s(16)
-    assert [check(cluster, node, at=asked)[0] for node in (leader, other)] == [412, 200]
-
-
 def test_a_node_without_a_replica_is_not_ready_while_announcements_are_late():
     """run-a-cluster.md states this limit."""
     cluster = Cluster(4)
@@ -164,3 +109,16 @@ def test_a_node_without_a_replica_is_not_ready_while_announcements_are_late():
     assert not readiness(cluster.members[outside].status(), False)["every-shard-has-a-leader"]
     assert [check(cluster, leader, at=node)[0] for node in (outside, leader)] == [412, 200]
     assert Client(cluster, outside).ask("SET", "a", "1") == b"+OK\r\n"
+
+
+def test_only_other_nodes_notice_that_the_messages_of_one_get_stuck():
+    """run-a-cluster.md states this limit."""
+    cluster = Cluster()
+    leader, (stuck, other) = cluster.leader(), cluster.followers()
+    cluster.cut.add((stuck, other))
+    cluster.pass_s(3)
+    assert [check(cluster, leader, at=node)[0] for node in (stuck, other, leader)] == [
+        200,
+        412,
+        412,
+    ]
