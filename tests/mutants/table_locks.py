@@ -317,4 +317,15 @@ LOCK_MUTANTS = [
         test="tests/unit/node/test_random_branches.py"
         "::test_a_script_gets_what_only_its_runs_need_and_never_its_searches",
     ),
+    Mutant(
+        id="xRUN9",
+        what="a key that has expired in its shard still exists for commands on several shards",
+        module="quoit.shard.borrowed",
+        function="Borrowed._visible",
+        old="if later_ms and",
+        new="if False and",
+        checks="test",
+        test="tests/unit/node/test_expiry_between_shard_times.py"
+        "::test_a_key_that_a_script_has_found_does_not_expire_before_its_next_command",
+    ),
 ]
