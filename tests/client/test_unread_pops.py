@@ -3,6 +3,8 @@ leaves the connection open."""
 
 import asyncio
 import inspect
+import signal
+from contextlib import suppress
 from functools import partial
 from typing import Any
 
@@ -205,3 +207,86 @@ def test_a_connection_is_replaced_after_suppressed_replies(store: Any, kind: str
         await _done(getattr(db, "aclose", db.close)())
 
     asyncio.run(check())
+
+
+async def _interrupt_a_pop_after_watch_and_select(db: Any) -> None:
+    await _done(db.execute_command("WATCH", "a"))
+    await _done(db.select(1))
+    db.parse_response = _stop
+    with pytest.raises(Limit):
+        await _done(db.blpop("jobs", 0))
+    del db.parse_response
+
+
+@both
+def test_the_select_of_a_transaction_ends_with_its_pop(
+    quoit_memory: MemoryStore, kind: str
+) -> None:
+    async def check(other: Any) -> None:
+        db = getattr(quoit_memory, kind)(single_connection_client=True)
+        await _interrupt_a_pop_after_watch_and_select(db)
+        # The store forgets closed connections when it runs a command.
+        other.ping()
+        with pytest.raises(redis.WatchError):
+            await _done(db.ping())
+        other.ping()
+        with suppress(redis.ConnectionError):
+            await _done(db.ping())
+        await _done(db.set("a", "A"))
+        assert other.get("a") == b"A"
+        await _done(getattr(db, "aclose", db.close)())
+
+    with quoit_memory.client() as other:
+        asyncio.run(check(other))
+
+
+def test_asyncio_fails_once_more_after_a_pop_has_ended_its_watch(quoit_memory: MemoryStore) -> None:
+    async def check() -> None:
+        async with quoit_memory.async_client(single_connection_client=True) as db:
+            await _interrupt_a_pop_after_watch_and_select(db)
+            for error in (redis.WatchError, redis.ConnectionError):
+                with pytest.raises(error):
+                    await db.incr("n")
+            assert await db.incr("n") == 1
+
+    asyncio.run(check())
+
+
+@both
+def test_an_earlier_error_reply_does_not_end_a_raw_pop(store: Any, kind: str) -> None:
+    async def check() -> None:
+        db = getattr(store, kind)(single_connection_client=True)
+        await _done(db.set("a", "A"))
+        connection = db.connection
+        policy = connection.retry
+        await _done(connection.send_command("LPOP", "a"))
+        with pytest.raises(redis.ResponseError):
+            await _done(policy.call_with_retry(connection.read_response, _stop))
+        await _done(connection.send_command("BRPOP", "jobs", 0))
+        assert not connection.should_reconnect()
+        assert not _keeps_a_job(store)
+        assert await _done(connection.read_response()) == [b"jobs", b"job"]
+        await _done(getattr(db, "aclose", db.close)())
+
+    asyncio.run(check())
+
+
+@pytest.mark.parametrize("is_single", [False, True])
+def test_a_signal_ends_a_pop_whose_socket_cannot_be_shut_down(is_single: bool) -> None:
+    async def check() -> None:
+        cluster = SimulatedCluster(nodes=1)
+        db: Any = cluster.async_client(single_connection_client=is_single, max_connections=1)
+        db.parse_response = lambda *args, **options: signal.raise_signal(signal.SIGUSR1)
+        with pytest.raises(Limit):
+            await db.blpop("jobs", 0)
+        del db.parse_response
+        is_told = not is_single or "should_reconnect" in inspect.getsource(type(db))
+        assert _keeps_a_job(cluster) == is_told
+        assert await db.ping()
+        await db.aclose()
+
+    previous = signal.signal(signal.SIGUSR1, _stop)
+    try:
+        asyncio.run(check())
+    finally:
+        signal.signal(signal.SIGUSR1, previous)

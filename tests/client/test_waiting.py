@@ -3,15 +3,17 @@
 import asyncio
 import os
 import secrets
+import signal
 import threading
 import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing, suppress
+from contextlib import closing, nullcontext, suppress
 from typing import Any
 
 import pytest
 import redis
+import uvloop
 
 import quoit
 from quoit.client.careful import AsyncCareful
@@ -98,6 +100,32 @@ def test_an_unread_pop_ends_although_a_child_process_has_its_socket(node: FakeNo
         await db.aclose()
 
     asyncio.run(main())
+
+
+@pytest.mark.parametrize("is_ignored", [False, True])
+def test_uvloop_shuts_a_socket_down_only_if_sigpipe_is_ignored(
+    node: FakeNode, is_ignored: bool
+) -> None:
+    """uvloop can write the rest of a long pipeline after `abort`. The test writes in its place."""
+
+    async def main() -> None:
+        db: Any = quoit.connect_async(f"redis://{node.address}")
+        await db.set("k", 1)
+        (connection,) = db.connection_pool._available_connections
+        with connection._writer.get_extra_info("socket").dup() as same:
+            node.answers.append(SILENCE)
+            db.parse_response = lambda *args, **options: 1 / 0
+            with pytest.raises(ZeroDivisionError):
+                await db.blpop(["q"], 0)
+            with pytest.raises(BrokenPipeError) if is_ignored else nullcontext():
+                same.send(b"*")
+        await db.aclose()
+
+    previous = signal.signal(signal.SIGPIPE, signal.SIG_IGN if is_ignored else lambda *args: None)
+    try:
+        uvloop.run(main())
+    finally:
+        signal.signal(signal.SIGPIPE, previous)
 
 
 def test_a_subscriber_keeps_its_messages_when_another_connection_fails() -> None:

@@ -4,6 +4,7 @@ import asyncio
 import contextlib
 import copy
 import math
+import signal
 import socket
 from typing import Any
 
@@ -13,7 +14,7 @@ import redis.asyncio.retry
 from quoit.client.clock import real_s
 from quoit.client.duplex import send_in_parts
 from quoit.client.frozen import Check
-from quoit.client.interrupts import raise_own
+from quoit.client.interrupts import is_own, raise_own
 from quoit.client.kinds import Sent, effective_name, kind_of, name_of, state_words
 from quoit.client.retries import BROKEN, AsyncRetry, attach, unknown
 from quoit.client.rule import CLOSED, Rule, checking_subscriber, has_subscriber
@@ -53,13 +54,18 @@ def _abort(transport: Any) -> bool:
 def _hang_up(writer: Any) -> None:
     """Tell the node at once that nothing more comes, even if a forked child has the socket as well. TLS has
     no `write_eof`, and `abort` would cancel that of uvloop."""
+    is_standard = isinstance(writer.transport, asyncio.BaseTransport)
+    if not is_standard and signal.getsignal(signal.SIGPIPE) != signal.SIG_IGN:
+        # uvloop may still write to the socket, and the signal would end the program.
+        return
     try:
         if not writer.is_closing():
             with writer.get_extra_info("socket").dup() as same:
                 same.shutdown(socket.SHUT_WR)
     except (AttributeError, OSError) as error:
-        # The connection is broken or simulated.
-        raise_own(error)
+        # The connection is broken or simulated. `raise_own` would raise the exception that has left the pop.
+        if is_own(error):
+            raise
 
 
 class _Opening:

@@ -82,6 +82,7 @@ class MemoryConnection(Common, NewsReader, AbstractConnection):
 
     def _send(self, command: Any, replies: int = 1) -> None:
         channel = self._open_channel()
+        self._retry.has_raised = False
         if self._begins and channel.owes:
             # There may be news among the replies that are discarded.
             self.forget_cached()

@@ -59,7 +59,7 @@ class Channel:
     lost_watch  `end_left_pop` has ended a transaction, and the program has not learned that
     outer   the exception that the program was handling when the transaction began (its id)
     first_db  the database in which the latest command, pipeline or transaction began
-    is_cut  whether the store has closed the connection, or raised an exception, while it ran that
+    is_cut  whether the connection was closed, or the store raised an exception, while it ran that
     user    the thread that has sent a command and not put the connection back, or 0
     owes    the number of replies that nobody has read. Without a cache, only those to the latest command or
             pipeline count
@@ -164,7 +164,7 @@ class Channel:
         if not (self.in_transaction() or self.lost_watch):
             return True
         if self.served.is_waiting or self.lost_watch:
-            self.owes, self.lost_watch = 0, False
+            self.owes, self.lost_watch, self.is_cut = 0, False, True
             self.close()
             raise redis.WatchError("a blocking command was interrupted after WATCH; begin again")
         self.pipe.replies.clear()
@@ -214,6 +214,7 @@ class Channel:
         is_left = self.owes and self.served.is_waiting and self.pipe.notify is None
         if is_left and self.user == get_ident() and not self.is_subscriber():
             self.lost_watch |= self.in_transaction()
+            self.is_cut = True
             self.close()
 
     def released(self) -> None:

@@ -170,7 +170,7 @@ class AsyncRetry(AsyncRetryBase):
 class SingleAttempt(RetryBase):
     """The policy of a store in memory, which repeats nothing.
 
-    has_raised  whether an exception has ended a call. The connection resets this
+    has_raised  whether an exception has ended a call. The connection resets this, also when it sends
     """
 
     has_raised = False
