@@ -244,8 +244,8 @@ LOCK_MUTANTS = [
     Mutant(
         id="xRUN2",
         what="a script counts or flushes a database that it has not locked",
-        module="quoit.shard.borrowed",
-        function="_LentView._require_whole",
+        module="quoit.shard.lent_view",
+        function="LentView._require_whole",
         old="not self.is_whole(db)",
         new="False",
         checks="test",
@@ -327,5 +327,27 @@ LOCK_MUTANTS = [
         checks="test",
         test="tests/unit/node/test_expiry_between_shard_times.py"
         "::test_a_key_that_a_script_has_found_does_not_expire_before_its_next_command",
+    ),
+    Mutant(
+        id="xRUN10",
+        what="a contract judges a key's old value by another shard's time",
+        module="quoit.shard.borrowed",
+        function="Borrowed.__init__",
+        old="me.later.get(physical[2:4], me.now_ms)",
+        new="me._view.now_ms",
+        checks="test",
+        test="tests/unit/node/test_keys_at_other_shards_times.py"
+        "::test_a_contract_sees_the_old_value_of_a_key_that_expires_soon",
+    ),
+    Mutant(
+        id="xRUN11",
+        what="COPY judges its target in another database by the source's time",
+        module="quoit.shard.borrowed",
+        function="Borrowed._choose_time",
+        old="if copies_to_db or",
+        new="if",
+        checks="test",
+        test="tests/unit/node/test_keys_at_other_shards_times.py"
+        "::test_a_living_key_in_another_database_is_not_replaced",
     ),
 ]
