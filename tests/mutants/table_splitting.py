@@ -87,6 +87,17 @@ SPLITTING_MUTANTS = [
         scenario="copied-before-given",
     ),
     Mutant(
+        id="xWIDE1",
+        what="a copy deletes another replica's data, because its own replica has forgotten a split",
+        module="quoit.node.services.snapshot_receiving",
+        function="IncomingSnapshots._accept",
+        old="self.shards.holdings.erasable([had], replica.state.epoch, replica.id)",
+        new="replica.ranges",
+        checks="test",
+        test="tests/unit/node/test_forgotten_slots.py"
+        "::test_its_snapshot_spares_the_data_of_a_shard_that_was_split_from_it",
+    ),
+    Mutant(
         id="xG1g",
         what="the new shard takes part before its first record is durable",
         module=_SHARDS,
@@ -141,9 +152,9 @@ SPLITTING_MUTANTS = [
     Mutant(
         id="xG1l",
         what="a node that gives up a replica deletes data that another shard has taken",
-        module=_SHARDS,
-        function="Shards._erase",
-        old="self.holdings.unneeded(one, epoch, place.id)",
+        module="quoit.node.holdings",
+        function="Holdings.erasable",
+        old="self.unneeded(one, epoch, shard)",
         new="[one]",
         checks="APPLY, DIGEST, LIN, DUR, COLL, SER",
         options=_MERGES,

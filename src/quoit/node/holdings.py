@@ -14,7 +14,10 @@ gift, the taker must have received it, and nobody needs the gift any more.
 
 from collections.abc import Mapping
 
+from quoit.data.keys import shard_ranges
 from quoit.placement.shard_map import ShardRange
+from quoit.shard.intents import transactions_range
+from quoit.shard.receipts import receipts_range
 from quoit.shard.replica import Replica
 
 __all__ = ["Holdings"]
@@ -48,6 +51,15 @@ class Holdings:
             ]
             left = [(first, last) for first, last in parts if first <= last]
         return left
+
+    def erasable(self, slots: list[Slots], epoch: int, shard: int) -> list[tuple[bytes, bytes]]:
+        """The engine's ranges with a shard's transactions, its receipts, and its data in the `unneeded` part
+        of these slots."""
+        ranges = [transactions_range(shard), receipts_range(shard)]
+        for one in slots:
+            for low, high in self.unneeded(one, epoch, shard):
+                ranges += shard_ranges(low, high)
+        return ranges
 
     def has_gift(self, replica: Replica) -> bool:
         """Whether the data that the replica has given away are still here."""
