@@ -6,7 +6,7 @@ import msgspec
 import pytest
 
 from quoit.data.commands.dump import seal
-from quoit.data.record import HASH
+from quoit.data.record import HASH, LIST, SET
 from quoit.sim.checkers.replies import Verdict, check_replies
 from quoit.sim.clock import START_MS
 from quoit.sim.commanders import Request, Series
@@ -134,3 +134,35 @@ def test_a_write_with_an_unknown_outcome_may_have_run_before_a_key_expired() -> 
     assert judge([*story, ("GET k", b"$-1\r\n")]).problem == ""
     assert judge([*story, ("GET k", b"$1\r\nw\r\n")]).problem == ""
     assert judge([*story, ("GET k", b"$1\r\nv\r\n")]).problem
+
+
+def _dump_of(type_: int, elements: bytes) -> bytes:
+    return resp.bulk(seal(type_, msgspec.msgpack.encode(elements.split())))
+
+
+@pytest.mark.parametrize("read", ["SMEMBERS", "SUNION", "SINTER", "SDIFF", "DUMP"])
+@pytest.mark.parametrize("members", [b"c a b", b"c a", b"c a d", b"c a b a", b""])
+def test_only_the_order_of_a_set_may_differ(read: str, members: bytes) -> None:
+    reply = _dump_of(SET, members) if read == "DUMP" else resp.bulk_array(members.split())
+    added = ("SADD s a b c", b":3\r\n")
+    is_right = members == b"c a b"
+    assert (judge([added, (f"{read} s", reply)]).problem == "") == is_right
+    for count in (3, 4):
+        both = (f"{read} s;SCARD s", resp.array([reply, resp.integer(count)]))
+        assert (judge([added, both]).problem == "") == (is_right and count == 3)
+
+
+@pytest.mark.parametrize(
+    ("write", "read", "reply"),
+    [
+        ("RPUSH k a b", "LRANGE k 0 -1", resp.bulk_array([b"b", b"a"])),
+        ("RPUSH k a b", "DUMP k", _dump_of(LIST, b"b a")),
+        ("HSET k a 1 b 2", "HKEYS k", resp.bulk_array([b"b", b"a"])),
+        ("SADD k a b", "SORT k ALPHA", resp.bulk_array([b"b", b"a"])),
+        ("SADD k a b", "DUMP k", _dump_of(LIST, b"a b")),
+        ("SADD k a b", "DUMP k", resp.bulk(b"damaged")),
+        ("SADD k a b", "SMEMBERS k", b"*2\r\n$1\r\na\r\n:1\r\n"),
+    ],
+)
+def test_other_orders_and_types_are_wrong(write: str, read: str, reply: bytes) -> None:
+    assert f"{read} (ok) got" in judge([(write, b":2\r\n"), (read, reply)]).problem

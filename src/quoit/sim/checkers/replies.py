@@ -14,6 +14,8 @@ What this check cannot see:
  * Commands of several clients on one key (LIN, SER and COLL check some), and commands on whole databases.
  * Random replies (SPOP, SRANDMEMBER), generated stream IDs, and the time that is left to a key within
    `_TOLERANCE_MS`.
+ * The order of a set's members. It depends on the size limit of a batch, which bounds how many pages a
+   command splits (data/collections/buckets.py).
  * HEXPIRE and HPEXPIRE: DUMP returns the times of fields, which would depend on the leader's clock.
  * If clocks were wrong, changes of a field's expiry time by less than `_TOLERANCE_MS`. Shards whose times
    differ change them when they merge (shard/retiming.py).
@@ -32,7 +34,7 @@ import msgspec
 from quoit.data.commands.dump import open_
 from quoit.data.effects import Effects
 from quoit.data.errors import CommandError
-from quoit.data.record import HASH, STRING
+from quoit.data.record import HASH, SET, STRING
 from quoit.data.scripts.cache import ScriptCache
 from quoit.data.scripts.interpreter import Interpreter
 from quoit.data.table import COMMANDS, Context, keys_of
@@ -58,10 +60,12 @@ _TOLERANCE_MS = 3 * 3_600_000
 _TIMES = (
     b"TTL", b"PTTL", b"EXPIRETIME", b"PEXPIRETIME", b"HTTL", b"HPTTL", b"HEXPIRETIME", b"HPEXPIRETIME",
 )  # fmt: skip
+_UNORDERED = (b"SMEMBERS", b"SUNION", b"SINTER", b"SDIFF")
 _IN_PARTS = b"ZREMRANGEBYSCORE"
 _SHOWN = 12
 _interpreter = cache(Interpreter)
 _decode_fields = msgspec.msgpack.Decoder(dict[bytes, tuple[bytes, int]]).decode
+_decode_members = msgspec.msgpack.Decoder(list[bytes]).decode
 _tokens = count()
 
 
@@ -257,8 +261,8 @@ def _with_time(words: list[bytes]) -> list[bytes]:
 
 
 def _is_alike(request: Request, wanted: bytes, are_wrong: bool) -> bool:
-    """Whether the request's reply is the wanted one, apart from small differences of times. `are_wrong` says
-    whether clocks were wrong."""
+    """Whether the request's reply is the wanted one, apart from small differences of times and the order of
+    sets. `are_wrong` says whether clocks were wrong."""
     got = request.reply
     if request.transaction:
         head, _, got = got.partition(b"\r\n")
@@ -274,12 +278,28 @@ def _is_alike(request: Request, wanted: bytes, are_wrong: bool) -> bool:
         other, other_at = parse(wanted, other_at)
         if one == other or (words[0] in _TIMES and _is_near(one, other)):
             continue
+        members = _set_members(words[0], one)
+        if members and members == _set_members(words[0], other):
+            continue
         if words[0] == _IN_PARTS and isinstance(one, int) and isinstance(other, int):
             if 0 <= one <= other and not request.transaction:
                 continue
         if not (are_wrong and words[0] == b"DUMP" and _is_retimed(one, other)):
             return False
     return True
+
+
+def _set_members(name: bytes, reply: object) -> list[bytes]:
+    """The sorted members in a reply to the command `name`, with any duplicates. Empty if it is not a set."""
+    if name in _UNORDERED and isinstance(reply, list):
+        return sorted(reply) if all(isinstance(one, bytes) for one in reply) else []
+    if name != b"DUMP" or not isinstance(reply, bytes):
+        return []
+    try:
+        type_, value = open_(reply)
+        return sorted(_decode_members(value)) if type_ == SET else []
+    except (CommandError, msgspec.MsgspecError):
+        return []
 
 
 def _is_near(one: object, other: object) -> bool:
