@@ -98,6 +98,16 @@ SPLITTING_MUTANTS = [
         "::test_its_snapshot_spares_the_data_of_a_shard_that_was_split_from_it",
     ),
     Mutant(
+        id="xWIDE2",
+        what="a replica that has forgotten a split hides the other half's gift, so a merge loses its keys",
+        module=_SHARDS,
+        function="Shards._narrow",
+        old="min(inside) - 1",
+        new="shard.slot_high",
+        checks="test",
+        test="tests/unit/node/test_forgotten_slots.py::test_a_merge_of_the_other_half_loses_no_keys",
+    ),
+    Mutant(
         id="xG1g",
         what="the new shard takes part before its first record is durable",
         module=_SHARDS,
