@@ -85,10 +85,10 @@ RECORD_MUTANTS = [
     Mutant(
         id="xO6",
         what="the log of a shard that ended just before a restart stays",
-        module="quoit.node.shards",
-        function="Shards.open",
-        old=" or state.removed:",
-        new=":",
+        module="quoit.node.inventory",
+        function="has_place",
+        old=" or state.removed",
+        new="",
         checks="test",
         test=_TEST_SHARD_ORDERS
         + "test_the_log_of_a_shard_that_ended_just_before_a_restart_is_removed",

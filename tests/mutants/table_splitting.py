@@ -100,8 +100,8 @@ SPLITTING_MUTANTS = [
     Mutant(
         id="xWIDE2",
         what="a replica that has forgotten a split hides the other half's gift, so a merge loses its keys",
-        module=_SHARDS,
-        function="Shards._narrow",
+        module="quoit.node.inventory",
+        function="_narrow",
         old="min(inside) - 1",
         new="shard.slot_high",
         checks="test",

@@ -14,7 +14,7 @@ from quoit.backup.survivors import Remains, Survivor
 from quoit.base.errors import BadRequest
 from quoit.base.words import count
 from quoit.cluster.state import ClusterState
-from quoit.node.shards import first_places
+from quoit.node.first_placement import first_places
 from quoit.runtime.descriptors import raise_limit
 from quoit.runtime.directory import DirectoryLock
 from quoit.runtime.disk import PatientDisk, RealDisk

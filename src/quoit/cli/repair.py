@@ -143,7 +143,7 @@ def _repair(
     directory: Path, accept_loss: bool, stop_at_gap: bool, *, read_data: bool = False
 ) -> str:
     """Repair the directory, and return what happened as text for people."""
-    from quoit.node.shards import first_places
+    from quoit.node.first_placement import first_places
     from quoit.runtime.alone import open_log
     from quoit.runtime.directory import take_over
     from quoit.runtime.disk import PatientDisk, RealDisk

@@ -12,7 +12,7 @@ from quoit.base.ids import ShardId
 from quoit.base.seams import Disk
 from quoit.data.effects import decode_effects
 from quoit.node.config import NodeConfig
-from quoit.node.shards import first_places
+from quoit.node.first_placement import first_places
 from quoit.quorum.agreement import EFFECTS, Entry
 from quoit.shard.bridging import Bridged, bridge
 from quoit.shard.splitting import decode_split

@@ -19,7 +19,7 @@ from quoit.cluster.command import RECORD_KEY, record_in
 from quoit.cluster.state import JOINING, REMOVED, ClusterState, decode_cluster
 from quoit.data.effects import decode_effects
 from quoit.node.config import NodeConfig
-from quoit.node.shards import first_places
+from quoit.node.first_placement import first_places
 from quoit.quorum.agreement import CONFIG, EFFECTS
 from quoit.quorum.members import decode_members
 from quoit.runtime.disk import RealDisk

@@ -1,0 +1,77 @@
+"""Which replicas a node has when it starts, and which slots each of them has.
+
+A state record in the engine decides. If the engine has lost it or had not flushed it, the slots come from the
+node's copy of the cluster's record, or from the first placement. Both may be outdated.
+"""
+
+from collections.abc import Container, Sequence
+
+from quoit.node.config import NodeConfig
+from quoit.node.first_placement import first_places
+from quoit.placement.shard_map import ShardRange
+from quoit.shard.state import ShardState, decode_state, state_key
+from quoit.storage.api import Engine
+
+__all__ = ["find_replicas", "has_place", "stored_states"]
+
+
+def stored_states(engine: Engine) -> dict[int, ShardState]:
+    """Shard -> its state record."""
+    records = engine.scan(state_key(0), state_key((1 << 32) - 1))
+    return {int.from_bytes(key[1:], "big"): decode_state(record) for key, record in records}
+
+
+def has_place(state: ShardState) -> bool:
+    """Whether the record says which slots its shard has. One that was merged with another one has none."""
+    return state.slot_high >= state.slot_low or state.given is not None or state.removed
+
+
+def find_replicas(
+    config: NodeConfig,
+    stored: dict[int, ShardState],
+    logged: Container[int],
+    recorded: Sequence[ShardRange],
+) -> list[tuple[ShardRange, ShardState]]:
+    """The place and state of each replica, also of removed ones.
+
+    logged    the shards that the log knows
+    recorded  the shards in this node's copy of the cluster's record
+    """
+    places = {place.id: place for place in first_places(config)}
+    without_data = set()
+    # Without peers, nobody would send the data. The log repeats the splits instead.
+    has_peers = len(config.nodes) > 1
+    for place in recorded if has_peers else ():
+        same = place.id in places and places[place.id].slot_high == place.slot_high
+        if not same and place.id not in stored and place.id in logged:
+            # The engine was lost, and the shard has split or comes from a split, so its log alone cannot
+            # bring the data back. By now it may have fewer slots than recorded, but not more.
+            places[place.id] = place
+            without_data.add(place.id)
+    for shard, state in stored.items():
+        if has_place(state):
+            voters = state.members.voters if state.members is not None else ()
+            replicas = places[shard].replicas if shard in places else voters
+            places[shard] = ShardRange(shard, state.slot_low, state.slot_high, replicas)
+    lows = [state.slot_low for state in stored.values() if has_place(state) and not state.removed]
+    found = []
+    for shard, place in places.items():
+        is_member = config.node_id in place.replicas
+        if shard in stored:
+            found.append((place, stored[shard]))
+        elif is_member or shard in logged:
+            narrow = _narrow(place, lows) if has_peers else place
+            # If the log cannot bring the data back, it still has the replica's promises.
+            is_lost = not is_member or shard in without_data or narrow is not place
+            found.append((narrow, ShardState(incomplete=is_lost, unbound=is_lost)))
+    return found
+
+
+def _narrow(shard: ShardRange, stored_lows: list[int]) -> ShardRange:
+    """The slots of a replica without a state record. If another replica here begins inside them, the shard
+    has split, even if this node's copy of the cluster's record does not say so. It must then neither claim
+    the other one's slots nor replay its log over them."""
+    inside = [low for low in stored_lows if shard.slot_low < low <= shard.slot_high]
+    if not inside:
+        return shard
+    return ShardRange(shard.id, shard.slot_low, min(inside) - 1, shard.replicas)
