@@ -26,6 +26,7 @@ from quoit.quorum.members import MODES
 from quoit.sim import scenario as scenarios
 from quoit.sim.coverage import ENOUGH_RUNS, Coverage
 from quoit.sim.failure import CORRECTNESS, CRASH, INCONCLUSIVE, LIVENESS
+from quoit.sim.focus import FOCUSES, focused
 from quoit.sim.options import Options, draw
 from quoit.sim.run import run
 from quoit.sim.shrink import as_toml, shrink, tell
@@ -51,6 +52,7 @@ def main(argv: list[str]) -> int:
     parser.add_argument("--consensus", choices=["raft", "paxos"], default="raft")
     parser.add_argument("--quorum", choices=MODES, default="majority")
     parser.add_argument("--nodes", type=int, default=0, help="size of the cluster (default: drawn)")
+    parser.add_argument("--focus", choices=FOCUSES, help="many splits and merges, with such faults")
     parser.add_argument("--out", default="", help="shrink: the file to write", metavar="FILE")
     parser.add_argument("--json", action="store_true", help="one JSON object per run")
     parser.add_argument("--trace", action="store_true", help="every event on standard error")
@@ -60,6 +62,10 @@ def main(argv: list[str]) -> int:
         parser.error("--quorum all needs --consensus paxos")
     if options.nodes < 0:
         parser.error("--nodes cannot be negative")
+    if options.focus and options.what[:1] == ["run"]:
+        parser.error("--focus is for seeds; a scenario has its own faults")
+    if options.focus == "life" and (options.nodes or options.quorum == "all"):
+        parser.error("--focus life works with neither --nodes nor --quorum all")
     seeds = options.seeds or ([options.seed] if options.seed is not None else [])
     try:
         if options.what[:1] == ["run"]:
@@ -102,19 +108,22 @@ def _run_seeds(seeds: list[int], args: argparse.Namespace) -> int:
         report.add(result, f"quoit sim --seed {result.options.seed}{_extra(args)}")
     if args.jobs > 1:
         pool.shutdown()  # At exit, Python 3.11 may write to a pipe that the pool is just closing.
-    # With a fixed number of nodes, some faults may be impossible, so coverage is not checked.
-    demand = (args.consensus, args.quorum) if not args.nodes else None
+    # With a fixed number of nodes or a focus, some faults may be impossible, so coverage is not checked.
+    demand = (args.consensus, args.quorum) if not (args.nodes or args.focus) else None
     return report.end(time.monotonic() - began, demand)
 
 
 def chosen(seed: int, args: argparse.Namespace) -> Options:
     """The options of a seed, with the settings of the command line."""
-    return draw(seed, nodes=args.nodes, consensus=args.consensus, quorum=args.quorum)
+    settings = {"nodes": args.nodes, "consensus": args.consensus, "quorum": args.quorum}
+    return focused(seed, args.focus, **settings) if args.focus else draw(seed, **settings)
 
 
 def _extra(args: argparse.Namespace) -> str:
     """The arguments that a command needs to repeat a run, in addition to the seed."""
     parts = [f" --nodes {args.nodes}"] if args.nodes else []
+    if args.focus:
+        parts.append(f" --focus {args.focus}")
     if args.consensus != "raft":
         parts.append(f" --consensus {args.consensus}")
     if args.quorum != "majority":

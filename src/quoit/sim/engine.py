@@ -80,10 +80,11 @@ class SimEngine:
         if not keys:
             return None
         first = rng.randrange(0, len(keys))
+        rewritten = {key for groups in self.pending for _, items in groups for key in items}
         for key in keys[first : first + rng.randrange(1, _BLOCK + 1)]:
             value = bytearray(self.durable[key])
             value[rng.randrange(0, len(value))] ^= 1 << rng.randrange(0, 8)
-            if self._store.get(key) == self.durable[key]:
+            if key not in rewritten and self._store.get(key) == self.durable[key]:
                 self._store.write([([], {key: bytes(value)})])
             self.durable[key] = self.damaged[key] = bytes(value)
         self.get = self.read = self._checked_get

@@ -110,6 +110,7 @@ class Machine:
     The replicas:
     ahead        shard -> the highest applied index of earlier processes. After a crash, the engine may hold
                  newer data than its applied index says, up to this index (storage/buffered.py)
+    committed    shard -> the last entry that its replica got to apply, even if the replica has ended since
     halves       the shards that it got by applying a split
     invited      shard -> the index of the entry that gave this node its newest replica of the shard, unless
                  the node has had that replica from the start
@@ -137,6 +138,7 @@ class Machine:
         self.member: Member | None = None
         self.node: Node | None = None
         self.ahead: dict[int, int] = {}
+        self.committed: dict[int, int] = {}
         self.invited: dict[int, int] = {}
         self.halves: set[int] = set()
         self.life = 0
@@ -310,8 +312,9 @@ class Machine:
             return
         self.world.note(self.id, "stop", power=power, reason=reason)
         self.count_up()
-        for shard, replica in self.node.replicas.items():
-            self.ahead[shard] = max(self.ahead.get(shard, 0), replica.state.applied_index)
+        applied = {shard: one.state.applied_index for shard, one in self.node.replicas.items()}
+        for shard, index in (self.committed | applied).items():
+            self.ahead[shard] = max(self.ahead.get(shard, 0), index)
         if self.member.cluster.changed and self.rng.random() < 0.5:
             self.record = self.member.cluster.state
         self.member = self.node = None

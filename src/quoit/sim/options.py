@@ -19,6 +19,7 @@ __all__ = [
     "changed",
     "draw",
     "stream",
+    "with_life",
 ]
 
 FAULTS: dict[str, str] = {
@@ -106,7 +107,7 @@ _CONTENTION = ("doze", "late_replies")
 _CONTENTION_SHARE = 0.12
 """The share of the seeds with such runs."""
 LIFE = ("join", "absence", "die", "decommission", "remove", "cancel", "set_factor")
-"""Kinds that happen only in runs about the whole life of a cluster (`_with_life`)."""
+"""Kinds that happen only in runs about the whole life of a cluster (`with_life`)."""
 _LIFE_SHARE = 0.2
 """The share of the seeds with such runs."""
 _TRAILING_SHARE = 0.5
@@ -219,6 +220,8 @@ class Options(msgspec.Struct, kw_only=True):
     """The kinds of faults that may happen."""
     weights: list[int] = []
     """How often each kind happens, relative to the others. If empty, all happen equally often."""
+    fragile_node: int = 0
+    """If not 0, only this node's log and engine are damaged. That is fair even while replicas move."""
     latency_us: int = 300
     jitter_us: int = 300
     """The mean of the exponentially distributed part of each frame's delay."""
@@ -403,7 +406,7 @@ def draw(
         clock_step_us=work.choice((0, 0, 1, 20)),
     )
     lives = not nodes and quorum == "majority" and stream(seed, "life").random() < _LIFE_SHARE
-    options = _with_life(options) if lives else options
+    options = with_life(options) if lives else options
     if not (nodes or lives) and size > 1 and stream(seed, "contended").random() < _CONTENTION_SHARE:
         options = _with_contenders(options)
     if options.repeaters and stream(seed, "abandoned").random() < _ABANDONING_SHARE:
@@ -468,7 +471,7 @@ def _with_observer(options: Options) -> Options:
     )
 
 
-def _with_life(options: Options) -> Options:
+def with_life(options: Options) -> Options:
     """Let three or four nodes begin, and others join, leave and die while the other faults happen.
 
     There is no damage to disks, because the cluster would lose more than it can stand. Nobody adds or removes

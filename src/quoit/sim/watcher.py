@@ -103,6 +103,8 @@ class Watcher(Observer):
             return
         for shard, replica in node.replicas.items():
             core = _core(replica)
+            # The last process may have crashed in the turn in which it committed these entries.
+            self.commits[shard] = max(self.commits.get(shard, 0), replica.state.applied_index)
             base = (core.log.compacted_index, core.log.compacted_term)
             cache = core.log.cache
             self._fail_if("MATCH", self.logs.recovered(machine.id, shard, base, cache))
@@ -197,6 +199,7 @@ class Watcher(Observer):
             self._fail_if("MATCH", self.logs.written(machine.id, shard, ready.entries))
         voters = self.voters.setdefault(shard, core.members.voters)
         for entry in ready.committed:
+            machine.committed[shard] = entry.index
             if entry.kind == TAKE:
                 self.relatives.setdefault(shard, {})[decode_take(entry.data).giver] = None
                 self.merged.setdefault(shard, []).append(self.world.now_us)

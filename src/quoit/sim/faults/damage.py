@@ -41,7 +41,7 @@ def stale(context: Context, rng: random.Random) -> None:
 
 def _damage(context: Context, rng: random.Random, kind: str, zone: str) -> None:
     """Kill a node, damage its disk, and start it again."""
-    machine = context.pick(rng)
+    machine = _victim(context, rng)
     if machine.node is None or not _may_damage(context, machine):
         return
     machine.stop(power=False, reason=kind)
@@ -55,7 +55,7 @@ def _damage(context: Context, rng: random.Random, kind: str, zone: str) -> None:
 
 def flip_data(context: Context, rng: random.Random) -> None:
     """Bits of a block in a node's engine change, while the node runs or is stopped."""
-    machine = context.pick(rng)
+    machine = _victim(context, rng)
     if machine.node is None or not _may_damage(context, machine):
         return
     if rng.random() < 0.5:
@@ -94,11 +94,17 @@ def _lose(
         context.restart(rng, machine)
 
 
+def _victim(context: Context, rng: random.Random) -> Machine:
+    return context.world.machines.get(context.options.fragile_node) or context.pick(rng)
+
+
 def _may_damage(context: Context, machine: Machine) -> bool:
     """Whether fewer than half of a shard's replicas are damaged if this machine is damaged, too. A node that
     missed a split has no replica of the new shard until that has a leader, which counts as damage."""
     options = context.options
     copies = min(options.replication_factor, options.nodes)
+    if machine.id == options.fragile_node:
+        return copies >= 3
     others = [other for other in context.world.machines.values() if other is not machine]
     halves = context.world.watcher.parents.keys()
     unsound = sum(other.unsound or not halves <= other.halves for other in others)
