@@ -59,7 +59,7 @@ CONTRACT_MUTANTS = [
         "test_batches.py::test_a_function_forgets_its_variables_if_the_deadline_ends_the_matching",
     ),
     _mutant(
-        9, "a key comes back after a contract has missed it", "data.view:View.records_before",
+        9, "a key comes back after a contract has missed it", "data.view:View.values_before",
         "self.saw_expired = True", "pass",
         "test_batches.py::test_a_key_that_a_contract_has_missed_does_not_come_back_with_another_leader",
     ),

@@ -306,13 +306,11 @@ class Layers:
             self._deleted.clear()
         self._last = NO_KEY
 
-    def _overlay_before(self) -> dict[bytes, bytes | None]:
-        """What the overlay had under the engine keys that the command has changed, or UNTOUCHED."""
-        return {physical: before for physical, before, _, _ in reversed(self._undo)}
-
     def _raw_before(
-        self, physical: bytes, firsts: dict[bytes, bytes | None], ranges: list[tuple[bytes, bytes]]
+        self, firsts: dict[bytes, bytes | None], ranges: list[tuple[bytes, bytes]], physical: bytes
     ) -> bytes | None:
+        """A record or page as it was when the command began, unless a flush of `ranges` has deleted it.
+        `firsts` has what the overlay had under the engine keys that have changed since, or UNTOUCHED."""
         raw = firsts[physical] if physical in firsts else self._overlay.get(physical, UNTOUCHED)
         if raw != UNTOUCHED:
             return raw

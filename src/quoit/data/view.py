@@ -74,6 +74,14 @@ _DROP_BYTES = GENERATION_BYTES + ITEM_HEAD_BYTES_MAX
 _MAIN_BYTE, _PAGE_BYTE = MAIN[0], PAGE[0]
 
 
+def _value_of(physical: bytes, raw: bytes | None, page: EngineGet) -> bytes | bool:
+    """What `View.value` returns for this record, whose chunks `page` reads."""
+    if raw is None or raw[0] & TYPE != STRING:
+        return raw is not None
+    payload = decode_record(raw).payload
+    return for_contracts(physical, payload, page) if raw[0] & PAGED else payload
+
+
 class View(Layers):
     """The keys of one shard.
 
@@ -128,43 +136,32 @@ class View(Layers):
                 found.append(physical)
         return found
 
-    def records_before(self, written: list[bytes]) -> Iterator[tuple[bytes, bytes | None]]:
-        """(engine key, its record when the command began), once for each key. The record is None if the key
-        did not exist, had expired or was lost, and if the command has flushed its database. All records
-        together may not fit into the memory. The caller may write meanwhile."""
-        firsts = self._overlay_before()
+    def values_before(self, written: list[bytes]) -> Iterator[tuple[bytes, bytes | bool]]:
+        """(engine key, what `value` returned when the command began), once for each key. The value is also
+        False if the key was lost, and if the command has flushed its database. All values together may not
+        fit into the memory. The caller may write meanwhile, but may undo only what it has written since it
+        got the last value."""
+        firsts: dict[bytes, bytes | None] = {}
+        noted = 0
         flushed = [db for one, _, db, _ in self._undo if one == NO_KEY] if self._ranges else []
-        ranges = self._ranges[:]
+        raw_before = partial(self._raw_before, firsts, self._ranges[:])
         for physical in dict.fromkeys(written):
-            raw = None if physical[1] in flushed else self._raw_before(physical, firsts, ranges)
+            # The caller may have changed chunks of this string that the command had left alone.
+            for changed, before, _, _ in self._undo[noted:]:
+                firsts.setdefault(changed, before)
+            noted = len(self._undo)
+            raw = None if physical[1] in flushed else raw_before(physical)
             if raw and is_lost(raw):
                 raw = None
             elif raw and raw[0] & EXPIRES and self.now_ms > expiry_of(raw):
                 self.saw_expired = True
                 raw = None
-            yield physical, raw
-
-    def value_before(self, physical: bytes, raw: bytes | None) -> bytes | bool:
-        """What `value` returned when the command began. `raw` is from `records_before`."""
-        if raw is None or raw[0] & TYPE != STRING:
-            return raw is not None
-        payload = decode_record(raw).payload
-        if not raw[0] & PAGED:
-            return payload
-        return for_contracts(
-            physical,
-            payload,
-            partial(self._raw_before, firsts=self._overlay_before(), ranges=self._ranges),
-        )
+            yield physical, _value_of(physical, raw, raw_before)
 
     def value(self, physical: bytes) -> bytes | bool:
         """The value of a string, True for any other type or a string that is too long (chunks.py), and False
         if the key does not exist."""
-        raw = self._live_record(physical)
-        if raw is None or raw[0] & TYPE != STRING:
-            return raw is not None
-        payload = decode_record(raw).payload
-        return for_contracts(physical, payload, self.page) if raw[0] & PAGED else payload
+        return _value_of(physical, self._live_record(physical), self.page)
 
     # Reading
 

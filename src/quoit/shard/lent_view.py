@@ -55,12 +55,12 @@ class LentView(View):
         """Let the following commands run at another time than the batch's."""
         self._now_ms = now_ms
 
-    def records_before(self, written: list[bytes]) -> Iterator[tuple[bytes, bytes | None]]:
+    def values_before(self, written: list[bytes]) -> Iterator[tuple[bytes, bytes | bool]]:
         """See View. Contracts judge each key by its own shard's time, whichever command ran last."""
-        records = super().records_before(written)
+        values = super().values_before(written)
         for physical in dict.fromkeys(written):
             self.set_time(self.time_of(physical))
-            yield next(records)
+            yield next(values)
 
     def value(self, physical: bytes) -> bytes | bool:
         """See View. An earlier contract of the key may have called a command on another shard."""

@@ -126,11 +126,9 @@ class Contracts:
         context.rights = None
         view.is_locked = self.is_locked
         try:
-            for physical, record in view.records_before(due):
+            for physical, old in view.values_before(due):
                 context.db, key = split_physical(physical)
-                matching = self._matching(view, key)
-                old = view.value_before(physical, record)
-                for contract in matching:
+                for contract in self._matching(view, key):
                     new = view.value(physical)
                     if old is False and new is False:
                         # The key has only expired, or a script has created and deleted it.
