@@ -114,3 +114,28 @@ def test_a_contract_sees_a_deletion_if_the_new_value_has_expired_in_the_keys_sha
     client.ask("SET", early, "new", "PX", "300")
     client.ask("SET", late, "old")
     assert client.ask("RENAME", early, late).startswith(b"-REFUSED")
+
+
+def test_an_entry_that_is_read_with_a_stream_of_an_earlier_shard_is_idle_at_once():
+    client, early, late = skewed()
+    for key in (early, late):
+        client.ask("XGROUP", "CREATE", key, "g", "0", "MKSTREAM")
+        client.ask("XADD", key, "1-1", "f", "v")
+    client.ask("XREADGROUP", "GROUP", "g", "first", "STREAMS", early, late, ">", ">")
+    assert b"1-1" not in client.ask("XCLAIM", late, "g", "second", "501", "1-1", "JUSTID")
+    assert b"1-1" in client.ask("XCLAIM", late, "g", "second", "500", "1-1", "JUSTID")
+
+
+@pytest.mark.parametrize(("ahead_ms", "left_ms"), [(0, 300), (50, 250), (500, 100)])
+def test_a_time_to_live_in_a_shard_that_is_ahead_includes_the_wait_for_locks(ahead_ms, left_ms):
+    cluster = Cluster(shards=2)
+    home, key = cluster.leader(0), key_in(cluster, 0)
+    cluster.clocks[home].ahead_ms = ahead_ms
+    cluster.slow.add((home, cluster.leader(1)))
+    client = Client(cluster, home)
+    client.send_exec(f"SET {key} v PX 300", f"SET {key_in(cluster, 1)} v")
+    cluster.run()
+    cluster.pass_ms(200)
+    cluster.release()
+    cluster.run()
+    assert client.ask("PTTL", key) == b":%d\r\n" % left_ms
