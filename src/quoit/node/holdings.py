@@ -64,7 +64,15 @@ class Holdings:
     def has_gift(self, replica: Replica) -> bool:
         """Whether the data that the replica has given away are still here."""
         state = replica.state
-        return state.given is not None and self.are_free(state.given[1:], state.epoch, replica.id)
+        if state.given is None:
+            return False
+        # A replica that the engine has forgotten may claim slots which it lost long ago.
+        others = {
+            shard: other
+            for shard, other in self.replicas.items()
+            if other.state.epoch >= state.epoch or not other.core.incomplete
+        }
+        return Holdings(others, self.unborn).are_free(state.given[1:], state.epoch, replica.id)
 
     def in_later_epoch(self, slots: Slots, epoch: int) -> list[int]:
         """The shards that have, or have given away, some of these slots in a later epoch."""

@@ -129,3 +129,37 @@ def test_a_founder_does_not_replay_its_log_over_the_other_half():
     for shard in (0, 1):
         lead(cluster, shard, node)
     assert values(cluster, node) == {"new"}
+
+
+@pytest.mark.slow
+def test_a_forgotten_giver_does_not_hide_the_gift_of_its_taker():
+    """Node 4 never hears that shard 2 has ended, so that replica claims slots which shard 1 has taken."""
+    cluster = Cluster(4, shards=3, founders=(1, 2, 3), **SMALL_LOG)
+    write(cluster, "old")
+    begin(cluster, "add-replica", 4, shard=1)
+    cluster.pass_s(3)
+    give(cluster, 2, 1)
+    cluster.pass_s(1)
+    cluster.engines[4].flush()
+    cluster.still = {4}
+    begin(cluster, "add-replica", 4, shard=2)
+    cluster.pass_s(3)
+    cluster.power_off(4)
+    cluster.still = set()
+    cluster.start(4)
+    for node in (1, 2, 3):
+        cluster.nodes[node].shards.end_merged(lambda shard: shard == 2)
+    cluster.pass_s(1)
+    lead(cluster, 1, 4)
+    behind = next(one for one in (1, 2, 3) if one != cluster.leader(0))
+    cluster.stop(behind)
+    write(cluster, "new")
+    write(cluster, "new")
+    give(cluster, 1, 0)
+    cluster.pass_s(1)
+    cluster.start(behind)
+    cluster.pass_s(3)
+    lead(cluster, 1, behind)
+    cluster.pass_s(2)
+    client = Client(cluster, cluster.leader(0))
+    assert {client.ask("GET", key) for key in keys()} == {b"$3\r\nnew\r\n"}
