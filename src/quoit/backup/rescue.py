@@ -123,6 +123,9 @@ def _losses(remains: Remains, *, has_record: bool) -> Iterator[str]:
         runs = [f"{low}-{high}" for low, high in remains.missing]
         more = f" and {count(len(runs) - _SHOWN, 'more range')}" if len(runs) > _SHOWN else ""
         yield f"no directory has the slots {', '.join(runs[:_SHOWN])}{more}"
+    for claim in remains.claims:
+        if claim.is_outdated:
+            yield f"the slots {claim.low}-{claim.high} have only their data from before a split"
     for node in remains.damaged:
         yield f"the log of {node.name} is damaged or incomplete"
     for replica in (claim.replica for claim in remains.claims):

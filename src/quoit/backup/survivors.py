@@ -67,6 +67,18 @@ class Survivor:
         """Whether the log has entries of the shard."""
         return shard in self.scans and bool(self.scans[shard].entries)
 
+    def had_entries(self, child: int) -> bool:
+        """Whether the log shows that a shard has gone on after the split that created it at index 1."""
+        scan = self.scans.get(child)
+        return scan is not None and max(scan.last_index, scan.must_reach) > 1
+
+    def awaits_snapshot(self, low: int, high: int) -> bool:
+        """Whether the engine may have a part of a snapshot in these slots."""
+        states = self.states.values()
+        return any(
+            one.incomplete and one.slot_low <= high and low <= one.slot_high for one in states
+        )
+
     def has_lost_more_than(self, replica: "Replica") -> bool:
         """Whether the log has lost entries that this replica, of any node, may lack."""
         scan = self.scans.get(replica.shard)
@@ -83,6 +95,11 @@ class Survivor:
             scan = self.scans.get(shard) or ShardScan()
             is_whole = not (state.removed or state.incomplete or state.applied_index < scan.base)
             if is_whole and shard != META_SHARD:
+                if not state.applied_index and self.awaits_snapshot(
+                    state.slot_low, state.slot_high
+                ):
+                    # The engine was lost, and its data are those of a shard that was split off since.
+                    state = replace(state, incomplete=True)
                 yield Replica(self, shard, state, scan)
             elif state.incomplete and (replica := self._from_log(shard, state, scan)):
                 yield replica
@@ -110,6 +127,11 @@ class Claim(NamedTuple):
     """Whether the replica's shard still has the slots."""
     replica: "Replica"
 
+    @property
+    def is_outdated(self) -> bool:
+        """Whether the data end at a split, although the new half has gone on."""
+        return not self.is_own and self.epoch in self.replica.outdated
+
 
 class Replica:
     """One replica of a survivor.
@@ -118,6 +140,7 @@ class Replica:
     end        its position after that entry
     stamp_ms   the time of its last write
     claims     the slots that it has, and those that it has passed on but whose data it still has
+    outdated   the epochs of those claims whose slots another shard has used on this node since
     decisions  the engine keys of the transactions that it has decided, even if it has forgotten them since.
                The replica of another shard may have missed their end
     """
@@ -138,6 +161,7 @@ class Replica:
         self.end = Position.of(shard, state)
         self.stamp_ms = state.stamp_ms
         self.claims: list[Claim] = []
+        self.outdated: list[int] = []
         stored = node.engine.scan(*transactions_range(shard))
         self.decisions = {key for key, _ in stored if not is_intent(key)}
         self._follow_log()
@@ -164,8 +188,10 @@ class Replica:
                 self.stamp_ms = max(self.stamp_ms, what.stamp_ms)
                 self.decisions.update(key for key in what.transactions if not is_intent(key))
             elif isinstance(what, Position) and not self.node.has_entries(what.shard):
-                # The new half of a split has not begun on this node.
+                # The new half of a split has not begun on this node, or the engine was lost since.
                 self._claim(what.slot_low, what.slot_high, what)
+                if self.node.had_entries(what.shard):
+                    self.outdated.append(what.epoch)
         end = self.end
         self._claim(end.slot_low, end.slot_high, end, is_own=True)
         if end.given is not None and (self.state.given is None or self._has_gift(*end.given[1:])):
@@ -178,8 +204,7 @@ class Replica:
     def _has_gift(self, low: int, high: int) -> bool:
         """Whether the data that the shard gave away are still there. A snapshot for their taker deletes them,
         and so does its removal."""
-        states = self.node.states.values()
-        if any(one.incomplete and one.slot_low <= high and low <= one.slot_high for one in states):
+        if self.node.awaits_snapshot(low, high):
             return False
         ranges = [pair for pair in shard_ranges(low, high) if pair[0][:1] == MAIN]
         keys = sum(1 for pair in ranges for _ in self.node.engine.scan(*pair))

@@ -176,7 +176,9 @@ def test_a_rescue_reads_all_workers(results):
 
 def test_a_rescue_tells_of_lost_keys(results):
     def tells(home):
-        claim = SimpleNamespace(replica=SimpleNamespace(node=SimpleNamespace(name=str(home))))
+        claim = SimpleNamespace(
+            replica=SimpleNamespace(node=SimpleNamespace(name=str(home))), is_outdated=False
+        )
         remains = SimpleNamespace(missing=[], damaged=[], claims=[claim])
         return any(rescue._losses(remains, has_record=True))
 
