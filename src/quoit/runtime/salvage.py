@@ -27,6 +27,7 @@ from typing import TypeVar
 import structlog
 
 from quoit.base.errors import DiskFault, EngineDamaged
+from quoit.base.limits import SLOTS
 from quoit.base.seams import Disk
 from quoit.base.slots import META_SHARD
 from quoit.data.effects import index_keys
@@ -39,7 +40,7 @@ from quoit.runtime.spares import OWN_RANGES, forget_options, mend, read_own
 from quoit.runtime.table_end import find_sessions, renew_ends
 from quoit.shard.intents import transactions_range
 from quoit.shard.receipts import receipts_range
-from quoit.shard.state import ShardState, decode_state, encode_state
+from quoit.shard.state import ShardState, decode_state, encode_state, state_key
 from quoit.storage.api import LOSSES, Engine, Recovery
 from quoit.storage.engine import RocksEngine
 from quoit.storage.recovery import look_at
@@ -183,7 +184,9 @@ def salvage(
                 for low, high in gaps
                 for start, end in USER_RANGES
             ]
-            gaps = [(low, high) for low, high in parts if low < high]
+            # No key can be in what a dropped copy leaves of a gap before the first slot or behind the last.
+            used = [*shard_ranges(0, SLOTS - 1), *OWN_RANGES]
+            gaps = [gap for gap in parts if gap[0] < gap[1] and _overlap([gap], used)]
         states = {marks + key: state for key, state in target.scan(*OWN_RANGES[0])}
         # With a key behind all others, the last table overlaps all earlier ones. So none of these still
         # counts as new after RocksDB has merged the last one.
@@ -510,12 +513,24 @@ def _each(sources: tuple[Engine, ...], keys: Iterable[bytes]) -> Iterator[tuple[
 
 
 def _restore_own(data: Path, target: Engine, gaps: list[Gap]) -> None:
-    """If a gap took records of the node itself, take them all from the spare copy. They are older than the
+    """If a gap took records of the node itself, take them from the spare copy. They are older than the
     data, so the node applies a part of its log again, which leads to the same result."""
-    if _overlap(gaps, OWN_RANGES):
-        own: dict[bytes, bytes | None] = dict(read_own(data))
-        if any(target.get(key) is None for key in own):
-            target.write([([], own)])
+    if not _overlap(gaps, OWN_RANGES):
+        return
+    own: dict[bytes, bytes | None] = dict(read_own(data))
+    if all(target.get(key) is not None for key in own):
+        return
+    states = _states(target.scan(*OWN_RANGES[0]))
+    has_all = not _overlap(gaps, OWN_RANGES[:1])
+    has_new_slots = any(
+        one.epoch != decode_state(own.get(key)).epoch for key, one in states.items()
+    )
+    for key, _ in target.scan(*OWN_RANGES[0]):
+        # An older record would take half a snapshot for whole, or replay old writes over another shard.
+        is_arriving = key in states and states[key].incomplete
+        if key != state_key(META_SHARD) and (is_arriving or (has_all and has_new_slots)):
+            own.pop(key, None)
+    target.write([([], own)])
 
 
 def read_log(disk: Disk) -> Recovery:
@@ -578,9 +593,15 @@ def _drop_copies(target: Engine, gaps: list[Gap], node: int, recovery: Recovery 
     states = _states(target.scan(*OWN_RANGES[0]))
     for key, state in states.items():
         shard = int.from_bytes(key[1:], "big")
+        # A record from the spare copy can be older than a split. The replica must then neither delete the
+        # other half's data nor replay its log over them.
+        halves = [one.slot_low for one in states.values() if _was_split_from(one, state)]
+        state.slot_high = min(halves, default=state.slot_high + 1) - 1
         ranges = shard_ranges(state.slot_low, state.slot_high) + _gift(state, states.values())
         ranges += [transactions_range(shard), receipts_range(shard)]
-        if _voters(key, state, recovery) in (None, (node,)) or not _overlap(gaps, ranges):
+        if _voters(key, state, recovery) in (None, (node,)) or not (
+            halves or _overlap(gaps, ranges)
+        ):
             continue
         dropped = True
         # Without a record, the replica begins again with its first slots, and its log may be enough for that.
@@ -590,6 +611,12 @@ def _drop_copies(target: Engine, gaps: list[Gap], node: int, recovery: Recovery 
         for low, high in ranges:
             gaps[:] = [part for gap in gaps for part in without(gap, low, high)]
     return dropped
+
+
+def _was_split_from(child: ShardState, parent: ShardState) -> bool:
+    """Whether `child` has got upper slots of `parent` since that record was written."""
+    is_inside = parent.slot_low < child.slot_low <= min(parent.slot_high, child.slot_high)
+    return is_inside and child.epoch > parent.epoch
 
 
 def _gift(giver: ShardState, states: Iterable[ShardState]) -> list[Gap]:

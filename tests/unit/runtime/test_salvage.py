@@ -26,6 +26,7 @@ from quoit.data.table import Context
 from quoit.data.tally import EXPIRING
 from quoit.data.view import View
 from quoit.quorum.agreement import EMPTY, Entry
+from quoit.quorum.members import Members
 from quoit.runtime.disk import RealDisk
 from quoit.runtime.lost import Loss, LossyEngine, marks_of, next_kept, note_loss, open_engine
 from quoit.runtime.manifest import _BLOCK_BYTES, _head, _masked, check_manifest
@@ -1034,3 +1035,15 @@ def test_other_users_cannot_read_salvaged_data(tmp_path: Path) -> None:
         flush_state(engine, 1, {b"m1": b"1"})
     salvage(tmp_path / "data", tmp_path / "data.new", 1, marks_of(1))
     assert not (tmp_path / "data.new").stat().st_mode & 0o077
+
+
+def test_no_key_is_lost_with_the_first_block_of_a_shard_that_peers_have(tmp_path: Path) -> None:
+    """The gap begins before the first slot."""
+    data = tmp_path / "data"
+    state = ShardState(applied_index=1, slot_high=16383, members=Members((1, 2, 3)))
+    items: dict[bytes, bytes | None] = dict(record(key, 0) for key in range(KEYS))
+    with closing(SparedEngine(str(data))) as engine:
+        engine.write([([], {**items, state_key(0): encode_state(state)})])
+        engine.flush()
+    spoil(next(data.glob("*.sst")), 0)
+    assert salvage(data, tmp_path / "data.new", 1, marks_of(1)) == ([], True)
