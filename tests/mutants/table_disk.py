@@ -1217,8 +1217,8 @@ DISK_MUTANTS = [
         old="if state.epoch else",
         new="if False else",
         checks="test",
-        test="tests/unit/node/test_salvage_and_slots.py::"
-        + "test_the_repair_of_a_parent_leaves_its_childs_data_alone",
+        test="tests/unit/node/test_survivors.py"
+        "::test_the_log_of_a_dropped_copy_does_not_revive_a_child_that_has_moved_away",
     ),
     Mutant(
         id="xRpl3",

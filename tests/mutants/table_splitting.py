@@ -99,13 +99,24 @@ SPLITTING_MUTANTS = [
     ),
     Mutant(
         id="xWIDE2",
-        what="a replica that has forgotten a split hides the other half's gift, so a merge loses its keys",
+        what="a replica that has forgotten a split holds up the other half's snapshots",
         module="quoit.node.inventory",
         function="_narrow",
         old="min(inside) - 1",
         new="shard.slot_high",
         checks="test",
-        test="tests/unit/node/test_forgotten_slots.py::test_a_merge_of_the_other_half_loses_no_keys",
+        test="tests/unit/node/test_forgotten_slots.py::test_the_other_half_can_get_a_snapshot_first",
+    ),
+    Mutant(
+        id="xWIDE3",
+        what="a forgotten replica hides another shard's gift, so a merge loses its keys",
+        module="quoit.node.holdings",
+        function="Holdings.has_gift",
+        old="not other.core.incomplete",
+        new="True",
+        checks="test",
+        test="tests/unit/node/test_forgotten_slots.py"
+        "::test_a_forgotten_giver_does_not_hide_the_gift_of_its_taker",
     ),
     Mutant(
         id="xG1g",
