@@ -42,8 +42,9 @@ def find_replicas(
     # Without peers, nobody would send the data. The log repeats the splits instead.
     has_peers = len(config.nodes) > 1
     for place in recorded if has_peers else ():
-        same = place.id in places and places[place.id].slot_high == place.slot_high
-        if not same and place.id not in stored and place.id in logged:
+        # A shard that has grown can replay its log, because the entry of a merge has the data.
+        is_whole = place.id in places and places[place.id].slot_high <= place.slot_high
+        if not is_whole and place.id not in stored and place.id in logged:
             # The engine was lost, and the shard has split or comes from a split, so its log alone cannot
             # bring the data back. By now it may have fewer slots than recorded, but not more.
             places[place.id] = place

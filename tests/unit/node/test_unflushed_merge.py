@@ -1,0 +1,52 @@
+"""The power fails after a merge, before the engines have finished their first flush. The nodes have saved
+the cluster's record with the wider shard, and only the logs have its data."""
+
+import pytest
+
+from quoit.cluster.changes import BeginMerge, BeginSplit
+from quoit.shard.state import state_key
+from tests.unit.node.test_lost_engine import lose_engine
+from tests.unit.node.test_merging import SMALL_LOG, lead, values, write
+from tests.unit.node.test_wrong_record import Remembering
+
+
+@pytest.mark.parametrize(("size", "factor"), [(2, 1), (3, 3)])
+@pytest.mark.parametrize("givers", [(1,), (2, 1)])
+def test_the_logs_bring_a_merged_shard_back(size, factor, givers):
+    cluster = Remembering(size, shards=3, replication_factor=factor)
+    cluster.pass_s(1)
+    cluster.still = set(cluster.nodes)
+    write(cluster, "old")
+    for giver in givers:
+        cluster.members[1].cluster.propose(BeginMerge(giver), lambda outcome: None)
+        cluster.pass_s(3)
+        assert cluster.members[1].cluster.state.has_ended(giver)
+    write(cluster, "new")
+    for number, member in list(cluster.members.items()):
+        cluster.records[number] = member.cluster.state
+        cluster.power_off(number)
+        assert cluster.engines[number].get(state_key(0)) is None
+    cluster.still = set()
+    for number in cluster.records:
+        cluster.start(number)
+    cluster.pass_s(8)
+    assert any(0 in node.serving for node in cluster.nodes.values())
+    assert values(cluster, 1) == {"new"}
+
+
+@pytest.mark.parametrize("log", [{}, SMALL_LOG])
+def test_a_lost_engine_is_rebuilt_after_a_merge_and_a_higher_split(log):
+    """The shard is wider than at first, and its log has old values of slots that it has no more."""
+    cluster = Remembering(3, shards=2, **log)
+    cluster.pass_s(1)
+    write(cluster, "old")
+    for change in (BeginMerge(1), BeginSplit(0, 12_000)):
+        cluster.members[1].cluster.propose(change, lambda outcome: None)
+        cluster.pass_s(3)
+    write(cluster, "new")
+    cluster.records[1] = cluster.members[1].cluster.state
+    lose_engine(cluster, 1)
+    cluster.pass_s(8)
+    for shard in (0, 2):
+        lead(cluster, shard, 1)
+    assert values(cluster, 1) == {"new"}
