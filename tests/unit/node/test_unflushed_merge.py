@@ -1,9 +1,9 @@
-"""The power fails after a merge, before the engines have finished their first flush. The nodes have saved
-the cluster's record with the wider shard, and only the logs have its data."""
+"""Nodes fail after they have saved the cluster's record with a merge, and their engines lack that merge."""
 
 import pytest
 
 from quoit.cluster.changes import BeginMerge, BeginSplit
+from quoit.runtime.salvage import read_log
 from quoit.shard.state import state_key
 from tests.unit.node.test_lost_engine import lose_engine
 from tests.unit.node.test_merging import SMALL_LOG, lead, values, write
@@ -50,3 +50,38 @@ def test_a_lost_engine_is_rebuilt_after_a_merge_and_a_higher_split(log):
     for shard in (0, 2):
         lead(cluster, shard, 1)
     assert values(cluster, 1) == {"new"}
+
+
+@pytest.mark.parametrize("is_lost", [False, True])
+def test_the_log_of_a_merged_half_stays_if_the_engine_is_lost_before_the_next_flush(is_lost):
+    """A limit that docs/how-to/audit-and-erase.md states."""
+    cluster = Remembering(3)
+    cluster.pass_s(1)
+    record = cluster.members[1].cluster
+    record.propose(BeginSplit(0, 8192), lambda outcome: None)
+    cluster.pass_s(3)
+    write(cluster, "secret")
+    cluster.still = {1}
+    record.propose(BeginMerge(1), lambda outcome: None)
+    cluster.pass_s(3)
+    assert record.state.has_ended(1)
+    cluster.records[1] = record.state
+    cluster.still = set()
+    # Otherwise the node would replay the split, and then end the half again.
+    disk = cluster.nodes[1].disk
+    disk.forget_entries(cluster.nodes[1].replicas, {0: disk.log.reach(0)}, waits=False)
+    cluster.step()
+    if is_lost:
+        lose_engine(cluster, 1)
+    cluster.pass_s(5)
+    write(cluster, "new")
+    node = cluster.nodes[1]
+    for _ in range(8):  # Each one is a round of erasing.
+        node.disk.end_segment()
+        node.disk.compaction.want_flush()
+        cluster.pass_s(1)
+        node.disk.forget_entries(node.replicas, node.disk.log.last_indexes(), waits=False)
+        cluster.pass_s(1)
+    logs = read_log(cluster.disks[1]).shards.values()
+    keeping = {log.shard for log in logs for entry in log.entries if b"secret" in entry.data}
+    assert keeping == ({1} if is_lost else set())
