@@ -6,6 +6,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import TYPE_CHECKING
 
+from quoit.base.seams import Clock
 from quoit.data.commands.streams.reading import FEED_NAME
 from quoit.data.rights import LISTS_KEYS, Denial, Rights, rights_of
 from quoit.data.table import COMMANDS, Spec, keys_of, subcommand_error
@@ -47,7 +48,8 @@ class Access:
 
     users      the node's service, once a client has connected
     changing   the clients whose latest command changes users, and so waits for all others
-    _draining  client -> (its first ticket that was checked with the newest rules, when to disconnect it)
+    _draining  client -> its first ticket after each change of its rules -> when to disconnect it unless the
+               earlier commands have ended. A later change must not give these more time
     _gone      session of a disconnected client, while its commands still run -> the users who sent them
     _awaited   such a session, if the rights of one of these users have changed -> when to give it up
     _has_record  whether the node knew the users when the clients logged in
@@ -58,7 +60,7 @@ class Access:
         self.users: Users | None = None
         self.changing: set[RespConnection] = set()
         self._clients = clients
-        self._draining: dict[RespConnection, tuple[int, int]] = {}
+        self._draining: dict[RespConnection, dict[int, int]] = {}
         self._gone: dict[Session, set[str]] = {}
         self._awaited: dict[Session, int] = {}
         self._has_record = False
@@ -254,7 +256,7 @@ class Access:
         names = {name for name, ticket in ends.items() if client.unanswered(ticket)}
         self._gone[client.session] = names - {DEFAULT} if client.trusted else names
         if client in self._draining:
-            self._awaited[client.session] = self._draining[client][1]
+            self._awaited[client.session] = _deadline_us(client, self._draining[client])
 
     def _users_changed(self, skipped: bool) -> None:
         if self.users is None:
@@ -269,7 +271,7 @@ class Access:
             if names & overruled:
                 session.given_up = True
             if any(self._has_changed(name, before, ended) for name in names):
-                self._awaited.setdefault(session, self.users.clock.wall_ms() + _DRAIN_MS)
+                self._awaited.setdefault(session, _drain_end_us(self.users.clock))
         for client in list(self._clients.values()):
             if client.user in replaced and client in self.changing:
                 client.finish()  # It still gets the reply to its own change.
@@ -319,42 +321,43 @@ class Access:
             client.unsubscribe()
             client.gateway.monitors.end(client)
             client.finish()
-        until_ms = client.host.commands.wall_ms + _DRAIN_MS
-        self._draining[client] = (client.next_ticket - (client in self.changing), until_ms)
+        deadlines = self._draining[client] = _unmet(client, self._draining.get(client, {}))
+        ticket = client.next_ticket - (client in self.changing)
+        deadlines.setdefault(ticket, _drain_end_us(client.host.commands.clock))
 
     def _drop(self, client: "RespConnection") -> None:
         """Disconnect the client, and wait for those of its commands that have begun. Its blocking command
         ends now, and not only when the connection has closed."""
         self.note_gone(client)
         if client.session in self._gone:
-            self._awaited.setdefault(client.session, client.host.commands.wall_ms + _DRAIN_MS)
+            self._awaited.setdefault(client.session, _drain_end_us(client.host.commands.clock))
         client.drop()
         client.host.member.waiting.end(client.session)
 
     def _is_drained(self) -> bool:
         if self._draining:
             self._draining = {
-                client: until
-                for client, until in self._draining.items()
-                if self._waits(client, *until)
+                client: deadlines
+                for client, deadlines in self._draining.items()
+                if self._waits(client, deadlines)
             }
         if self._gone and self.users is not None:
-            self._look_at_gone(self.users.clock.wall_ms())
+            self._look_at_gone(self.users.clock.now_us())
         return not (self._draining or self._awaited) and self.logins.is_drained
 
-    def _look_at_gone(self, now_ms: int) -> None:
+    def _look_at_gone(self, now_us: int) -> None:
         """Forget the disconnected clients whose commands have ended, and give up those that take too long."""
         for session in list(self._gone):
-            is_late = session in self._awaited and now_ms >= self._awaited[session]
+            is_late = session in self._awaited and now_us >= self._awaited[session]
             if is_late:
                 session.given_up = True
             if is_late or not _has_commands(session):
                 del self._gone[session]
                 self._awaited.pop(session, None)
 
-    def _waits(self, client: "RespConnection", ticket: int, until_ms: int) -> bool:
-        """Whether a command before `ticket` may still do what the client's rights forbid."""
-        unanswered = client.unanswered(ticket)
+    def _waits(self, client: "RespConnection", deadlines: dict[int, int]) -> bool:
+        """Whether a command from before the latest change may still do what the client's rights forbid."""
+        unanswered = client.unanswered(max(deadlines))
         waiting = client.host.member.waiting
         wait = waiting.of.get(client.session)
         if wait is not None:
@@ -365,13 +368,27 @@ class Access:
                 waiting.end(client.session, refusal)
             elif unanswered == [wait.item.ticket]:
                 return False
-        if unanswered and client.host.commands.wall_ms < until_ms:
+        if unanswered and client.host.commands.clock.now_us() < _deadline_us(client, deadlines):
             return True
         if unanswered:
             client.drop()
         elif self.logins.user(client.user) is None and client not in self.changing:
             client.kill()
         return False
+
+
+def _drain_end_us(clock: Clock) -> int:
+    return clock.now_us() + 1000 * _DRAIN_MS
+
+
+def _unmet(client: "RespConnection", deadlines: dict[int, int]) -> dict[int, int]:
+    """Those of a client's deadlines (see `_draining`) whose commands have not all ended."""
+    return {ticket: until_us for ticket, until_us in deadlines.items() if client.unanswered(ticket)}
+
+
+def _deadline_us(client: "RespConnection", deadlines: dict[int, int]) -> int:
+    """When the time of the client's oldest unanswered command is over."""
+    return min(_unmet(client, deadlines).values(), default=max(deadlines.values()))
 
 
 def _maybe_replaced(before: dict[str, User], after: dict[str, User]) -> set[str]:
