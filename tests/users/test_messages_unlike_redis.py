@@ -2,6 +2,8 @@
 
 import pytest
 
+import quoit
+
 SETTING = "notify-keyspace-events"
 
 
@@ -47,3 +49,21 @@ def test_the_setting_lasts_as_long_as_any_node_runs(cluster, groups, flags):
             cluster.restart(node)
         cluster.run(2)
     assert cluster.line()(f"CONFIG GET {SETTING}")[1] == flags
+
+
+def test_only_a_store_in_memory_names_a_scripts_change_before_its_reply(cluster):
+    script = ("EVAL", "redis.call('SET', KEYS[1], 1) return 7", "1", "a")
+    named = [b"invalidate", [b"a"]]
+    line = cluster.line(cluster.leader("a"))
+    line("HELLO 3")
+    line("CLIENT TRACKING ON")
+    while line.take(1) is not ...:
+        pass
+    assert [line(*script), line.take()] == [7, named]
+
+    heard = []
+    with quoit.connect("memory:", protocol=3, single_connection_client=True) as db:
+        db.connection._parser.set_invalidation_push_handler(heard.append)
+        db.execute_command("CLIENT", "TRACKING", "ON")
+        heard.append(db.execute_command(*script))
+    assert heard == [named, 7]
