@@ -243,7 +243,10 @@ class Remains:
         replica, newest = claim.replica, self._newest[claim.replica.shard]
         # A deposed leader's log may end with a split or a merge that was never committed.
         is_possible = replica.end.epoch <= newest.end.epoch
-        return is_possible, claim.epoch, claim.is_own, replica is newest, newest.end.moment
+        # Its successor may have reached the same epoch with another change, which has passed the slots on.
+        is_overruled = replica.end.epoch == newest.end.epoch and claim.high > newest.end.slot_high
+        is_own = claim.is_own and not is_overruled
+        return is_possible, claim.epoch, is_own, replica is newest, newest.end.moment
 
     def write(self, engine: Engine, progress: Progress = lambda part, size: None) -> int:
         """Write the records and pages into `engine`. Returns a write counter that is not below any of their

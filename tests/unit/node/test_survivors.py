@@ -10,6 +10,7 @@ from quoit.base.slots import slot_of
 from quoit.data.keys import physical_key, split_physical
 from quoit.data.record import decode_record
 from quoit.node.services.splitting import Splitting
+from quoit.quorum.agreement import SPLIT
 from quoit.runtime.salvage import _drop_copies
 from quoit.shard.state import decode_state, encode_state, state_key
 from quoit.storage import shard_scan
@@ -311,3 +312,38 @@ def test_a_node_without_replicas_has_lost_nothing_unless_its_log_is_gone():
     spare.log.remove(segment_name(1))
     bare = Survivor(spare.name, spare.engine, spare.log, [])
     assert Remains([whole, bare]).damaged == [bare]
+
+
+def deposed_during_split(cluster, shard, at):
+    """The shard's leader, whose log ends with a split that no other node has got."""
+    old = cluster.leader(shard)
+    replica = cluster.nodes[old].replicas[shard]
+
+    def without_entries(source, target, frame):
+        frame.core = [one for one in frame.core if not getattr(one[1], "entries", ())]
+        return frame
+
+    before, cluster.edit = cluster.edit, without_entries
+    assert cluster.members[old].splitting.begin(shard, at, 2, replica.state.epoch) == ""
+    cluster.pass_ms(100)
+    deposed = survivor(cluster, old)
+    assert deposed.scans[shard].entries[-1].kind == SPLIT
+    cluster.edit = before
+    cluster.settle()
+    return deposed
+
+
+def test_an_uncommitted_split_does_not_count_during_a_merge(monkeypatch):
+    monkeypatch.setattr(Splitting, "_take", lambda self, offer: None)
+    cluster = Cluster(shards=2)
+    write(cluster, "old")
+    cluster.pass_ms(200)
+    deposed = deposed_during_split(cluster, 1, 16383)
+    write(cluster, "new")
+    leader = cluster.leader(1)
+    cluster.members[leader].splitting.give(1, 0, 0)
+    cluster.pass_ms(200)
+    assert cluster.nodes[leader].replicas[1].state.epoch == 1
+    node = survivor(cluster, leader)
+    assert rescued(node) == dict.fromkeys(KEYS, "new")
+    assert rescued(deposed, node) == rescued(node, deposed) == dict.fromkeys(KEYS, "new")
