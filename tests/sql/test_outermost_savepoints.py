@@ -64,3 +64,15 @@ def test_a_temporary_table_does_not_keep_other_writers_waiting(process: Connect)
     con.executescript("savepoint a; create temp table own(x)")
     process(timeout=0).execute("insert into t values (2)")
     assert column(con) == [1, 2]
+
+
+def test_a_comment_does_not_give_sqlite_a_busy_timeout(process: Connect) -> None:
+    # SQLite would ask for the lock again by itself, without starting the statement again.
+    process().executescript(FILL)
+    con = process()
+    con.execute("savepoint a")
+    con.redis.rpush("{shop}mails", "Ada")
+    con.execute("pragma user_version = 3 -- waits for up to busy_timeout")
+    con.execute("rollback to a")
+    con.commit()
+    assert column(process()) == [1]

@@ -6,6 +6,7 @@ Nothing leaves the process at that point. The session sends the pages after the 
 
 import itertools
 import os
+import sqlite3
 from collections.abc import Callable
 from typing import Any
 
@@ -187,7 +188,15 @@ def open_sqlite(file: File, cached_statements: int) -> apsw.Connection:
     """A connection of SQLite to `file`. It has seen an empty database."""
     name = f"quoit-{next(_files.numbers)}"
     _files.opening[name] = file
-    sqlite = apsw.Connection(name, vfs=_files.name, statementcachesize=cached_statements)
+    try:
+        sqlite = apsw.Connection(name, vfs=_files.name, statementcachesize=cached_statements)
+    except apsw.BusyError as error:
+        raise sqlite3.NotSupportedError(
+            "a function in apsw.connection_hooks, such as that of apsw.bestpractice, uses the database "
+            "before quoit has opened it; remove it from that list, and call it for your own connections"
+        ) from error
+    # A hook may have set one. SQLite would wait for each denied lock, and `_must_restart` would not work.
+    sqlite.set_busy_timeout(0)
     file.show(lambda number: _EMPTY, 0, writable=False)
     sqlite.execute(_SETUP).fetchall()
     file.hide()

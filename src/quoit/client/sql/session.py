@@ -130,7 +130,7 @@ class Session:
         sql = text.stripped(sql)
         self.has_run = False
         word = text.keyword(sql)
-        is_timeout = word in _CHECKED and "busy_timeout" in sql.lower()
+        is_timeout = word in _CHECKED and b"busy_timeout" in map(text.name_in, text.words(sql))
         execute = self._execute_on_timeout if is_timeout else self._execute
         return self._call(partial(execute, sql, word, bindings))
 

@@ -1,0 +1,57 @@
+"""apsw runs the functions in `apsw.connection_hooks` for each new connection, including the driver's."""
+
+import sqlite3
+from collections.abc import Iterator
+from typing import Any
+
+import apsw
+import pytest
+from apsw import bestpractice
+
+from tests.sql.conftest import Connect, column
+
+
+@pytest.fixture
+def hooks() -> Iterator[list[Any]]:
+    yield apsw.connection_hooks
+    apsw.connection_hooks.clear()
+
+
+@pytest.mark.parametrize(
+    "hook",
+    [bestpractice.connection_busy_timeout, lambda one: one.set_busy_handler(lambda n: n < 3)],
+)
+def test_a_busy_handler_does_not_let_a_rollback_delete_all_tables(
+    process: Connect, hooks: list[Any], hook: Any
+) -> None:
+    hooks.append(hook)
+    con = process()
+    con.execute("select * from sqlite_master")
+    process().executescript("create table t(x); insert into t values (1)")
+    con.executescript("savepoint a; create table if not exists t(x); rollback to a; release a")
+    assert column(process()) == [1]
+
+
+def test_a_write_that_starts_again_does_not_wait_in_a_busy_handler(
+    process: Connect, hooks: list[Any]
+) -> None:
+    waits: list[int] = []
+    hooks.append(lambda one: one.set_busy_handler(lambda n: bool(waits.append(n))))
+    process().executescript("create table t(x); with a as (select 1) insert into t select * from a")
+    assert not waits
+
+
+@pytest.mark.parametrize("hook", [bestpractice.connection_wal, bestpractice.connection_optimize])
+def test_a_hook_that_uses_the_file_gets_an_explanation(
+    process: Connect, hooks: list[Any], hook: Any
+) -> None:
+    hooks.append(hook)
+    with pytest.raises(sqlite3.NotSupportedError, match="connection_hooks"):
+        process()
+    hooks.clear()
+    assert column(process(), "select 1") == [1]
+
+
+def test_other_hooks_take_effect(process: Connect, hooks: list[Any]) -> None:
+    hooks.append(bestpractice.connection_enable_foreign_keys)
+    assert column(process(), "pragma foreign_keys") == [1]
