@@ -161,3 +161,11 @@ def test_no_vertical_tab_may_precede_a_statement(con: quoit.sql.Connection) -> N
 
 def test_a_parameter_may_be_a_view_with_gaps(con: quoit.sql.Connection) -> None:
     assert con.execute("select ?", [memoryview(b"abcd")[::2]]).fetchall() == [(b"ac",)]
+
+
+def test_an_unsupported_positional_parameter_begins_no_transaction(
+    con: quoit.sql.Connection,
+) -> None:
+    with pytest.raises(sqlite3.ProgrammingError, match="not supported"):
+        con.execute("insert into t values (?)", (object(),))
+    assert not con.in_transaction

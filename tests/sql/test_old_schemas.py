@@ -54,3 +54,18 @@ def test_a_failed_create_keeps_the_rowid_unless_it_comes_from_the_cache(process:
     with pytest.raises(sqlite3.OperationalError, match="already exists"):
         con.execute("create table t(x)")
     assert column(con, "select last_insert_rowid()") == [1]
+
+
+@pytest.mark.parametrize("is_plain", [False, True])
+def test_query_only_refuses_to_create_a_table_that_the_old_schema_lacks(
+    process: Connect, tmp_path: Path, is_plain: bool
+) -> None:
+    def connect() -> Any:
+        return apsw.Connection(str(tmp_path / "plain.db")) if is_plain else process()
+
+    with closing(connect()) as reader, closing(connect()) as writer:
+        column(reader, "select * from sqlite_master")
+        writer.execute("create table t(x)")
+        reader.execute("pragma query_only = 1")
+        with pytest.raises((apsw.ReadOnlyError, sqlite3.OperationalError), match="readonly"):
+            reader.execute("create table if not exists t(x)")

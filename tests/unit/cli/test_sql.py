@@ -788,3 +788,9 @@ def test_a_script_fails_if_its_last_comment_is_not_closed(sql, monkeypatch, caps
     said = capsys.readouterr()
     assert said.out == "1\n"
     assert "Incomplete SQL" in said.err
+
+
+def test_after_an_option_export_is_the_name_of_a_database(sql, capsys):
+    pytest.importorskip("apsw")
+    assert sql("--url", "memory:", "export", "shop", "shop.db") == 1
+    assert 'near "shop": syntax error' in capsys.readouterr().err
