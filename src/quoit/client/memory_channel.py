@@ -57,6 +57,8 @@ class Channel:
     reason  why the store closed the connection, if it said so
     left    an exception of the program has ended a transaction in its middle
     lost_watch  `end_left_pop` has ended a transaction, and the program has not learned that
+    is_bound  whether the latest command was sent in a transaction, and has not ended it
+    is_reported  whether an error has told the program that the connection is closed
     outer   the exception that the program was handling when the transaction began (its id)
     first_db  the database in which the latest command, pipeline or transaction began
     is_cut  whether the connection was closed, or the store raised an exception, while it ran that
@@ -75,7 +77,7 @@ class Channel:
         self.transport = self
         self.ready = False
         self.reason = ""
-        self.left = self.lost_watch = False
+        self.left = self.lost_watch = self.is_bound = self.is_reported = False
         self.outer = 0
         self.first_db = 0
         self.is_cut = False
@@ -95,13 +97,15 @@ class Channel:
         if self.served.subscriptions is not None:
             self.listens = True
         self.owes = owed
-        if not self.in_transaction():
+        was_bound, self.is_bound = self.in_transaction(), False
+        if not was_bound:
             self.outer = id(sys.exc_info()[1])
             if not self.is_cut:
                 self.first_db = self.served.session.db
         self.is_cut = True
         has_run = self.store.feed(self.served, data)
         self.is_cut = self.pipe.closed
+        self.is_bound = was_bound and self.in_transaction()
         if not has_run:
             self.pipe.in_doubt = False
         return has_run or not self.ready or self.in_transaction()
@@ -127,6 +131,12 @@ class Channel:
     def in_transaction(self) -> bool:
         """Whether the client watches keys or has sent MULTI."""
         return bool(self.served.session.watched) or self.served.multi is not None
+
+    def needs_transaction(self) -> bool:
+        """Whether the program relies on a WATCH or MULTI of this connection, which may be closed already."""
+        # The store forgets the watched keys when it ends the blocking command of a closed event loop.
+        has_waited = self.is_bound and self.served.is_waiting
+        return self.lost_watch or ((self.in_transaction() or has_waited) and not self.is_reported)
 
     def next_reply(self, reader: Any, decode: bool) -> Any:
         """The next reply. It has arrived already, because the store answers every command at once."""
@@ -161,10 +171,11 @@ class Channel:
         for that. A transaction would not survive it, so raises WatchError if there is no other way."""
         if self.is_subscriber() or has_subscriber(connection):
             return False
-        if not (self.in_transaction() or self.lost_watch):
+        if not (self.in_transaction() or self.needs_transaction()):
             return True
         if self.served.is_waiting or self.lost_watch:
-            self.owes, self.lost_watch, self.is_cut = 0, False, True
+            self.owes, self.lost_watch = 0, False
+            self.is_cut = self.is_reported = True
             self.close()
             raise redis.WatchError("a blocking command was interrupted after WATCH; begin again")
         self.pipe.replies.clear()
@@ -188,6 +199,7 @@ class Channel:
         if not self.pipe.closed:
             # A signal handler may have used the same connection between a command and its reply.
             return redis.ConnectionError(f"{_MAYBE}: there is no reply")
+        self.is_reported = True
         closed = f"the store closed the connection{self.reason}"
         return redis.ConnectionError(LOST if self.is_in_doubt() else closed)
 
@@ -325,9 +337,9 @@ class Common:
         careful.py. Also remember whether a transaction ends with this one."""
         if channel is not None and channel.ready:
             self.db = channel.lasting_db()
-            self._was_bound = channel.in_transaction() and not channel.pipe.closed
-            self._choice = (channel.served.session.db, channel.outer) if self._was_bound else None
-            self._was_bound |= channel.lost_watch
+            self._was_bound = channel.needs_transaction()
+            is_intact = channel.in_transaction() and not channel.pipe.closed
+            self._choice = (channel.served.session.db, channel.outer) if is_intact else None
 
     def _end_left_pop(self, channel: Channel) -> None:
         """Call this only after an exception. Otherwise a library may read the reply later, as in rule.py."""

@@ -1,0 +1,77 @@
+"""Something happens to a connection in memory between WATCH and EXEC."""
+
+import asyncio
+from collections.abc import Callable
+from typing import Any
+
+import pytest
+import redis
+
+from quoit.client.store import store_named
+from quoit.client.testing import MemoryStore, quoit_memory
+
+__all__ = ["quoit_memory"]
+
+Connect = Callable[..., Any]
+
+
+def _kill_clients(store: MemoryStore) -> None:
+    with store.client() as other:
+        other.client_kill_filter(_type="normal", skipme=True)
+
+
+def _restart(store: MemoryStore) -> None:
+    store_named(store.url.removeprefix("memory:")).crash(RecursionError())
+
+
+def _disconnect(db: Any) -> None:
+    if isinstance(db, redis.Redis):
+        db.connection_pool.disconnect()
+    else:
+        db._run(db.connection_pool.disconnect())
+
+
+@pytest.mark.parametrize("fault", [_kill_clients, _restart])
+def test_a_transaction_fails_if_both_sides_have_closed_its_connection(
+    connect: Connect, quoit_memory: MemoryStore, fault: Callable[[MemoryStore], None]
+) -> None:
+    db = connect(quoit_memory.url)
+    with db.pipeline() as tx:
+        tx.watch("a")
+        fault(quoit_memory)
+        db.set("a", "newer")
+        _disconnect(db)
+        tx.multi()
+        with pytest.raises(redis.WatchError):
+            tx.set("a", "older").execute()
+    assert db.get("a") == b"newer"
+
+
+@pytest.mark.parametrize("is_collected", [False, True])
+def test_a_transaction_fails_if_the_loop_of_its_pop_was_closed(
+    quoit_memory: MemoryStore, is_collected: bool
+) -> None:
+    db: Any = quoit_memory.async_client()
+    tx = db.pipeline()
+
+    async def begin() -> Any:
+        await tx.watch("a")
+        pop = tx.blpop("jobs", 0)
+        # This runs the pop until it waits. Unlike a task, it is not cancelled when the loop ends.
+        pop.send(None)
+        return pop
+
+    async def commit() -> None:
+        tx.multi()
+        with pytest.raises(redis.WatchError):
+            await tx.set("a", "older").execute()
+        assert await db.get("a") == b"newer"
+        await db.aclose()
+
+    pop = asyncio.run(begin())
+    with quoit_memory.client() as other:
+        other.set("a", "newer")
+    if is_collected:
+        pop.close()
+    asyncio.run(commit())
+    pop.close()
