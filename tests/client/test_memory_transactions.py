@@ -75,3 +75,17 @@ def test_a_transaction_fails_if_the_loop_of_its_pop_was_closed(
         pop.close()
     asyncio.run(commit())
     pop.close()
+
+
+def test_a_pop_waits_after_an_exception_in_its_transaction(
+    connect: Connect, quoit_memory: MemoryStore
+) -> None:
+    db = connect(quoit_memory.url, single_connection_client=True, decode_responses=True)
+    db.set("a", b"\xff")
+    db.execute_command("WATCH", "a")
+    with pytest.raises(UnicodeDecodeError):
+        db.get("a")
+    assert db.blpop("jobs", 0.2) is None
+    with quoit_memory.client() as other:
+        other.rpush("jobs", "job")
+        assert other.lpop("jobs") == b"job"

@@ -186,7 +186,10 @@ class Channel:
     def must_wait(self, reader: Any) -> bool:
         """Whether the client is a subscriber, watches the others (MONITOR), or has sent a blocking command,
         and nothing has come."""
-        if self.pipe.replies or self.is_used(reader):
+        if self.pipe.replies or reader.has_data():
+            return False
+        # Unlike in `is_spoiled`, `left` does not count: a single client goes on with its transaction.
+        if self.pipe.closed or not self.ready or self.store.damaged:
             return False
         served = self.served
         if self.is_subscriber() or self.is_monitor():
