@@ -89,3 +89,19 @@ def test_a_pop_waits_after_an_exception_in_its_transaction(
     with quoit_memory.client() as other:
         other.rpush("jobs", "job")
         assert other.lpop("jobs") == b"job"
+
+
+@pytest.mark.parametrize("is_killed", [False, True])
+def test_single_commands_fail_only_once_after_their_transaction_was_lost(
+    connect: Connect, quoit_memory: MemoryStore, is_killed: bool
+) -> None:
+    """A documented limit: other stores raise WatchError until the transaction has ended."""
+    db = connect(quoit_memory.url, single_connection_client=True)
+    db.execute_command("MULTI")
+    if is_killed:
+        _kill_clients(quoit_memory)
+    else:
+        _disconnect(db)
+    with pytest.raises(redis.ConnectionError):
+        db.incr("n")
+    assert db.incr("n") == 1
