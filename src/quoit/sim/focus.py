@@ -8,11 +8,12 @@ from quoit.sim.options import LIFE, Options, changed, draw, stream, with_life
 
 __all__ = ["FOCUSES", "focused"]
 
-FOCUSES = ("shards", "moves", "life", "damage", "clocks")
-
 _SIZES = {
     "shards": (1, 2, 3, 3, 3), "moves": (4, 5), "life": (3,), "damage": (3, 3, 4, 5), "clocks": (3, 4),
+    "copies": (2, 3, 4),
 }  # fmt: skip
+"""Focus -> the numbers of nodes. docs/reference/simulator.md describes the focuses."""
+FOCUSES = tuple(_SIZES)
 _CLIENTS = {
     "pipeliners": 1, "repeaters": 2, "cachers": 2, "old_readers": 2, "waiters": 4, "subscribers": 2,
     "collectors": 2, "transactors": 3, "commanders": 1,
@@ -44,6 +45,9 @@ def focused(
     elif focus == "damage":
         faults |= dict.fromkeys(rng.sample(_DAMAGE, 2), 3)
         options = changed(options, {"fragile_node": rng.randint(1, options.nodes)})
+    elif focus == "copies":
+        faults["ring"] = 3
+        options = changed(options, {"replication_factor": rng.choice((1, 1, 2))})
     elif focus == "clocks":
         faults |= {"wall_jump": 2, "wrong_clock": 2}
         clients.append("commanders")
