@@ -36,7 +36,7 @@ def focused(
     clients = rng.sample(list(_CLIENTS), 2)
     faults = dict.fromkeys(rng.sample(_OTHER_FAULTS, 3), 1)
     faults |= {"split_shard": 10, "merge_shard": 10, "slow_flush": 2}
-    faults[rng.choice(("power_cut", "power_cut", "crash_point"))] = 4
+    faults |= rng.choice(({"power_cut": 5}, {"power_cut": 3, "crash_point": 1}))
     if focus == "moves":
         faults[rng.choice(("ring", "members"))] = 4
     elif focus == "life":
@@ -51,10 +51,11 @@ def focused(
     elif focus == "clocks":
         faults |= {"wall_jump": 2, "wrong_clock": 2}
         clients.append("commanders")
+    # With divided limits, most shards would be too large to merge.
     light = {
         "clients": 3, "readers": 0, "committers": 0, "togglers": 0, "bulk": False, "large_values": 0.0,
         "keys": 20, "think_us": 120_000, "work_factor": 1, "tail_share": 0.0, "latency_us": 300,
-        "pending_commands_max": 10_000,
+        "pending_commands_max": 10_000, "limits_divisor": 1, "key_bytes": 0,
     }  # fmt: skip
     return changed(
         options,
