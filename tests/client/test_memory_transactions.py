@@ -7,7 +7,8 @@ from typing import Any
 import pytest
 import redis
 
-from quoit.client.store import store_named
+from quoit import OutcomeUnknown
+from quoit.client.store import Store, store_named
 from quoit.client.testing import MemoryStore, quoit_memory
 
 __all__ = ["quoit_memory"]
@@ -105,3 +106,85 @@ def test_single_commands_fail_only_once_after_their_transaction_was_lost(
     with pytest.raises(redis.ConnectionError):
         db.incr("n")
     assert db.incr("n") == 1
+
+
+@pytest.mark.parametrize("is_collected", [False, True])
+def test_a_transaction_fails_if_a_closed_loop_has_not_read_the_reply_to_its_pop(
+    quoit_memory: MemoryStore, is_collected: bool
+) -> None:
+    db: Any = quoit_memory.async_client()
+    tx, other = db.pipeline(), quoit_memory.client()
+
+    async def begin() -> Any:
+        await tx.watch("a")
+        pop = tx.blpop("jobs", 0)
+        pop.send(None)
+        other.rpush("jobs", "job")
+        return pop
+
+    async def commit() -> None:
+        tx.multi()
+        with pytest.raises(redis.WatchError):
+            await tx.set("a", "older").execute()
+        await db.aclose()
+
+    pop = asyncio.run(begin())
+    other.set("a", "newer")
+    if is_collected:
+        pop.close()
+    asyncio.run(commit())
+    pop.close()
+    assert other.get("a") == b"newer"
+
+
+@pytest.mark.parametrize("is_closed", [False, True])
+def test_a_transaction_fails_after_a_pop_with_an_unknown_outcome(
+    connect: Connect, quoit_memory: MemoryStore, monkeypatch: pytest.MonkeyPatch, is_closed: bool
+) -> None:
+    def restart(*_: object) -> float:
+        _restart(quoit_memory)
+        with quoit_memory.client() as other:
+            other.set("a", "newer")
+        return 0
+
+    db = connect(quoit_memory.url)
+    monkeypatch.setattr(Store, "pass_time", restart)
+    with db.pipeline() as tx:
+        tx.watch("a")
+        with pytest.raises(OutcomeUnknown):
+            tx.blpop("jobs", 0)
+        if is_closed:
+            _disconnect(db)
+        tx.multi()
+        with pytest.raises(redis.WatchError):
+            tx.set("a", "older").execute()
+    assert db.get("a") == b"newer"
+
+
+def test_single_commands_fail_twice_if_their_connection_is_closed_during_a_pop(
+    quoit_memory: MemoryStore, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A documented limit."""
+
+    def disconnect(*_: object) -> float:
+        _disconnect(db)
+        return 0
+
+    db: Any = quoit_memory.client(single_connection_client=True)
+    monkeypatch.setattr(Store, "pass_time", disconnect)
+    db.execute_command("WATCH", "a")
+    with pytest.raises(redis.ConnectionError):
+        db.blpop("jobs", 0)
+    with pytest.raises(redis.ConnectionError, match="nothing was changed"):
+        db.incr("n")
+    assert db.incr("n") == 1
+
+
+def test_a_single_client_forgets_its_watch_when_it_is_closed(quoit_memory: MemoryStore) -> None:
+    """A documented limit, as in redis-py."""
+    db: Any = quoit_memory.client(single_connection_client=True)
+    db.execute_command("WATCH", "a")
+    db.set("a", "newer")
+    db.close()
+    db.execute_command("MULTI")
+    assert db.execute_command("EXEC") == []

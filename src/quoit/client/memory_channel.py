@@ -58,7 +58,7 @@ class Channel:
     left    an exception of the program has ended a transaction in its middle
     lost_watch  `end_left_pop` has ended a transaction, and the program has not learned that
     is_bound  whether the latest command was sent in a transaction, and has not ended it
-    is_reported  whether an error has told the program that the connection is closed
+    is_reported  whether an error has told the program that its transaction has ended with the connection
     outer   the exception that the program was handling when the transaction began (its id)
     first_db  the database in which the latest command, pipeline or transaction began
     is_cut  whether the connection was closed, or the store raised an exception, while it ran that
@@ -134,8 +134,9 @@ class Channel:
 
     def needs_transaction(self) -> bool:
         """Whether the program relies on a WATCH or MULTI of this connection, which may be closed already."""
-        # The store forgets the watched keys when it ends the blocking command of a closed event loop.
-        has_waited = self.is_bound and self.served.is_waiting
+        # The store forgets the watched keys if an event loop is closed before it has read the reply to a pop.
+        is_unread = self.owes > 0 and self.pipe.closed
+        has_waited = self.is_bound and (self.served.is_waiting or is_unread)
         return self.lost_watch or ((self.in_transaction() or has_waited) and not self.is_reported)
 
     def next_reply(self, reader: Any, decode: bool) -> Any:
@@ -202,7 +203,8 @@ class Channel:
         if not self.pipe.closed:
             # A signal handler may have used the same connection between a command and its reply.
             return redis.ConnectionError(f"{_MAYBE}: there is no reply")
-        self.is_reported = True
+        # OutcomeUnknown does not reset a pipeline, so the program may go on to its EXEC.
+        self.is_reported |= not self.is_in_doubt()
         closed = f"the store closed the connection{self.reason}"
         return redis.ConnectionError(LOST if self.is_in_doubt() else closed)
 
