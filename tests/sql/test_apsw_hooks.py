@@ -55,3 +55,53 @@ def test_a_hook_that_uses_the_file_gets_an_explanation(
 def test_other_hooks_take_effect(process: Connect, hooks: list[Any]) -> None:
     hooks.append(bestpractice.connection_enable_foreign_keys)
     assert column(process(), "pragma foreign_keys") == [1]
+
+
+def test_exclusive_locking_from_a_hook_loses_no_rows(process: Connect, hooks: list[Any]) -> None:
+    hooks.append(lambda one: one.pragma("locking_mode", "exclusive"))
+    first, second = process(), process()
+    first.executescript("create table t(x); insert into t values (1)")
+    second.executescript("insert into t values (2)")
+    first.executescript("insert into t values (3)")
+    first.executescript("with a as (select 4) insert into t select * from a")
+    assert column(process()) == [1, 2, 3, 4]
+
+
+def test_the_busy_timeout_can_be_set_beside_a_row_tracer(
+    process: Connect, hooks: list[Any]
+) -> None:
+    hooks.append(lambda one: one.set_row_trace(lambda cursor, row: {"row": row}))
+    con = process()
+    con.execute("pragma busy_timeout = 70")
+    assert con.execute("pragma busy_timeout").fetchall() == [{"row": (70,)}]
+
+
+def test_the_authorizer_of_a_hook_ends_with_the_first_pragma(
+    process: Connect, hooks: list[Any]
+) -> None:
+    """A documented limit."""
+
+    def authorize(action: int, *_: object) -> int:
+        return apsw.SQLITE_DENY if action == apsw.SQLITE_DELETE else apsw.SQLITE_OK
+
+    hooks.append(lambda one: one.set_authorizer(authorize))
+    con = process()
+    con.executescript("create table t(x); insert into t values (1)")
+    with pytest.raises(sqlite3.OperationalError, match="not authorized"):
+        con.executescript("delete from t")
+    con.executescript("pragma foreign_keys = on; delete from t")
+    assert column(con) == []
+
+
+def test_the_driver_replaces_the_progress_handler_and_tracer_of_a_hook(
+    process: Connect, hooks: list[Any]
+) -> None:
+    """A documented limit."""
+    calls: list[object] = []
+    hooks.append(lambda one: one.set_progress_handler(lambda: bool(calls.append("progress")), 1))
+    hooks.append(lambda one: one.set_exec_trace(lambda cursor, sql, _: not calls.append(sql)))
+    con = process()
+    con.execute("select 1")
+    calls.clear()
+    con.execute("select 2")
+    assert not calls

@@ -76,3 +76,26 @@ def test_a_comment_does_not_give_sqlite_a_busy_timeout(process: Connect) -> None
     con.execute("rollback to a")
     con.commit()
     assert column(process()) == [1]
+
+
+def test_the_value_of_a_pragma_does_not_give_sqlite_a_busy_timeout(process: Connect) -> None:
+    process().executescript(FILL)
+    con = process()
+    con.execute("savepoint a")
+    con.redis.rpush("{shop}mails", "Ada")
+    con.execute("pragma user_version = 'busy_timeout'")
+    con.execute("rollback to a")
+    con.commit()
+    assert column(process()) == [1]
+
+
+@pytest.mark.parametrize(
+    "start", ["pragma main.", 'PRAGMA "temp" . ', "explain query plan pragma "]
+)
+def test_no_spelling_of_the_pragma_gives_sqlite_a_busy_timeout(
+    process: Connect, start: str
+) -> None:
+    con = process()
+    con.execute(f"{start}[Busy_Timeout](70)")
+    assert column(con, "select * from pragma_busy_timeout") == [0]
+    assert column(con, "pragma busy_timeout") == [70]

@@ -22,6 +22,8 @@ _JOURNAL_FORMAT = slice(18, 20)
 _WRITE_AHEAD = b"\2\2"
 _EMPTY = bytes(PAGE)
 _SETUP = (
+    # A hook may have changed the locking mode. SQLite would stop asking for locks, and lose commits.
+    "PRAGMA locking_mode=normal; "
     "PRAGMA journal_mode=memory; PRAGMA temp_store=memory; PRAGMA cache_spill=off; "
     "PRAGMA secure_delete=fast"  # It overwrites deleted rows in the pages that are written anyway.
 )

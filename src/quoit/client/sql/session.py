@@ -130,7 +130,7 @@ class Session:
         sql = text.stripped(sql)
         self.has_run = False
         word = text.keyword(sql)
-        is_timeout = word in _CHECKED and b"busy_timeout" in map(text.name_in, text.words(sql))
+        is_timeout = word in _CHECKED and text.is_busy_timeout(sql)
         execute = self._execute_on_timeout if is_timeout else self._execute
         return self._call(partial(execute, sql, word, bindings))
 
@@ -201,7 +201,8 @@ class Session:
         try:
             self.sqlite.set_busy_timeout(before_ms)
             result = self._execute(sql, word, bindings)
-            ((after_ms,),) = self.sqlite.execute("PRAGMA busy_timeout", can_cache=False)
+            # Unlike iteration, `get` skips the row tracer that a hook may have set.
+            after_ms = self.sqlite.execute("PRAGMA busy_timeout", can_cache=False).get
         finally:
             self.sqlite.set_busy_timeout(0)
         if after_ms != before_ms:

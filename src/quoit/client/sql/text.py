@@ -7,6 +7,7 @@ import apsw
 
 __all__ = [
     "creates_temporary",
+    "is_busy_timeout",
     "keyword",
     "name_in",
     "pragma_in",
@@ -25,6 +26,7 @@ _KEYWORD = re.compile("[A-Za-z]*")
 _TOKEN = re.compile(rf"{_COMMENT}|({_QUOTED}|{_WORD})", re.DOTALL)
 _SEMICOLON = re.compile(rf"{_COMMENT}|{_QUOTED}|(;)", re.DOTALL)
 _BEFORE_NAME = frozenset(b"create unique virtual table index view trigger if not exists".split())
+_BEFORE_PRAGMA_NAME = frozenset(b"explain query plan pragma main temp".split())
 
 
 def stripped(sql: str) -> str:
@@ -53,6 +55,12 @@ def creates_temporary(sql: str) -> bool:
 def pragma_in(sql: str) -> bytes:
     """The word after PRAGMA, which is its name unless it has a schema."""
     return b"".join(map(name_in, words(sql)[1:2]))
+
+
+def is_busy_timeout(sql: str) -> bool:
+    """Whether a PRAGMA or an EXPLAIN reads or sets the busy timeout. SQLite sets it even under EXPLAIN."""
+    others = (name for name in map(name_in, words(sql)) if name not in _BEFORE_PRAGMA_NAME)
+    return next(others, None) == b"busy_timeout"
 
 
 def savepoint_in(sql: str) -> bytes:
