@@ -105,3 +105,11 @@ def test_the_driver_replaces_the_progress_handler_and_tracer_of_a_hook(
     calls.clear()
     con.execute("select 2")
     assert not calls
+
+
+def test_a_refused_hook_can_still_be_caught_as_a_busy_error(
+    process: Connect, hooks: list[Any]
+) -> None:
+    hooks.append(bestpractice.connection_wal)
+    with pytest.raises(apsw.BusyError):
+        process()

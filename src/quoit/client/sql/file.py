@@ -29,6 +29,10 @@ _SETUP = (
 )
 
 
+class _HookError(sqlite3.NotSupportedError, apsw.BusyError):
+    """A hook has used the file too early. Programs may catch the BusyError that earlier releases raised."""
+
+
 class File:
     """The file of one connection. The methods that begin with x are those of SQLite's file systems.
 
@@ -193,7 +197,7 @@ def open_sqlite(file: File, cached_statements: int) -> apsw.Connection:
     try:
         sqlite = apsw.Connection(name, vfs=_files.name, statementcachesize=cached_statements)
     except apsw.BusyError as error:
-        raise sqlite3.NotSupportedError(
+        raise _HookError(
             "a function in apsw.connection_hooks, such as that of apsw.bestpractice, uses the database "
             "before quoit has opened it; remove it from that list, and call it for your own connections"
         ) from error
