@@ -220,4 +220,25 @@ SPLITTING_MUTANTS = [
         checks="APPLY",
         scenario="merged-before-it-returns",
     ),
+    Mutant(
+        id="uM1",
+        what="a merged shard waits for a snapshot although only the logs have its data",
+        module="quoit.node.inventory",
+        function="find_replicas",
+        old=".slot_high <= place.slot_high",
+        new=".slot_high == place.slot_high",
+        checks="test",
+        test="tests/unit/node/test_unflushed_merge.py::test_the_logs_bring_a_merged_shard_back",
+    ),
+    Mutant(
+        id="uM2",
+        what="a node that has lost its engine repeats a merge over a later half",
+        module="quoit.node.inventory",
+        function="find_replicas",
+        old="is_whole = False",
+        new="pass",
+        checks="test",
+        test="tests/unit/node/test_unflushed_merge.py::"
+        "test_a_replayed_merge_does_not_cost_a_later_half_its_voters",
+    ),
 ]

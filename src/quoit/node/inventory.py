@@ -31,19 +31,26 @@ def find_replicas(
     stored: dict[int, ShardState],
     logged: Container[int],
     recorded: Sequence[ShardRange],
+    split: Container[int],
 ) -> list[tuple[ShardRange, ShardState]]:
     """The place and state of each replica, also of removed ones.
 
     logged    the shards that the log knows
     recorded  the shards in this node's copy of the cluster's record
+    split     the shards whose logs contain a split
     """
     places = {place.id: place for place in first_places(config)}
+    cuts = {place.slot_low for place in recorded if place.id not in places}
     without_data = set()
     # Without peers, nobody would send the data. The log repeats the splits instead.
     has_peers = len(config.nodes) > 1
     for place in recorded if has_peers else ():
         # A shard that has grown can replay its log, because the entry of a merge has the data.
         is_whole = place.id in places and places[place.id].slot_high <= place.slot_high
+        if place.id in split and place.slot_high + 1 in cuts and len(place.replicas) > 1:
+            # It may have been wider in between. To repeat that merge, the node would remove its replica of
+            # the upper half, which may need this node's vote (Shards.make_free).
+            is_whole = False
         if not is_whole and place.id not in stored and place.id in logged:
             # The engine was lost, and the shard has split or comes from a split, so its log alone cannot
             # bring the data back. By now it may have fewer slots than recorded, but not more.

@@ -52,6 +52,36 @@ def test_a_lost_engine_is_rebuilt_after_a_merge_and_a_higher_split(log):
     assert values(cluster, 1) == {"new"}
 
 
+@pytest.mark.parametrize(
+    "changes",
+    [
+        [BeginSplit(0, 12_000)],
+        [BeginSplit(0, 8192)],
+        [BeginSplit(0, 10_000), BeginSplit(2, 12_000), BeginMerge(2)],
+    ],
+)
+def test_a_replayed_merge_does_not_cost_a_later_half_its_voters(changes):
+    """To take the slots again, a node would remove its replica of the half. The next one could not vote."""
+    cluster = Remembering(3, shards=2)
+    cluster.pass_s(1)
+    write(cluster, "old")
+    for change in (BeginMerge(1), *changes):
+        cluster.members[1].cluster.propose(change, lambda outcome: None)
+        cluster.pass_s(2)
+    write(cluster, "new")
+    record = cluster.members[1].cluster.state
+    cluster.still = {1, 2}
+    for node in (1, 2):
+        cluster.records[node] = record
+        lose_engine(cluster, node)
+    cluster.pass_s(5)
+    cluster.still = set()
+    cluster.pass_s(5)
+    served = {shard for node in cluster.nodes.values() for shard in node.serving}
+    assert served >= {shard.id for shard in record.shards}
+    assert values(cluster, 1) == {"new"}
+
+
 @pytest.mark.parametrize("is_lost", [False, True])
 def test_the_log_of_a_merged_half_stays_if_the_engine_is_lost_before_the_next_flush(is_lost):
     """A limit that docs/how-to/audit-and-erase.md states."""
