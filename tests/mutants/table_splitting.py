@@ -241,4 +241,25 @@ SPLITTING_MUTANTS = [
         test="tests/unit/node/test_unflushed_merge.py::"
         "test_a_replayed_merge_does_not_cost_a_later_half_its_voters",
     ),
+    Mutant(
+        id="uM3",
+        what="the log of a merged shard stays after the loss of the engine",
+        module="quoit.node.shards",
+        function="Shards.end_merged",
+        old="self._clear_unclaimed()",
+        new="pass",
+        checks="test",
+        test="tests/unit/node/test_unflushed_merge.py::test_the_log_of_a_merged_half_is_erased",
+    ),
+    Mutant(
+        id="uM4",
+        what="a log is cleared although a replayed split may need it",
+        module="quoit.node.shards",
+        function="Shards.end_merged",
+        old=" and not self._may_repeat_split()",
+        new="",
+        checks="test",
+        test="tests/unit/node/test_unflushed_merge.py::"
+        "test_the_log_of_a_merged_half_stays_while_its_split_may_be_replayed",
+    ),
 ]

@@ -5,8 +5,10 @@ import pytest
 from quoit.cluster.changes import BeginMerge, BeginSplit
 from quoit.runtime.salvage import read_log
 from quoit.shard.state import state_key
+from tests.unit.node.harness import Cluster
 from tests.unit.node.test_lost_engine import lose_engine
-from tests.unit.node.test_merging import SMALL_LOG, lead, values, write
+from tests.unit.node.test_merging import SMALL_LOG, end, lead, values, write
+from tests.unit.node.test_splitting import split
 from tests.unit.node.test_wrong_record import Remembering
 
 
@@ -83,8 +85,9 @@ def test_a_replayed_merge_does_not_cost_a_later_half_its_voters(changes):
 
 
 @pytest.mark.parametrize("is_lost", [False, True])
-def test_the_log_of_a_merged_half_stays_if_the_engine_is_lost_before_the_next_flush(is_lost):
-    """A limit that docs/how-to/audit-and-erase.md states."""
+@pytest.mark.parametrize("replays_split", [False, True])
+def test_the_log_of_a_merged_half_is_erased(is_lost, replays_split):
+    """If the engine is lost before its next flush, only the log still knows that shard."""
     cluster = Remembering(3)
     cluster.pass_s(1)
     record = cluster.members[1].cluster
@@ -97,9 +100,9 @@ def test_the_log_of_a_merged_half_stays_if_the_engine_is_lost_before_the_next_fl
     assert record.state.has_ended(1)
     cluster.records[1] = record.state
     cluster.still = set()
-    # Otherwise the node would replay the split, and then end the half again.
-    disk = cluster.nodes[1].disk
-    disk.forget_entries(cluster.nodes[1].replicas, {0: disk.log.reach(0)}, waits=False)
+    if not replays_split:
+        disk = cluster.nodes[1].disk
+        disk.forget_entries(cluster.nodes[1].replicas, {0: disk.log.reach(0)}, waits=False)
     cluster.step()
     if is_lost:
         lose_engine(cluster, 1)
@@ -114,4 +117,16 @@ def test_the_log_of_a_merged_half_stays_if_the_engine_is_lost_before_the_next_fl
         cluster.pass_s(1)
     logs = read_log(cluster.disks[1]).shards.values()
     keeping = {log.shard for log in logs for entry in log.entries if b"secret" in entry.data}
-    assert keeping == ({1} if is_lost else set())
+    assert not keeping
+
+
+def test_the_log_of_a_merged_half_stays_while_its_split_may_be_replayed():
+    cluster = Cluster()
+    split(cluster)
+    write(cluster, "old")
+    for node in (2, 3):
+        cluster.stop(node)
+    lose_engine(cluster, 1)
+    end(cluster, 1)
+    cluster.run()
+    assert read_log(cluster.disks[1]).shards[1].entries
