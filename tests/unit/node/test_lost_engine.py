@@ -2,8 +2,10 @@
 
 import pytest
 
+from quoit.cluster.changes import BeginSplit
 from tests.unit.node.harness import Client, Cluster
 from tests.unit.node.test_membership import begin, finish, move
+from tests.unit.node.test_wrong_record import Remembering
 
 OK = b"+OK\r\n"
 SHORT = {"flush_log_bytes": 1_000, "log_tail_entries": 2}
@@ -204,3 +206,26 @@ def test_the_only_founder_still_supports_a_lease_after_it_lost_its_engine():
         cores[1].campaign_soon(cluster.clock.us)
         cluster.pass_ms(10)
         assert not all(core.lease_valid(cluster.clock.us) for core in cores)
+
+
+def test_a_half_that_the_saved_record_lacks_gets_no_vote_until_the_next_start():
+    """A limit that docs/explanation/storage-and-damage.md states."""
+    cluster = Remembering(3, **SHORT)
+    cluster.pass_s(1)
+    fill(cluster)
+    cluster.records[1] = cluster.members[1].cluster.state
+    cluster.members[1].cluster.propose(BeginSplit(0, 8192), lambda outcome: None)
+    cluster.pass_s(3)
+    for node in (1, 2):
+        cluster.stop(node)
+    cluster.pass_s(2)
+    cluster.engines[1] = type(cluster.engines[1])(crashable=True)
+    cluster.start(1)
+    cluster.pass_s(8)
+    assert is_whole(cluster, 1)
+    assert not any(1 in node.serving for node in cluster.nodes.values())
+    cluster.records[1] = cluster.members[1].cluster.state
+    cluster.stop(1)
+    cluster.start(1)
+    cluster.pass_s(5)
+    assert Client(cluster, 1).ask("DBSIZE") == b":40\r\n"
