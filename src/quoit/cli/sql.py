@@ -2,6 +2,7 @@
 
 import errno
 import os
+import re
 import secrets
 import sqlite3
 import struct
@@ -53,6 +54,13 @@ _ACL_GROUP_OBJ = 4
 _USE_URL = "--url names the store"
 _DRAFT_LETTERS = 60
 """A draft keeps so much of a name. Even with four bytes for each letter, it then fits into 255 bytes."""
+_COMMANDS = ("shell", "import", "export")
+_NOT_SQL = re.compile(
+    r"(?!(?:alter|analyze|attach|begin|commit|create|delete|detach|drop|end|explain|insert|pragma|reindex"
+    r"|release|replace|rollback|savepoint|select|update|vacuum|values|with)\b)[\w{]\S*",
+    re.IGNORECASE,
+)
+"""A word that the shell cannot run, because no statement of SQLite begins like it."""
 
 
 @app.command()
@@ -291,8 +299,21 @@ def _report(kind: str, name: str, file: Path, length: int, json: bool) -> None:
         print(f"{kind} {source} as {target} ({size(length)}).")
 
 
+def _command_first(argv: list[str]) -> list[str]:
+    """The words with a command at their start. After an option, the name of a command can also be that of a
+    database for the shell. It is the command only if the next argument cannot be SQL."""
+    end = argv.index("--") if "--" in argv else len(argv)
+    arguments = [
+        at for at in range(end) if not argv[at].startswith("-") and argv[at - 1 : at] != ["--url"]
+    ]
+    match arguments:
+        case [at, after, *_] if argv[at] in _COMMANDS and _NOT_SQL.fullmatch(argv[after]):
+            return [argv[at], *argv[:at], *argv[at + 1 :]]
+    return ["shell", *argv]
+
+
 def main(argv: list[str]) -> int:
     """Run the command and return its exit code."""
-    if argv and argv[0] not in ("shell", "import", "export", "-h", "--help"):
-        argv = ["shell", *argv]
+    if argv and argv[0] not in (*_COMMANDS, "-h", "--help"):
+        argv = _command_first(argv)
     return run_app(app, argv, "sql")

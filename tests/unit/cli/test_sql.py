@@ -790,7 +790,29 @@ def test_a_script_fails_if_its_last_comment_is_not_closed(sql, monkeypatch, caps
     assert "Incomplete SQL" in said.err
 
 
-def test_after_an_option_export_is_the_name_of_a_database(sql, capsys):
+@pytest.mark.parametrize("name", ["shop", "{shop}test", "updates", "7"])
+def test_options_may_come_before_import_and_export(quoit_memory, tmp_path, name):
+    url, first, second = quoit_memory.url, str(tmp_path / "in.db"), str(tmp_path / "out.db")
+    with make(first) as source:
+        assert dispatch(["sql", "--url", url, "import", name, first]) == 0
+        assert dispatch(["sql", "--json", f"--url={url}", "export", "--replace", name, second]) == 0
+        with closing(sqlite3.connect(second)) as result:
+            assert list(result.iterdump()) == list(source.iterdump())
+
+
+@pytest.mark.parametrize("name", ["import", "export", "shell"])
+@pytest.mark.parametrize(
+    "first", ["select 1", "SELECT-1", "values(1)", "Analyze", ".tables", "", ";", "/**/"]
+)
+def test_between_an_option_and_sql_a_command_still_names_a_database(quoit_memory, name, first):
     pytest.importorskip("apsw")
-    assert sql("--url", "memory:", "export", "shop", "shop.db") == 1
-    assert 'near "shop": syntax error' in capsys.readouterr().err
+    assert dispatch(["sql", "--url", quoit_memory.url, name, first, "create table t(x)"]) == 0
+    assert quoit_memory.client().exists(name)
+
+
+@pytest.mark.parametrize("name", ["release", "my shop", ".shop"])
+def test_a_name_that_could_be_sql_needs_the_options_after_the_command(sql, tmp_path, name):
+    """cli.md states this limit."""
+    with make(tmp_path / "in.db"):
+        assert sql("--url", "memory:", "import", name, tmp_path / "in.db") == 1
+        assert sql("import", name, tmp_path / "in.db") == 0
