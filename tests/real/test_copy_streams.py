@@ -72,3 +72,23 @@ def test_an_entry_that_exceeds_a_command_of_quoit_is_named_and_the_other_keys_ar
     assert copy(old.url, new.url) == 1
     assert "too large for one command" in capsys.readouterr().err
     assert list(snapshot(new)) == ["libraries", (1, b"other")]
+
+
+@pytest.mark.parametrize(
+    "commands",
+    [
+        "XSETID jobs 1-1 ENTRIESADDED {most} | XADD jobs 2-1 n 2",
+        "XSETID jobs 1-1 ENTRIESADDED {most} | XGROUP SETID jobs g 1-1 ENTRIESREAD {most}"
+        " | XADD jobs 2-1 n 2 | XREADGROUP GROUP g ann STREAMS jobs >",
+        "XCLAIM jobs g ann 0 1-1 RETRYCOUNT {most} | XCLAIM jobs g ann 0 1-1",
+    ],
+)
+def test_a_counter_that_has_overflowed_does_not_set_a_group_back(old, new, capsys, commands):
+    old.call("XADD", "jobs", "1-1", "n", 1)
+    old.call("XGROUP", "CREATE", "jobs", "g", 0)
+    old.call("XREADGROUP", "GROUP", "g", "ann", "STREAMS", "jobs", ">")
+    old.all(command.split() for command in commands.format(most=2**63 - 1).split("|"))
+    assert copy(old.url, new.url) == 0
+    assert "not copied" not in capsys.readouterr().err
+    read = ("XREADGROUP", "GROUP", "g", "bob", "STREAMS", "jobs", ">")
+    assert new.call(*read) == old.call(*read)

@@ -21,6 +21,7 @@ _SMALL_BYTES = 64 * 1024
 _SMALL_ELEMENTS = 256
 _ATTEMPTS = 5
 _NO_KEY = -2
+_COUNTER_MAX = 2**63 - 1
 
 _FIRST_PIECE: dict[bytes, Callable[[bytes], Command]] = {
     b"string": lambda key: ("GETRANGE", key, 0, _SMALL_BYTES),
@@ -203,9 +204,9 @@ def _stream(info: dict[bytes, Any]) -> Stream:
         Group(
             group[b"name"],
             group[b"last-delivered-id"],
-            -1 if group.get(b"entries-read") is None else group[b"entries-read"],
+            -1 if group.get(b"entries-read") is None else _counter(group[b"entries-read"]),
             _consumers(group),
-            [(row[0], row[1], row[2], row[3]) for row in group[b"pending"]],
+            [(row[0], row[1], row[2], _counter(row[3])) for row in group[b"pending"]],
         )
         for group in map(facts, info[b"groups"])
     ]
@@ -213,9 +214,15 @@ def _stream(info: dict[bytes, Any]) -> Stream:
         [(id_, fields) for id_, fields in info[b"entries"]],
         info[b"last-generated-id"],
         info.get(b"max-deleted-entry-id", b"0-0"),
-        info.get(b"entries-added", info[b"length"]),
+        _counter(info.get(b"entries-added", info[b"length"])),
         sorted(groups, key=lambda group: group.name),
     )
+
+
+def _counter(number: int) -> int:
+    """The counters of a stream in Redis can overflow, but no command accepts the negative result. -1 stays,
+    because it means that the number is unknown."""
+    return _COUNTER_MAX if number < -1 else number
 
 
 def _consumers(group: dict[bytes, Any]) -> list[bytes]:
