@@ -1,13 +1,22 @@
 """Words that messages for people have in common."""
 
+import codecs
+
 from quoit.base.slots import META_SHARD
 
-__all__ = ["url_host", "count", "shard_text"]
+__all__ = ["url_host", "count", "excerpt", "shard_text"]
 
 
 def count(number: int, noun: str, plural: str = "") -> str:
     """`1 shard`, `2 shards`. Pass `plural` if it is not the noun with an s."""
     return f"{number} {noun if number == 1 else plural or noun + 's'}"
+
+
+def excerpt(raw: bytes, most: int) -> str:
+    """Any bytes as text. Beyond `most` bytes, it ends between two characters and gives the length."""
+    is_whole = len(raw) <= most
+    text, _ = codecs.utf_8_decode(raw[:most], "backslashreplace", is_whole)
+    return text if is_whole else f"{text}… ({len(raw):,} bytes)"
 
 
 def shard_text(shard: int) -> str:

@@ -14,6 +14,7 @@ from typing import TypeVar
 import msgspec
 
 from quoit.base.limits import COPY_BATCH_KEYS
+from quoit.base.words import excerpt
 from quoit.copying.errors import Denied, Refused, Unreachable
 from quoit.copying.ledger import Ledger
 from quoit.copying.reading import Unread, read_large, read_small
@@ -82,7 +83,7 @@ class Tally(msgspec.Struct):
         self.conflicts += is_conflict
         self.different += not is_conflict
         if len(self.examples) < _EXAMPLES:
-            shown = repr(name[:100].decode(errors="backslashreplace"))
+            shown = repr(excerpt(name, 100))
             what = f"library {shown}" if db == _LIBRARIES else f"{shown} in database {db}"
             self.examples.append(f"{what}: {reason}")
 

@@ -13,6 +13,7 @@ import msgspec
 from aiohttp import web
 
 from quoit.base.slots import slot_for
+from quoit.base.words import excerpt
 from quoit.gateways.admin.answers import Wrong, error
 from quoit.gateways.admin.data_client import DATA_ERRORS, DataClient, DataClients, number
 from quoit.gateways.admin.routes import Route
@@ -104,8 +105,7 @@ def data_routes(clients: DataClients) -> list[Route]:
 
 def shown(raw: bytes) -> str:
     """Any bytes as text of a limited length."""
-    text = raw[:_SHOWN_BYTES].decode(errors="backslashreplace")
-    return text if len(raw) <= _SHOWN_BYTES else f"{text}… ({len(raw):,} bytes)"
+    return excerpt(raw, _SHOWN_BYTES)
 
 
 async def keys(request: web.Request, client: DataClient) -> KeyPage:
