@@ -158,7 +158,7 @@ class Server:
         # The reason may quote a part of the password.
         why = f": {error}" if shown == self.url else "; check its password and its options"
         fail(USAGE, "USAGE", f"{shown!r} is not an address{why}",
-             "write it as in redis://127.0.0.1:7379/0", as_json=self.as_json)  # fmt: skip
+             "write it as in redis://127.0.0.1:7379/0 or file:./data", as_json=self.as_json)  # fmt: skip
 
     def _own_node(self) -> str:
         """The address of the directory whose authority has verified the node, if nobody has named a user."""

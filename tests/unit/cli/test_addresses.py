@@ -137,3 +137,8 @@ def test_an_address_in_the_place_of_a_name_gets_a_warning(
         dispatch(words)
         warning = capsys.readouterr().err.splitlines()[0]
         assert "warning: redis://host is taken as the name" in warning
+
+
+def test_a_plain_path_gets_the_hint_to_write_file(capsys):
+    assert dispatch(["kv", "get", "a", "--url", "./data"]) == 2
+    assert "file:./data" in capsys.readouterr().err
