@@ -1,4 +1,4 @@
-"""SQLite databases in quoit, with the interface of the module sqlite3. This needs `pip install "quoit[sql]"`.
+"""SQLite databases in quoit, with the interface of the module sqlite3. This needs `pip install "apsw>=3.55"`.
 
 con = quoit.sql.connect("redis://host1,host2,host3", "shop")
 with con:

@@ -164,3 +164,19 @@ def test_every_setting_that_is_not_a_file_only_secret_has_a_flag() -> None:
 
     flags = set(inspect.signature(serve).parameters) - {"config"}
     assert flags == set(ServeConfig.__struct_fields__) - {"secret", "key"}
+
+
+def test_messages_ask_pip_for_apsw_and_not_for_quoit() -> None:
+    """In the environment that `make` creates, pip would look for a package of that name in its index."""
+    project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
+    code = "".join(path.read_text() for path in (ROOT / "src").rglob("*.py"))
+    asked = set(re.findall(r'pip install "?([^"\s]+)', code))
+    assert asked == set(project["optional-dependencies"]["sql"])
+
+
+def test_the_page_on_testing_shows_how_to_load_the_plugins_in_a_clone() -> None:
+    """The environment that `make` creates has no entry points. `make docs-test` runs the example."""
+    project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
+    page = (ROOT / "docs/how-to/test-your-application.md").read_text()
+    (line,) = re.findall(r"(?m)^pytest_plugins = .*", page)
+    assert set(tomllib.loads(line)["pytest_plugins"]) == set(project["entry-points"]["pytest11"])

@@ -830,7 +830,7 @@ try:
 except ImportError as error:
     print(error)
 """
-    assert '"quoit[sql]"' in loaded_by(code)
+    assert '"apsw>=3.55"' in loaded_by(code)
 
 
 @pytest.mark.parametrize("option", [{"decode_responses": True}, {"max_age": 1}])

@@ -78,7 +78,7 @@ def shell(
     except ModuleNotFoundError as error:
         if error.name != "apsw":
             raise
-        fail(FAILED, "FAILED", "the shell needs the package apsw", 'pip install "quoit[sql]"')
+        fail(FAILED, "FAILED", "the shell needs the package apsw", 'pip install "apsw>=3.55"')
     warn_if_address(name, "a database", _USE_URL)
     server = Server(url, False, careful=True)
     server.warn_if_new()

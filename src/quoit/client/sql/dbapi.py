@@ -31,7 +31,7 @@ try:
     import apsw
 except ModuleNotFoundError as error:
     raise ModuleNotFoundError(
-        'SQL in quoit needs the package apsw; install it with: pip install "quoit[sql]"',
+        'SQL in quoit needs the package apsw; install it with: pip install "apsw>=3.55"',
         name="apsw",
     ) from error
 
