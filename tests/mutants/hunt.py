@@ -35,6 +35,7 @@ from tests.mutants.table_proofs import PROOF_MUTANTS
 from tests.mutants.table_record import RECORD_MUTANTS
 from tests.mutants.table_replicas import REPLICA_MUTANTS
 from tests.mutants.table_room import ROOM_MUTANTS
+from tests.mutants.table_salvage import SALVAGE_MUTANTS
 from tests.mutants.table_silence import SILENCE_MUTANTS
 from tests.mutants.table_splitting import SPLITTING_MUTANTS
 from tests.mutants.table_sql import SQL_MUTANTS
@@ -48,7 +49,7 @@ __all__ = ["MUTANTS", "Hunt", "find", "hunt"]
 RUNS_MAX = 500
 MUTANTS = [
     *GENERAL_MUTANTS, *PAXOS_MUTANTS, *TRANSACTION_MUTANTS, *SPLITTING_MUTANTS, *MEMBER_MUTANTS,
-    *ROOM_MUTANTS,
+    *ROOM_MUTANTS, *SALVAGE_MUTANTS,
     *EXPIRY_MUTANTS, *FEED_MUTANTS, *DATA_MUTANTS, *REPLICA_MUTANTS, *LOAD_MUTANTS,
     *USER_MUTANTS, *OLD_READ_MUTANTS, *OBSERVER_MUTANTS,
     *CONTRACT_MUTANTS, *SILENCE_MUTANTS, *LATE_VOTE_MUTANTS, *PROOF_MUTANTS,

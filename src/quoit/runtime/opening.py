@@ -148,7 +148,7 @@ class DataDirectory:
         # The engine has a lock of its own. If somebody has removed that of the directory, it stops a second
         # process before that can open the log, which would void what the first one writes.
         give_room(disk)
-        self.quarantine.repair(partial(read_log, disk), self._options.node.shards)
+        self.quarantine.repair(partial(read_log, disk), self._options.node.shards, disk)
         self.engine = self._open_engine()
         self.log, recovery = open_log(
             disk, self._options.node, self.engine, self._options.data_dir, has_run=has_run

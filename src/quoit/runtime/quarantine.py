@@ -34,6 +34,7 @@ import msgspec
 import structlog
 
 from quoit.base.errors import Corruption, DiskFault, Diverged, EngineDamaged
+from quoit.base.seams import Disk
 from quoit.runtime.disk import RealDisk, is_io_error, patiently, survived
 from quoit.runtime.lost import kept_at, marks_of, next_kept, note_loss
 from quoit.runtime.paths import exists, matching
@@ -185,9 +186,11 @@ class Quarantine:
         voters = voters_of(read_own(self._path / _DATA))
         return (self._node,) in voters if voters else self._alone
 
-    def repair(self, read_log: Callable[[], Recovery], shards: int) -> None:
+    def repair(
+        self, read_log: Callable[[], Recovery], shards: int, log: Disk | None = None
+    ) -> None:
         """Replace a damaged engine if necessary. Call this before the engine is opened. `read_log`
-        returns what the log has of a cluster that began with this number of shards. Raises DiskFault, and
+        returns what the `log` has of a cluster that began with this number of shards. Raises DiskFault, and
         Corruption if nothing can be read."""
         if self._has_lost_note and self._is_between_renames():
             self._rename(self._path / _FRESH, self._path / _DATA)
@@ -202,7 +205,7 @@ class Quarantine:
                 note = self._note
                 self._write(_Note(note.found_ms, note.salvages, waits=True))
             else:
-                self._salvage(recovery, shards)
+                self._salvage(recovery, shards, log)
         if self._note.waits:
             self._set_aside()
 
@@ -226,7 +229,7 @@ class Quarantine:
         was_alone = (self._node,) in voters_of(own)
         return not was_alone and (self._node,) in voters_of(own, recovery)
 
-    def _salvage(self, recovery: Recovery, shards: int) -> None:
+    def _salvage(self, recovery: Recovery, shards: int, log: Disk | None) -> None:
         """Copy what can be read from `data`, and keep `data` itself."""
         note = self._note
         data, fresh = self._path / _DATA, self._path / _FRESH
@@ -259,6 +262,8 @@ class Quarantine:
                         marks_of(number),
                         knows_ends=self._knows_ends,
                         recovery=recovery,
+                        log=log,
+                        shards=shards,
                     )
                     if older is not None:
                         shutil.rmtree(older, ignore_errors=True)

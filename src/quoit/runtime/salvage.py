@@ -32,10 +32,9 @@ from quoit.base.seams import Disk
 from quoit.base.slots import META_SHARD
 from quoit.data.effects import index_keys
 from quoit.data.keys import MAIN, PREFIXES, shard_ranges
-from quoit.quorum.agreement import CONFIG
-from quoit.quorum.members import decode_members
 from quoit.runtime.disk import RealDisk, fault, is_io_error, patiently
 from quoit.runtime.manifest import check_manifest, cut_torn_tail, without_tables
+from quoit.runtime.old_states import advance_states, are_held, held_slots, latest_voters
 from quoit.runtime.spares import OWN_RANGES, forget_options, mend, read_own
 from quoit.runtime.table_end import find_sessions, renew_ends
 from quoit.shard.intents import transactions_range
@@ -154,10 +153,13 @@ def salvage(
     *,
     knows_ends: bool = True,
     recovery: Recovery | None = None,
+    log: Disk | None = None,
+    shards: int = 0,
 ) -> tuple[list[Gap], bool]:
     """Copy the engine in `data` into a new one in `fresh`. `marks` is the prefix of the loss (see lost.py).
     `knows_ends` is False if the expiry index may have outdated entries. Then lost keys do not expire.
-    `recovery` is what the log has, which shows how the members have changed since the last flush.
+    `recovery` is what the `log` has, which shows how members and slots have changed since the last flush.
+    `shards` is the number of shards with which the cluster began.
 
     Returns the gaps in data of which `node` has the only copy, and whether it has to get other data from its
     peers. Raises EngineDamaged if nothing can be read, and DiskFault."""
@@ -175,6 +177,8 @@ def salvage(
         if gaps:
             _fill_gaps(data, source, target, gaps)
             _restore_own(data, target, gaps)
+            if log is not None and recovery is not None and _overlap(gaps, OWN_RANGES[:1]):
+                advance_states(target, node, log, recovery, shards)
             if _overlap(gaps, [INDEX_RANGE]):
                 _index_again(target)
             rebuilt = _drop_copies(target, gaps, node, recovery)
@@ -526,9 +530,10 @@ def _restore_own(data: Path, target: Engine, gaps: list[Gap]) -> None:
         one.epoch != decode_state(own.get(key)).epoch for key, one in states.items()
     )
     for key, _ in target.scan(*OWN_RANGES[0]):
-        # An older record would take half a snapshot for whole, or replay old writes over another shard.
-        is_arriving = key in states and states[key].incomplete
-        if key != state_key(META_SHARD) and (is_arriving or (has_all and has_new_slots)):
+        # An older record would take a removed replica or half a snapshot for whole, or replay old writes over
+        # another shard.
+        lacks_data = key not in states or states[key].incomplete
+        if key != state_key(META_SHARD) and (lacks_data or (has_all and has_new_slots)):
             own.pop(key, None)
     target.write([([], own)])
 
@@ -578,12 +583,8 @@ def voters_of(own: dict[bytes, bytes], recovery: Recovery | None = None) -> list
 
 def _voters(key: bytes, state: ShardState, recovery: Recovery | None) -> tuple[int, ...] | None:
     """The same for the shard whose state record has this key. None if they are unknown."""
-    members = state.members
     log = recovery.shards.get(int.from_bytes(key[1:], "big")) if recovery is not None else None
-    for entry in log.entries if log is not None else ():
-        if entry.kind == CONFIG and entry.index > state.applied_index:
-            members = decode_members(entry.data)
-    return None if members is None else members.voters
+    return latest_voters(state, log)
 
 
 def _drop_copies(target: Engine, gaps: list[Gap], node: int, recovery: Recovery | None) -> bool:
@@ -591,6 +592,7 @@ def _drop_copies(target: Engine, gaps: list[Gap], node: int, recovery: Recovery 
     shards from `gaps`, and returns whether there are any."""
     dropped = False
     states = _states(target.scan(*OWN_RANGES[0]))
+    whole = [one for one in states.values() if not one.incomplete]
     for key, state in states.items():
         shard = int.from_bytes(key[1:], "big")
         # A record from the spare copy can be older than a split. The replica must then neither delete the
@@ -598,16 +600,21 @@ def _drop_copies(target: Engine, gaps: list[Gap], node: int, recovery: Recovery 
         halves = [one.slot_low for one in states.values() if _was_split_from(one, state)]
         state.slot_high = min(halves, default=state.slot_high + 1) - 1
         ranges = shard_ranges(state.slot_low, state.slot_high) + _gift(state, states.values())
+        # The same holds for the taker's data if the record is older than a merge.
+        first = state.slot_low
+        is_merged = first <= state.slot_high and are_held(whole, first, first, state.epoch + 1)
+        if is_merged:
+            ranges = []
         ranges += [transactions_range(shard), receipts_range(shard)]
         if _voters(key, state, recovery) in (None, (node,)) or not (
-            halves or _overlap(gaps, ranges)
+            halves or is_merged or _overlap(gaps, ranges)
         ):
             continue
         dropped = True
         # Without a record, the replica begins again with its first slots, and its log may be enough for that.
         # But if its slots have changed, it would overwrite the data of the shard that has them now.
         state.incomplete = True
-        target.write([(ranges, {key: encode_state(state) if state.epoch else None})])
+        target.write([(ranges, {key: encode_state(state) if is_merged or state.epoch else None})])
         for low, high in ranges:
             gaps[:] = [part for gap in gaps for part in without(gap, low, high)]
     return dropped
@@ -615,7 +622,7 @@ def _drop_copies(target: Engine, gaps: list[Gap], node: int, recovery: Recovery 
 
 def _was_split_from(child: ShardState, parent: ShardState) -> bool:
     """Whether `child` has got upper slots of `parent` since that record was written."""
-    is_inside = parent.slot_low < child.slot_low <= min(parent.slot_high, child.slot_high)
+    is_inside = parent.slot_low < child.slot_low <= min(parent.slot_high, held_slots(child)[1])
     return is_inside and child.epoch > parent.epoch
 
 

@@ -26,7 +26,7 @@ from quoit.base.seams import Disk
 from quoit.quorum.agreement import CONFIG, EFFECTS, GIVE, SPLIT, TAKE, Entry, HardState
 from quoit.quorum.members import decode_members
 from quoit.storage import log_format as form
-from quoit.storage.mark import Mark
+from quoit.storage.mark import Mark, MarkFile
 from quoit.storage.recovery import (
     VOID,
     Found,
@@ -39,7 +39,7 @@ from quoit.storage.recovery import (
 from quoit.storage.segment_reader import Record, SegmentReader
 from quoit.storage.shard_scan import ShardScan
 
-__all__ = ["Remains", "Sole", "salvage"]
+__all__ = ["Remains", "Sole", "entries_after", "salvage"]
 
 
 class Remains(msgspec.Struct):
@@ -129,6 +129,22 @@ def salvage(disk: Disk, mark: Mark, found: Found, sole: Sole) -> Found:
         scans, found.sequence, 0, 0, unproven, {number: {} for number in found.highest}, False,
         found.amnesia and sole.has_peers, 0, [mended], mended=mended,
     )  # fmt: skip
+
+
+def entries_after(
+    disk: Disk, node: NodeId, applied: dict[ShardId, tuple[Index, Term]]
+) -> dict[ShardId, list[Entry]]:
+    """The entries that a mended log would have behind these ones. They include compacted entries that are
+    still in a segment. Changes nothing."""
+    if not applied:
+        return {}
+    mark_file, mark = MarkFile.open(disk)
+    mark_file.close()
+    found = look_at(disk)
+    # The entries of the other shards need no memory.
+    ends = {shard: (scan.last_index, 0) for shard, scan in found.scans.items()}
+    tails = _Salvage(disk, mark, found, Sole(node, ends | applied)).run()
+    return {shard: tails[shard].entries for shard in applied}
 
 
 def _remains(tails: dict[ShardId, "_Tail"], sole: Sole, slack: int) -> dict[ShardId, Remains]:

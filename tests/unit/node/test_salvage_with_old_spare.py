@@ -1,19 +1,24 @@
 """A salvage needs the spare copy of the node's own records, which is older than a split or a snapshot."""
 
+from contextlib import closing
 from pathlib import Path
 
 import pytest
 
+from quoit.base.errors import DataLost, EngineDamaged
 from quoit.base.slots import META_DB, META_SHARD
 from quoit.data.keys import physical_key
-from quoit.runtime import salvage
-from quoit.runtime.spares import OWN_RANGES
+from quoit.node.services.splitting import Splitting
+from quoit.runtime import old_states, salvage
+from quoit.runtime.quarantine import Quarantine
+from quoit.runtime.spares import OWN_RANGES, SparedEngine
 from quoit.shard.state import ShardState, encode_state, state_key
 from quoit.storage.memory import MemoryEngine
 from tests.unit.node.harness import Client, Cluster
-from tests.unit.node.test_merging import lead
+from tests.unit.node.test_merging import end, give, lead
 from tests.unit.node.test_salvage_and_slots import LOWER, VALUE
 from tests.unit.node.test_splitting import HALF, split
+from tests.unit.node.test_survivors import flush
 
 RECORD = physical_key(META_DB, b"record")
 
@@ -22,11 +27,14 @@ RECORD = physical_key(META_DB, b"record")
 def lose(monkeypatch):
     """Salvages an engine of node 1 in which these keys cannot be read."""
 
-    def lose(engine, spare, *keys):
+    def lose(engine, spare, *keys, cluster=None):
         monkeypatch.setattr(salvage, "read_own", lambda data: spare)
         gaps = [(key, key + b"\0") for key in keys]
         engine.write([([], dict.fromkeys(keys))])
         salvage._restore_own(Path(), engine, gaps)
+        if cluster is not None:
+            log, shards = cluster.disks[1], cluster.settings["shards"]
+            old_states.advance_states(engine, 1, log, salvage.read_log(log), shards)
         salvage._drop_copies(engine, gaps, 1, None)
 
     return lose
@@ -75,7 +83,176 @@ def test_half_a_snapshot_stays_incomplete(lose):
     assert engine.data == {**spare, state_key(1): arriving}
 
 
-def test_a_sole_voter_replays_its_log_over_the_other_half(lose):
-    """storage-and-damage.md states this limit."""
+def own_records(cluster):
+    return dict(cluster.engines[1].scan(*OWN_RANGES[0]))
+
+
+def put(cluster, value):
+    for key in "ab":
+        assert Client(cluster, 1).ask("SET", key, value) == b"+OK\r\n"
+    cluster.pass_ms(100)
+
+
+def split_alone(cluster, shard=0, at=HALF, child=1):
+    epoch = cluster.nodes[1].replicas[shard].state.epoch
+    assert cluster.members[1].splitting.begin(shard, at, child, epoch) == ""
+    cluster.pass_ms(300)
+
+
+def restart(cluster, lose, spare, *shards):
+    """Node 1 loses the records of these shards."""
+    flush(cluster)
+    cluster.stop(1)
+    lose(cluster.engines[1], spare, *map(state_key, shards), cluster=cluster)
+    cluster.start(1)
+    cluster.pass_s(3)
+
+
+def assert_current(cluster):
+    client = Client(cluster, 1)
+    assert [client.ask("GET", key) for key in "ab"] == [VALUE, VALUE]
+    assert client.ask("DBSIZE") == b":2\r\n"
+
+
+@pytest.mark.parametrize("tail", [0, 100], ids=["compacted", "whole log"])
+@pytest.mark.parametrize("has_spare", [True, False])
+@pytest.mark.parametrize("lost", [(0,), (0, 1)], ids=["parent", "parent and child"])
+def test_a_sole_voter_does_not_replay_its_log_over_the_other_half(lose, lost, has_spare, tail):
+    cluster = Cluster(1, replication_factor=1, log_tail_entries=tail)
+    spare = own_records(cluster) if has_spare else {}
+    put(cluster, "old")
+    split_alone(cluster)
+    put(cluster, "middle")
+    split_alone(cluster, 1, HALF + 1, 2)
+    put(cluster, "v")
+    restart(cluster, lose, spare, *lost)
+    assert_current(cluster)
+
+
+def test_the_lost_record_of_a_third_shard_does_not_undo_a_split(lose):
+    cluster = Cluster(1, shards=2, replication_factor=1)
+    spare = own_records(cluster)
+    put(cluster, "old")
+    split_alone(cluster, 1, HALF + 1, 2)
+    put(cluster, "v")
+    restart(cluster, lose, spare, 0)
+    assert_current(cluster)
+
+
+def test_a_split_that_only_the_log_has_is_replayed(lose):
+    cluster = Cluster(1, shards=2, replication_factor=1)
+    split_alone(cluster, 0, 1, 2)
+    older, spare = dict(cluster.engines[1].data), own_records(cluster)
+    put(cluster, "v")
+    split_alone(cluster, 1, HALF + 1, 3)
+    cluster.engines[1].write([([(b"", b"\xff")], older)])
+    restart(cluster, lose, spare, 1)
+    assert_current(cluster)
+
+
+def test_a_start_salvages_real_files_with_an_old_spare_copy(tmp_path):
+    cluster = Cluster(1, replication_factor=1, log_tail_entries=0)
+    spare, data = own_records(cluster), tmp_path / "data"
+    put(cluster, "old")
+    split_alone(cluster)
+    put(cluster, "v")
+    flush(cluster)
+    cluster.stop(1)
+    items = dict(cluster.engines[1].data)
+    with closing(SparedEngine(str(data))) as engine:
+        for part in (spare, {state_key(0): items.pop(state_key(0))}, items):
+            engine.write([([], part)])
+            engine.flush()
+            if part is spare:
+                copy = (data / "spare/own").read_bytes()
+    (data / "spare/own").write_bytes(copy)
+    with open(sorted(data.glob("*.sst"))[1], "r+b") as table:
+        table.write(b"damage")
+    quarantine, log = Quarantine(str(tmp_path), alone=True, node=1), cluster.disks[1]
+    quarantine.ask_for_salvage(EngineDamaged("block 0"))
+    quarantine.repair(lambda: salvage.read_log(log), 1, log)
+    with closing(SparedEngine(str(data))) as engine:
+        cluster.engines[1].write([([(b"", b"\xff")], dict(engine.scan(b"", b"\xff")))])
+    cluster.start(1)
+    cluster.pass_s(3)
+    assert_current(cluster)
+
+
+@pytest.mark.slow
+def test_an_old_state_record_does_not_harm_what_the_other_half_gives_back(lose, monkeypatch):
+    cluster = Cluster()
+    put(cluster, "first")
+    spare = own_records(cluster)
+    put(cluster, "old")
+    split(cluster)
+    put(cluster, "v")
+    with monkeypatch.context() as patch:
+        patch.setattr(Splitting, "_take", lambda self, offer: None)
+        give(cluster, 1, 0)
+        restart(cluster, lose, spare, 0)
+        lead(cluster, 1, 1)
+    cluster.pass_s(1)
+    assert_current(cluster)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("size", [1, 3])
+def test_a_givers_old_state_record_does_not_harm_a_new_taker(lose, size):
+    cluster = Cluster(size, shards=2, replication_factor=size)
+    put(cluster, "first")
+    spare = own_records(cluster)
+    put(cluster, "old")
+    split(cluster, at=1, child=2)
+    give(cluster, 1, 2)
+    cluster.pass_ms(300)
+    put(cluster, "v")
+    restart(cluster, lose, spare, 1)
+    end(cluster, 1)
+    lead(cluster, 2, 1)
+    assert_current(cluster)
+
+
+def merged():
+    """A lone node whose shard 0 has taken shard 1, and its records from before that."""
+    cluster = Cluster(1, shards=2, replication_factor=1)
+    spare = own_records(cluster)
+    put(cluster, "old")
+    give(cluster, 1, 0)
+    cluster.pass_ms(300)
+    put(cluster, "v")
+    return cluster, spare
+
+
+def test_a_removed_replica_stays_removed(lose):
+    cluster, spare = merged()
+    end(cluster, 1)
+    restart(cluster, lose, spare, 0)
+    assert_current(cluster)
+
+
+# Limits that docs/explanation/storage-and-damage.md states
+
+
+def test_a_new_half_without_any_record_is_not_served(lose):
     cluster = Cluster(1, replication_factor=1)
-    assert salvage_after_split(cluster, lose, state_key(0)) == b"$3\r\nold\r\n"
+    spare = own_records(cluster)
+    split_alone(cluster)
+    put(cluster, "v")
+    restart(cluster, lose, spare, 1)
+    client = Client(cluster, 1)
+    ticket = client.send("GET", "a")
+    cluster.pass_s(10)
+    assert client.replies[ticket].startswith(b"-CLUSTERDOWN")
+
+
+def test_a_lone_node_does_not_start_if_its_log_does_not_go_back_to_the_copy(lose):
+    cluster, spare = merged()
+    end(cluster, 1)
+    with pytest.raises(DataLost):
+        restart(cluster, lose, spare, 1)
+
+
+def test_a_giver_without_any_record_replays_its_log_over_the_taker(lose):
+    cluster, _ = merged()
+    restart(cluster, lose, {}, 1)
+    assert Client(cluster, 1).ask("GET", "a") == b"$3\r\nold\r\n"

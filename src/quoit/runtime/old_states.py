@@ -1,0 +1,134 @@
+"""Keeps a shard's only voter from replaying its log over another shard after a salvage.
+
+A state record from the spare copy can be older than a split or a merge. If a newer record shows that another
+shard has got the slots here, the engine has all writes up to that change, and that shard will not repeat its
+later ones. So the old record has to pass these entries without their data being written again.
+"""
+
+from collections.abc import Iterable
+from types import SimpleNamespace
+from typing import cast
+
+from quoit.base.limits import SLOTS
+from quoit.base.seams import Disk
+from quoit.node.inventory import stored_states
+from quoit.placement.shard_map import ShardRange
+from quoit.quorum.agreement import CONFIG, GIVE, SPLIT, TAKE, Agreement, Entry
+from quoit.quorum.members import decode_members
+from quoit.shard.state import ShardState, encode_state, state_key
+from quoit.shard.state_machine import StateMachine
+from quoit.storage.api import Engine, Group, Recovery, ShardRecovery
+from quoit.storage.memory import MemoryEngine
+from quoit.storage.salvage import entries_after
+
+__all__ = ["advance_states", "are_held", "held_slots", "latest_voters"]
+
+
+class _DryRun(StateMachine):
+    """Applies entries to an engine of its own, which keeps only state records."""
+
+    def __init__(self, shard: int, state: ShardState) -> None:
+        engine = MemoryEngine()
+        engine.write([([], {state_key(shard): encode_state(state)})])
+        place = ShardRange(shard, state.slot_low, state.slot_high, ())
+        core = cast(Agreement, SimpleNamespace(applied_to=lambda index: None))
+        super().__init__(place, core, engine, {}, lambda *slots: True)
+
+    def own_effects(self, entry: Entry) -> None:
+        """See StateMachine."""
+
+    def is_idle(self) -> bool:
+        """See StateMachine."""
+        return True
+
+    def apply(self, entry: Entry) -> None:
+        """Apply the next entry."""
+        groups: list[Group] = []
+        self._apply([entry], groups)
+        states = {key: raw for _, items in groups for key, raw in items.items() if key[:1] == b"!"}
+        self.engine.write([([], states)])
+
+
+def advance_states(engine: Engine, node: int, log: Disk, recovery: Recovery, shards: int) -> None:
+    """Advance the records of the shards whose only voter is `node`. `recovery` is what the `log` has. The
+    cluster began with this number of shards."""
+    # A record that has passed a split or a merge can show that another one is old, too.
+    while True:
+        stored = stored_states(engine)
+        # An incomplete replica may claim slots that it lost long ago.
+        whole = [one for one in stored.values() if not (one.removed or one.incomplete)]
+        sole = {}
+        for shard, found in recovery.shards.items():
+            state = stored.get(shard) or _first_state(shard, shards, whole)
+            if state is None or state.removed or state.incomplete:
+                continue
+            may_be_old = any(one.epoch > state.epoch for one in whole)
+            if may_be_old and latest_voters(state, found) == (node,):
+                sole[shard] = state
+        applied = {shard: (one.applied_index, one.applied_term) for shard, one in sole.items()}
+        new: dict[bytes, bytes | None] = {
+            state_key(one): encode_state(state)
+            for shard, entries in entries_after(log, node, applied).items()
+            for one, state in _advanced(shard, sole[shard], entries, whole, node).items()
+            if one == shard or not (one in stored or _has_ended(recovery.shards.get(one)))
+        }
+        if not new:
+            return
+        engine.write([([], new)])
+
+
+def _first_state(shard: int, shards: int, others: list[ShardState]) -> ShardState | None:
+    """How a first shard without any record began, with the members that a split has passed on to one of the
+    `others`. None if there is no such shard."""
+    if shard >= shards:
+        return None
+    low, high = shard * SLOTS // shards, (shard + 1) * SLOTS // shards - 1
+    for one in others:
+        if low < one.slot_low <= high and not one.config_index:
+            return ShardState(members=one.members, slot_low=low, slot_high=high)
+    return None
+
+
+def _has_ended(log: ShardRecovery | None) -> bool:
+    """The log of a removed replica ends without a term."""
+    return log is not None and not (log.compacted[1] or log.entries)
+
+
+def _advanced(
+    shard: int, state: ShardState, entries: list[Entry], others: list[ShardState], node: int
+) -> dict[int, ShardState]:
+    """The shard's record after the last entry that passed on slots which one of the `others` has now, and
+    the first records of its children until then. Empty if there is no such entry."""
+    while entries and entries[-1].kind not in (SPLIT, GIVE):
+        entries.pop()
+    found: dict[int, ShardState] = {}
+    run = _DryRun(shard, state)
+    state = run.state
+    for entry in entries:
+        if entry.kind == TAKE and latest_voters(state, None) != (node,):
+            break  # A follower can wait here while a later owner of the slots has a replica already.
+        high = state.slot_high
+        run.apply(entry)
+        if state.slot_high < high and are_held(others, state.slot_high + 1, high, state.epoch):
+            found = stored_states(run.engine)
+    return found
+
+
+def are_held(states: Iterable[ShardState], low: int, high: int, epoch: int) -> bool:
+    """Whether one of these replicas has some of these slots in this epoch or a later one."""
+    held = (held_slots(one) for one in states if one.epoch >= epoch)
+    return any(max(first, low) <= min(last, high) for first, last in held)
+
+
+def held_slots(state: ShardState) -> tuple[int, int]:
+    """The first and last slot that a replica has, or has given away in a merge."""
+    return (state.slot_low, state.slot_high) if state.given is None else state.given[1:]
+
+
+def latest_voters(state: ShardState, log: ShardRecovery | None) -> tuple[int, ...] | None:
+    """The voters according to the record and to later entries of the log. None if they are unknown."""
+    members = state.members
+    for entry in log.entries if log is not None else ():
+        if entry.kind == CONFIG and entry.index > state.applied_index:
+            members = decode_members(entry.data)
+    return None if members is None else members.voters

@@ -1,0 +1,108 @@
+"""The mutants of salvages and rescues around splits and merges.
+
+`Mutant` in patch.py explains the fields.
+"""
+
+from tests.mutants.patch import Mutant
+
+__all__ = ["SALVAGE_MUTANTS"]
+
+_SPARE = "node/test_salvage_with_old_spare.py"
+_RESCUE = "node/test_rescue_after_lost_engine.py"
+
+
+def _mutant(number, what, place, old, new, file, test):
+    module, function = place.split(":")
+    return Mutant(
+        id=f"xSPA{number}", what=what, module=f"quoit.{module}", function=function, old=old, new=new,
+        checks="test", test=f"tests/unit/{file}::{test}",
+    )  # fmt: skip
+
+
+SALVAGE_MUTANTS = [
+    _mutant(
+        1, "an old record deletes the other half of a split", "runtime.salvage:_drop_copies",
+        "min(halves,", "min([],",
+        _SPARE, "test_an_old_state_record_does_not_harm_the_other_half",
+    ),
+    _mutant(
+        2, "a replica with peers replays its log over the other half", "runtime.salvage:_drop_copies",
+        "halves or is_merged", "is_merged",
+        _SPARE, "test_an_old_state_record_does_not_harm_the_other_half",
+    ),
+    _mutant(
+        3, "a half that is being merged again does not show the split", "runtime.salvage:_was_split_from",
+        "held_slots(child)[1]", "child.slot_high",
+        _SPARE, "test_an_old_state_record_does_not_harm_what_the_other_half_gives_back",
+    ),
+    _mutant(
+        4, "a giver with peers replays its log over the taker", "runtime.salvage:_drop_copies",
+        "halves or is_merged", "halves",
+        _SPARE, "test_a_givers_old_state_record_does_not_harm_a_new_taker",
+    ),
+    _mutant(
+        5, "a giver's old record deletes the taker's data", "runtime.salvage:_drop_copies",
+        "ranges = []", "pass",
+        _SPARE, "test_a_givers_old_state_record_does_not_harm_a_new_taker",
+    ),
+    _mutant(
+        6, "half a snapshot counts as whole", "runtime.salvage:_restore_own",
+        "states[key].incomplete", "False",
+        _SPARE, "test_half_a_snapshot_stays_incomplete",
+    ),
+    _mutant(
+        7, "a removed replica returns", "runtime.salvage:_restore_own",
+        "key not in states or", "key in states and",
+        _SPARE, "test_a_removed_replica_stays_removed",
+    ),
+    _mutant(
+        8, "damage to the cluster's record undoes a split", "runtime.salvage:_restore_own",
+        "has_all and has_new_slots", "False",
+        _SPARE, "test_damage_to_the_clusters_record_does_not_undo_a_split",
+    ),
+    _mutant(
+        9, "a gap without slots counts as lost keys", "runtime.salvage:salvage",
+        "_overlap([gap], used)", "True",
+        "runtime/test_salvage.py", "test_no_key_is_lost_with_the_first_block_of_a_shard_that_peers_have",
+    ),
+    _mutant(
+        10, "a sole voter replays its log over the other half", "runtime.salvage:salvage",
+        "advance_states(target, node, log, recovery, shards)", "pass",
+        _SPARE, "test_a_start_salvages_real_files_with_an_old_spare_copy",
+    ),
+    _mutant(
+        11, "a shard without a spare record replays its whole log", "runtime.old_states:_first_state",
+        "shard >= shards", "True",
+        _SPARE, "test_a_sole_voter_does_not_replay_its_log_over_the_other_half",
+    ),
+    _mutant(
+        12, "the child of a skipped split gets no record", "runtime.old_states:advance_states",
+        "one in stored or", "True or",
+        _SPARE, "test_a_sole_voter_does_not_replay_its_log_over_the_other_half",
+    ),
+    _mutant(
+        13, "a sole giver replays its log over the taker", "runtime.old_states:_advanced",
+        "(SPLIT, GIVE)", "(SPLIT,)",
+        _SPARE, "test_a_givers_old_state_record_does_not_harm_a_new_taker",
+    ),
+    _mutant(
+        14, "a salvage skips writes that only the log has", "runtime.old_states:are_held",
+        "one.epoch >= epoch", "True",
+        _SPARE, "test_a_split_that_only_the_log_has_is_replayed",
+    ),
+    _mutant(
+        15, "a rescue does not report data from before a split", "backup.survivors:Replica._follow_log",
+        "self.node.had_entries(what.shard)", "False",
+        _RESCUE, "test_old_data_of_a_half_that_has_moved_away_count_as_a_loss",
+    ),
+    _mutant(
+        16, "a rescue replays a log over half a snapshot", "backup.survivors:Survivor.replicas",
+        "incomplete=True", "incomplete=False",
+        _RESCUE, "test_half_a_snapshot_of_the_other_half_is_not_mixed_with_the_log",
+    ),
+    _mutant(
+        17, "an uncommitted split wins a rescue during a merge", "backup.survivors:Remains._rank",
+        "not is_overruled", "True",
+        "node/test_survivors.py", "test_an_uncommitted_split_does_not_count_during_a_merge",
+    ),
+]  # fmt: skip
