@@ -105,4 +105,9 @@ SALVAGE_MUTANTS = [
         "not is_overruled", "True",
         "node/test_survivors.py", "test_an_uncommitted_split_does_not_count_during_a_merge",
     ),
+    _mutant(
+        18, "a rescue does not report data from before a merge", "backup.survivors:Remains.__init__",
+        "one.check_gift(halves)", "pass",
+        _RESCUE, "test_a_gift_that_was_taken_and_split_off_again_counts_as_a_loss",
+    ),
 ]  # fmt: skip

@@ -129,7 +129,7 @@ class Claim(NamedTuple):
 
     @property
     def is_outdated(self) -> bool:
-        """Whether the data end at a split, although the new half has gone on."""
+        """Whether the data end at or before a split, although the new half has gone on."""
         return not self.is_own and self.epoch in self.replica.outdated
 
 
@@ -140,7 +140,8 @@ class Replica:
     end        its position after that entry
     stamp_ms   the time of its last write
     claims     the slots that it has, and those that it has passed on but whose data it still has
-    outdated   the epochs of those claims whose slots another shard has used on this node since
+    outdated   the epochs of those claims whose slots another shard has used since
+    halves     the starts of the shards that its log splits off and that have entries of their own
     decisions  the engine keys of the transactions that it has decided, even if it has forgotten them since.
                The replica of another shard may have missed their end
     """
@@ -162,6 +163,7 @@ class Replica:
         self.stamp_ms = state.stamp_ms
         self.claims: list[Claim] = []
         self.outdated: list[int] = []
+        self.halves: list[Position] = []
         stored = node.engine.scan(*transactions_range(shard))
         self.decisions = {key for key, _ in stored if not is_intent(key)}
         self._follow_log()
@@ -169,6 +171,14 @@ class Replica:
     def steps(self) -> Iterator[Step]:
         """The steps that follow the engine's data."""
         return steps(Position.of(self.shard, self.state), self._entries())
+
+    def check_gift(self, halves: list[Position]) -> None:
+        """Count a gift that only the log has as outdated, if one of these shards has got its slots since."""
+        if self.end.given is not None and not self.state.applied_index:
+            _, low, high = self.end.given
+            later = (one for one in halves if one.epoch > self.end.epoch)
+            if any(one.slot_low <= high and low <= one.slot_high for one in later):
+                self.outdated.append(self.end.epoch)
 
     def _entries(self) -> Iterator[Entry]:
         scan, index = self._scan, self.state.applied_index + 1
@@ -192,6 +202,8 @@ class Replica:
                 self._claim(what.slot_low, what.slot_high, what)
                 if self.node.had_entries(what.shard):
                     self.outdated.append(what.epoch)
+            elif isinstance(what, Position):
+                self.halves.append(what)
         end = self.end
         self._claim(end.slot_low, end.slot_high, end, is_own=True)
         if end.given is not None and (self.state.given is None or self._has_gift(*end.given[1:])):
@@ -224,6 +236,9 @@ class Remains:
         _check_origins(replicas)
         replicas.sort(key=lambda one: one.last)
         self._newest = {one.shard: one for one in replicas}
+        halves = [half for one in self._newest.values() for half in one.halves]
+        for one in replicas:
+            one.check_gift(halves)
         winners: list[Claim | None] = [None] * SLOTS
         for claim in sorted((claim for one in replicas for claim in one.claims), key=self._rank):
             winners[claim.low : claim.high + 1] = [claim] * (claim.high + 1 - claim.low)

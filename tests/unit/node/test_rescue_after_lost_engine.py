@@ -12,6 +12,7 @@ from quoit.storage.memory import MemoryEngine
 from tests.unit.node.harness import Client, Cluster
 from tests.unit.node.test_lost_engine import lose_engine
 from tests.unit.node.test_membership import move
+from tests.unit.node.test_merging import end
 from tests.unit.node.test_splitting import HALF, merge, split
 from tests.unit.node.test_survivors import KEYS, UPPER, flush, rescued, survivor, write
 
@@ -83,3 +84,30 @@ def test_half_a_snapshot_of_the_other_half_is_not_mixed_with_the_log(monkeypatch
     Remains([node]).write(engine)
     assert not any(engine.scan(b"s", b"t"))
     assert rescued(node) == dict.fromkeys(KEYS, "old")
+
+
+def test_a_gift_that_was_taken_and_split_off_again_counts_as_a_loss():
+    cluster = Cluster(shards=2)
+    write(cluster, "old")
+    merge(cluster)
+    split(cluster, child=2)
+    write(cluster, "new")
+    flush(cluster)
+    node, other = without_engine(cluster, 2), survivor(cluster, 3)
+    assert rescued(node) == {key: "old" if key in UPPER else "new" for key in KEYS}
+    assert losses(node) == [f"the slots {HALF}-16383 have only their data from before a split"]
+    assert not losses(node, other)
+
+
+@pytest.mark.slow
+def test_an_old_gift_counts_as_a_loss_even_if_its_taker_has_ended():
+    cluster = Cluster(shards=3)
+    merge(cluster, 2, 1)
+    merge(cluster, 1, 0)
+    end(cluster, 1)
+    split(cluster, at=12000, child=3)
+    write(cluster, "new")
+    flush(cluster)
+    assert losses(without_engine(cluster, 2)) == [
+        "the slots 12000-16383 have only their data from before a split"
+    ]
