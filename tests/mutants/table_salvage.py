@@ -110,4 +110,14 @@ SALVAGE_MUTANTS = [
         "one.check_gift(halves)", "pass",
         _RESCUE, "test_a_gift_that_was_taken_and_split_off_again_counts_as_a_loss",
     ),
+    _mutant(
+        19, "a start does not pass the log to the salvage", "runtime.opening:DataDirectory._recover",
+        "node.shards, disk)", "node.shards)",
+        _SPARE, "test_a_start_salvages_real_files_with_an_old_spare_copy",
+    ),
+    _mutant(
+        20, "a salvage loads the entries of all shards", "storage.salvage:entries_after",
+        "1 << 62", "0",
+        _SPARE, "test_a_salvage_does_not_load_other_shards_entries",
+    ),
 ]  # fmt: skip

@@ -68,7 +68,7 @@ def advance_states(engine: Engine, node: int, log: Disk, recovery: Recovery, sha
         applied = {shard: (one.applied_index, one.applied_term) for shard, one in sole.items()}
         new: dict[bytes, bytes | None] = {
             state_key(one): encode_state(state)
-            for shard, entries in entries_after(log, node, applied).items()
+            for shard, entries in entries_after(log, node, applied, recovery.shards).items()
             for one, state in _advanced(shard, sole[shard], entries, whole, node).items()
             if one == shard or not (one in stored or _has_ended(recovery.shards.get(one)))
         }

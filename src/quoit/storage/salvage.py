@@ -16,7 +16,7 @@ The same happens if the log is sound, but has shed entries that the engine lacks
 can be like that. And if a log that once had records has none, nobody knows how many entries are missing.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 
 import msgspec
 
@@ -132,17 +132,18 @@ def salvage(disk: Disk, mark: Mark, found: Found, sole: Sole) -> Found:
 
 
 def entries_after(
-    disk: Disk, node: NodeId, applied: dict[ShardId, tuple[Index, Term]]
+    disk: Disk, node: NodeId, applied: dict[ShardId, tuple[Index, Term]], shards: Iterable[ShardId]
 ) -> dict[ShardId, list[Entry]]:
     """The entries that a mended log would have behind these ones. They include compacted entries that are
-    still in a segment. Changes nothing."""
+    still in a segment. `shards` are all that the log has. Changes nothing."""
     if not applied:
         return {}
     mark_file, mark = MarkFile.open(disk)
     mark_file.close()
-    found = look_at(disk)
+    # A recovery would only add how many entries are missing.
+    found = Found({}, 0, 0, 0, [], {}, False, False, 0, [])
     # The entries of the other shards need no memory.
-    ends = {shard: (scan.last_index, 0) for shard, scan in found.scans.items()}
+    ends = dict.fromkeys(shards, (1 << 62, 0))
     tails = _Salvage(disk, mark, found, Sole(node, ends | applied)).run()
     return {shard: tails[shard].entries for shard in applied}
 

@@ -1,5 +1,6 @@
 """A salvage needs the spare copy of the node's own records, which is older than a split or a snapshot."""
 
+import tracemalloc
 from contextlib import closing
 from pathlib import Path
 
@@ -10,7 +11,10 @@ from quoit.base.slots import META_DB, META_SHARD
 from quoit.data.keys import physical_key
 from quoit.node.services.splitting import Splitting
 from quoit.runtime import old_states, salvage
-from quoit.runtime.quarantine import Quarantine
+from quoit.runtime.directory import DirectoryLock
+from quoit.runtime.lost import find_losses
+from quoit.runtime.opening import DataDirectory
+from quoit.runtime.seams import RealClock
 from quoit.runtime.spares import OWN_RANGES, SparedEngine
 from quoit.shard.state import ShardState, encode_state, state_key
 from quoit.storage.memory import MemoryEngine
@@ -19,6 +23,7 @@ from tests.unit.node.test_merging import end, give, lead
 from tests.unit.node.test_salvage_and_slots import LOWER, VALUE
 from tests.unit.node.test_splitting import HALF, split
 from tests.unit.node.test_survivors import flush
+from tests.unit.runtime.test_driver import options
 
 RECORD = physical_key(META_DB, b"record")
 
@@ -150,17 +155,29 @@ def test_a_split_that_only_the_log_has_is_replayed(lose):
     assert_current(cluster)
 
 
-def test_a_start_salvages_real_files_with_an_old_spare_copy(tmp_path):
-    cluster = Cluster(1, replication_factor=1, log_tail_entries=0)
-    spare, data = own_records(cluster), tmp_path / "data"
-    put(cluster, "old")
-    split_alone(cluster)
-    put(cluster, "v")
-    flush(cluster)
+def open_directory(tmp_path):
+    """Return the records with which a lone node starts, and ask the next start for a salvage."""
+    settings = options(tmp_path, engine="rocks", shards=1, replication_factor=1, meta_shard=False)
+    directory = DataDirectory(settings, DirectoryLock(tmp_path / "n1"), RealClock())
+    try:
+        directory.open()
+        with closing(directory.log), closing(directory.engine):
+            directory.quarantine.ask_for_salvage(EngineDamaged("block 0"))
+            return dict(directory.engine.scan(b"", b"\xff"))
+    finally:
+        directory.lock.release()
+
+
+def restart_from_files(tmp_path, cluster, spare, *keys):
+    """Node 1 starts from a real directory in which a bad block has these keys."""
     cluster.stop(1)
-    items = dict(cluster.engines[1].data)
+    open_directory(tmp_path)
+    for name in cluster.disks[1].list():
+        with closing(cluster.disks[1].open(name, create=False)) as file:
+            (tmp_path / "n1/log" / name).write_bytes(file.pread(0, file.size()))
+    items, data = dict(cluster.engines[1].data), tmp_path / "n1/data"
     with closing(SparedEngine(str(data))) as engine:
-        for part in (spare, {state_key(0): items.pop(state_key(0))}, items):
+        for part in (spare, {key: items.pop(key) for key in keys}, items):
             engine.write([([], part)])
             engine.flush()
             if part is spare:
@@ -168,14 +185,41 @@ def test_a_start_salvages_real_files_with_an_old_spare_copy(tmp_path):
     (data / "spare/own").write_bytes(copy)
     with open(sorted(data.glob("*.sst"))[1], "r+b") as table:
         table.write(b"damage")
-    quarantine, log = Quarantine(str(tmp_path), alone=True, node=1), cluster.disks[1]
-    quarantine.ask_for_salvage(EngineDamaged("block 0"))
-    quarantine.repair(lambda: salvage.read_log(log), 1, log)
-    with closing(SparedEngine(str(data))) as engine:
-        cluster.engines[1].write([([(b"", b"\xff")], dict(engine.scan(b"", b"\xff")))])
+    cluster.engines[1].write([([(b"", b"\xff")], open_directory(tmp_path))])
     cluster.start(1)
     cluster.pass_s(3)
+
+
+@pytest.mark.parametrize("has_record", [True, False])
+def test_a_start_salvages_real_files_with_an_old_spare_copy(tmp_path, has_record):
+    cluster = Cluster(1, replication_factor=1, log_tail_entries=0)
+    spare = own_records(cluster) if has_record else {RECORD: b"record"}
+    put(cluster, "old")
+    split_alone(cluster)
+    put(cluster, "v")
+    flush(cluster)
+    restart_from_files(tmp_path, cluster, spare, state_key(0))
     assert_current(cluster)
+
+
+@pytest.mark.parametrize("is_damaged", [False, True])
+def test_a_salvage_does_not_load_other_shards_entries(is_damaged):
+    cluster = Cluster(1, shards=2, replication_factor=1)
+    split_alone(cluster, 1, HALF + 1, 2)
+    for _ in range(120):
+        Client(cluster, 1).ask("SET", "a", "v" * 100_000)
+    log = cluster.disks[1]
+    if is_damaged:
+        with closing(log.open(min(log.list()), create=False)) as segment:
+            segment.pwrite(200_000, b"damage")
+    recovery = salvage.read_log(log)
+    assert recovery.damaged == is_damaged
+    tracemalloc.start()
+    try:
+        old_states.advance_states(cluster.engines[1], 1, log, recovery, 2)
+        assert tracemalloc.get_traced_memory()[1] < 6_000_000
+    finally:
+        tracemalloc.stop()
 
 
 @pytest.mark.slow
@@ -256,3 +300,34 @@ def test_a_giver_without_any_record_replays_its_log_over_the_taker(lose):
     cluster, _ = merged()
     restart(cluster, lose, {}, 1)
     assert Client(cluster, 1).ask("GET", "a") == b"$3\r\nold\r\n"
+
+
+def test_skipped_entries_do_not_bring_back_the_keys_of_the_bad_block(tmp_path):
+    cluster = Cluster(1, replication_factor=1)
+    spare, key = own_records(cluster), physical_key(0, b"b")
+    put(cluster, "v")
+    split_alone(cluster)
+    restart_from_files(tmp_path, cluster, spare, state_key(0), key)
+    (loss,), _ = find_losses(tmp_path / "n1")
+    with closing(loss.old):
+        assert cluster.engines[1].get(key) is None
+        assert loss.has(key)
+
+
+def test_the_log_of_a_removed_parent_does_not_bring_back_a_new_half(tmp_path):
+    cluster = Cluster(1, replication_factor=1)
+    split_alone(cluster)
+    spare = own_records(cluster)
+    split_alone(cluster, 1, HALF + 1, 2)
+    put(cluster, "v")
+    give(cluster, 1, 0)
+    cluster.pass_ms(300)
+    cluster.still.add(1)  # The parent's log stays until the next flush.
+    end(cluster, 1)
+    cluster.pass_ms(100)
+    cluster.still.clear()
+    restart_from_files(tmp_path, cluster, spare, state_key(0), state_key(2))
+    client = Client(cluster, 1)
+    ticket = client.send("GET", "a")
+    cluster.pass_s(10)
+    assert client.replies[ticket].startswith(b"-CLUSTERDOWN")
