@@ -2,13 +2,17 @@
 
 import pytest
 
+from quoit.backup.survivors import Remains
 from quoit.cluster.changes import BeginMerge, BeginSplit
+from quoit.node.services.snapshot_receiving import IncomingSnapshots
 from quoit.runtime.salvage import read_log
 from quoit.shard.state import state_key
-from tests.unit.node.harness import Cluster
+from quoit.storage.memory import MemoryEngine
+from tests.unit.node.harness import Client, Cluster
 from tests.unit.node.test_lost_engine import lose_engine
 from tests.unit.node.test_merging import SMALL_LOG, end, lead, values, write
-from tests.unit.node.test_splitting import split
+from tests.unit.node.test_splitting import keys, split
+from tests.unit.node.test_survivors import rescued, survivor
 from tests.unit.node.test_wrong_record import Remembering
 
 
@@ -130,3 +134,66 @@ def test_the_log_of_a_merged_half_stays_while_its_split_may_be_replayed():
     end(cluster, 1)
     cluster.run()
     assert read_log(cluster.disks[1]).shards[1].entries
+
+
+def rebuilding_after_a_missed_merge(monkeypatch, *, has_saved_merge):
+    """Node 3 waits for a snapshot of the merged shard. Returns the cluster and that node's old engine."""
+    cluster = Remembering(3)
+    cluster.pass_s(1)
+    record, node = cluster.members[1].cluster, cluster.nodes[3]
+    record.propose(BeginSplit(0, 8192), lambda outcome: None)
+    cluster.pass_s(3)
+    write(cluster, "new")
+    node.disk.forget_entries(node.replicas, {0: node.disk.log.reach(0)}, waits=False)
+    cluster.pass_ms(100)
+    cluster.power_off(3)
+    before = record.state
+    record.propose(BeginMerge(1), lambda outcome: None)
+    cluster.pass_s(8)
+    cluster.records[3] = record.state if has_saved_merge else before
+    aside, cluster.engines[3] = cluster.engines[3], MemoryEngine(crashable=True)
+    monkeypatch.setattr(IncomingSnapshots, "_receive", lambda *_: None)
+    cluster.start(3)
+    cluster.pass_s(3)
+    assert cluster.nodes[3].shards.has_ended(1)
+    return cluster, aside
+
+
+def test_the_log_of_a_merged_half_stays_while_the_old_engine_may_be_put_back(monkeypatch):
+    cluster, aside = rebuilding_after_a_missed_merge(monkeypatch, has_saved_merge=True)
+    cluster.engines[3] = aside
+    assert rescued(survivor(cluster, 3)) == dict.fromkeys(keys(), "new")
+
+
+def test_a_node_that_has_missed_a_merge_drops_the_half_before_its_snapshot_comes(monkeypatch):
+    """A limit that docs/explanation/storage-and-damage.md states."""
+    cluster, aside = rebuilding_after_a_missed_merge(monkeypatch, has_saved_merge=False)
+    cluster.engines[3] = aside
+    assert Remains([survivor(cluster, 3)]).missing == [(8192, 16383)]
+
+
+def test_a_shard_that_has_split_needs_an_old_engine_if_its_only_whole_replica_lags():
+    """A limit that docs/explanation/storage-and-damage.md states."""
+    cluster = Remembering(3, shards=2)
+    cluster.pass_s(1)
+    for change in (BeginMerge(1), BeginSplit(0, 8192)):
+        cluster.members[1].cluster.propose(change, lambda outcome: None)
+        cluster.pass_s(2)
+    cluster.records = dict.fromkeys(cluster.nodes, cluster.members[1].cluster.state)
+    cluster.stop(3)
+    cluster.pass_s(3)
+    assert Client(cluster, 1).ask("SET", "b", "new") == b"+OK\r\n"
+    aside = dict(cluster.engines)
+    for number in (1, 2):
+        lose_engine(cluster, number)
+    cluster.start(3)
+    cluster.pass_s(5)
+    # With Paxos, the lagging node learns the missing entries when it is elected.
+    is_served = any(0 in node.serving for node in cluster.nodes.values())
+    assert is_served == (cluster.settings["consensus"] == "paxos")
+    for number in (1, 2):
+        cluster.stop(number)
+        cluster.engines[number] = aside[number]
+        cluster.start(number)
+    cluster.pass_s(5)
+    assert Client(cluster, 1).ask("GET", "b") == b"$3\r\nnew\r\n"
