@@ -46,7 +46,7 @@ def test_a_hook_that_uses_the_file_gets_an_explanation(
     process: Connect, hooks: list[Any], hook: Any
 ) -> None:
     hooks.append(hook)
-    with pytest.raises(sqlite3.NotSupportedError, match="connection_hooks"):
+    with pytest.raises(apsw.BusyError, match="connection_hooks"):
         process()
     hooks.clear()
     assert column(process(), "select 1") == [1]
@@ -111,5 +111,6 @@ def test_a_refused_hook_can_still_be_caught_as_a_busy_error(
     process: Connect, hooks: list[Any]
 ) -> None:
     hooks.append(bestpractice.connection_wal)
-    with pytest.raises(apsw.BusyError):
+    with pytest.raises(apsw.BusyError) as caught:
         process()
+    assert vars(caught.value)["result"] == apsw.SQLITE_BUSY

@@ -835,3 +835,22 @@ assert connection.cursor().execute("pragma foreign_keys").fetchall() == [(1,)]
 @pytest.mark.parametrize("where", _DJANGO_EDITOR_FAILS)
 def test_a_failed_migration_is_reported_and_leaves_a_working_connection(where: str) -> None:
     _run(_DJANGO_INTERRUPT + _DJANGO_EDITOR_FAILS[where] + _DJANGO_IS_LIKE_NEW)
+
+
+_REFUSED_HOOK = """
+import apsw.bestpractice, pytest, sqlalchemy
+from django.conf import settings
+from django.db import connection
+
+sqlalchemy.dialects.registry.register("quoit", "quoit.client.sql.sqlalchemy", "Dialect")
+settings.configure(DATABASES={"default": {"ENGINE": "quoit.client.sql.django", "NAME": "memory:/shop"}})
+apsw.connection_hooks.append(apsw.bestpractice.connection_wal)
+for connect in sqlalchemy.create_engine("quoit:///shop?store=memory:").connect, connection.cursor:
+    with pytest.raises(apsw.BusyError, match="connection_hooks"):
+        connect()
+"""
+
+
+@pytest.mark.slow
+def test_the_frameworks_pass_on_the_busy_error_of_a_refused_hook() -> None:
+    _run(_REFUSED_HOOK)

@@ -6,7 +6,6 @@ Nothing leaves the process at that point. The session sends the pages after the 
 
 import itertools
 import os
-import sqlite3
 from collections.abc import Callable
 from typing import Any
 
@@ -27,10 +26,6 @@ _SETUP = (
     "PRAGMA journal_mode=memory; PRAGMA temp_store=memory; PRAGMA cache_spill=off; "
     "PRAGMA secure_delete=fast"  # It overwrites deleted rows in the pages that are written anyway.
 )
-
-
-class _HookError(sqlite3.NotSupportedError, apsw.BusyError):
-    """A hook has used the file too early. Programs may catch the BusyError that earlier releases raised."""
 
 
 class File:
@@ -197,10 +192,12 @@ def open_sqlite(file: File, cached_statements: int) -> apsw.Connection:
     try:
         sqlite = apsw.Connection(name, vfs=_files.name, statementcachesize=cached_statements)
     except apsw.BusyError as error:
-        raise _HookError(
+        # Programs catch this class. SQLAlchemy and Django would wrap an error of sqlite3 in their own.
+        error.args = (
             "a function in apsw.connection_hooks, such as that of apsw.bestpractice, uses the database "
-            "before quoit has opened it; remove it from that list, and call it for your own connections"
-        ) from error
+            "before quoit has opened it; remove it from that list, and call it for your own connections",
+        )
+        raise
     # A hook may have set one. SQLite would wait for each denied lock, and `_must_restart` would not work.
     sqlite.set_busy_timeout(0)
     file.show(lambda number: _EMPTY, 0, writable=False)
