@@ -400,7 +400,7 @@ MUTANTS = [
         module="quoit.shard.state_machine",
         function="StateMachine._apply",
         old="groups.extend(effects.groups())",
-        new="groups.extend(effects.groups() if own or state.applied_index % 40 else [])",
+        new="groups.extend(effects.groups() if self.core.is_leader or state.applied_index % 40 else [])",
         checks="APPLY, DIGEST",
         options=_CUTS,
     ),

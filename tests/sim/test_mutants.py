@@ -2,6 +2,8 @@
 
 `make sim-mutants` hunts all of them."""
 
+import builtins
+import dis
 import inspect
 
 import msgspec
@@ -11,7 +13,7 @@ from quoit.raft import election
 from quoit.sim.failure import CORRECTNESS, Failure
 from quoit.sim.options import draw
 from tests.mutants.hunt import MUTANTS, find, hunt
-from tests.mutants.patch import Mutant, applied
+from tests.mutants.patch import Mutant, _find, applied
 
 QUICK = {"xR1": 5, "xR2": 1, "xR8": 5, "xS3": 8, "xR12a": 1, "xG3d": 1, "xPr1": 2, "xPr4": 1}
 """Mutant -> the seed that caught it when this was written."""
@@ -21,7 +23,10 @@ LONG = ("xR1", "xR8", "xR12a", "xPr1", "xPr4")
 @pytest.mark.parametrize("mutant", MUTANTS, ids=lambda mutant: mutant.id)
 def test_patch_applies_and_is_taken_back(mutant: Mutant) -> None:
     with applied(mutant):
-        pass
+        # A NameError would count as a catch, although no check has seen the bug.
+        function = _find(mutant)
+        used = {one.argval for one in dis.get_instructions(function) if one.opname == "LOAD_GLOBAL"}
+        assert not used - function.__globals__.keys() - vars(builtins).keys()
 
 
 def test_a_patch_changes_what_runs_and_only_inside() -> None:
