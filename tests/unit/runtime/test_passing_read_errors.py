@@ -22,7 +22,8 @@ from quoit.storage.peer_marks import PeerMarks, write_peer_marks
 from tests.sleeping import replace_sleep
 from tests.unit.runtime.test_driver import options
 
-RECORDS = {b"m%03d" % number: b"value %d" % number for number in range(20)}
+RECORDS = {b"m\x00%03d" % number: b"value %d" % number for number in range(20)}
+"""They lie in database 0, because a salvage reports no gap outside the databases."""
 
 
 class Outage:
@@ -72,7 +73,7 @@ def test_a_salvage_leaves_out_no_key_that_can_be_read_later(data, outage, monkey
 
     def failing(*args):
         for key, value in pairs(*args):
-            if key == b"m007" and outage.left_s > 0:
+            if key == b"m\x00007" and outage.left_s > 0:
                 raise EngineDamaged(f"While pread: {os.strerror(errno.EIO)}")
             yield key, value
 
