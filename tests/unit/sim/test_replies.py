@@ -136,6 +136,18 @@ def test_a_write_with_an_unknown_outcome_may_have_run_before_a_key_expired() -> 
     assert judge([*story, ("GET k", b"$1\r\nv\r\n")]).problem
 
 
+@pytest.mark.parametrize("is_due", [False, True])
+def test_a_hash_can_vanish_once_its_last_field_has_expired(is_due: bool) -> None:
+    story: Story = [
+        ("HSET h f v", b":1\r\n"),
+        (f"HPEXPIREAT h {DEADLINE} FIELDS 1 f", b"*1\r\n:1\r\n"),
+        *(12 if is_due else 2) * [("EXISTS h", b":1\r\n")],
+        ("EXISTS h", b":0\r\n"),
+    ]
+    assert (judge(story).problem == "") == is_due
+    assert judge([*story, ("EXISTS h", b":1\r\n")]).problem
+
+
 def _dump_of(type_: int, elements: bytes) -> bytes:
     return resp.bulk(seal(type_, msgspec.msgpack.encode(elements.split())))
 

@@ -145,13 +145,15 @@ def check_replies(series: Series, least_ms: int, most_ms: int) -> Verdict:
                 # shards' own time.
                 state.now_ms = 0
             for ready in _settled(state, request, series, least_ms, deadlines):
-                first_ms = max(ready.now_ms, low)
-                for now_ms, effects, reply in _outcomes(
-                    ready, request, series, first_ms, deadlines
-                ):
-                    wanted[reply] = None
-                    if _is_alike(request, reply, are_wrong):
-                        found.append((ready, effects, now_ms))
+                before = len(found)
+                for one in _swept(ready, request, series, low, deadlines):
+                    outcomes = _outcomes(one, request, series, max(one.now_ms, low), deadlines)
+                    for now_ms, effects, reply in outcomes:
+                        wanted[reply] = None
+                        if _is_alike(request, reply, are_wrong):
+                            found.append((one, effects, now_ms))
+                    if len(found) > before:
+                        break
         if not found:
             verdict.problem = _report(series, at, list(wanted))
             return verdict
@@ -185,6 +187,19 @@ def _settled(
             if effects is not None:
                 after = state.after(effects, max(now_ms, state.now_ms), rest)
                 yield from _settled(after, request, series, least_ms, deadlines)
+
+
+def _swept(
+    state: _State, request: Request, series: Series, low: int, deadlines: list[int]
+) -> Iterator[_State]:
+    """The state, and those after the leader has removed the expired fields of the request's hashes. A hash
+    without living fields exists until then."""
+    yield state
+    keys = [key for words in request.commands for key in keys_of(COMMANDS[words[0]], words)]
+    sweep = msgspec.structs.replace(request, commands=[[b"HLEN", key] for key in keys])
+    for now_ms, effects, _ in _outcomes(state, sweep, series, max(state.now_ms, low), deadlines):
+        if effects is not None:
+            yield state.after(effects, now_ms, state.waiting)
 
 
 def _share_keys(some: list[Request], others: tuple[Request, ...]) -> bool:
