@@ -49,10 +49,13 @@ def test_the_command_runs_a_focus(capsys):
     assert focused(1, "shards", nodes=1).line() in capsys.readouterr().out
 
 
-@pytest.mark.parametrize("others", ["run all", "--nodes 3", "--consensus paxos --quorum all"])
+@pytest.mark.parametrize(
+    "others",
+    ["life run all", "life --nodes 3", "life --consensus paxos --quorum all", "damage --nodes 2"],
+)
 def test_impossible_combinations_are_refused(others, capsys):
     with pytest.raises(SystemExit):
-        main(["--focus", "life", *others.split()])
+        main(["--focus", *others.split()])
     assert "error: --focus" in capsys.readouterr().err
 
 

@@ -23,12 +23,13 @@ from quoit.base.slots import META_SHARD
 from quoit.data.effects import Effects
 from quoit.data.keys import MAIN, shard_ranges
 from quoit.data.tally import keys_of_databases
+from quoit.node.inventory import stored_states
 from quoit.placement.shard_map import ShardRange
 from quoit.quorum.agreement import Entry
 from quoit.shard.intents import is_intent, transactions_range
 from quoit.shard.merging import Take
 from quoit.shard.replay import Base, Position, Replay, Step, steps
-from quoit.shard.state import ShardState, decode_state, state_key
+from quoit.shard.state import ShardState
 from quoit.storage.api import Engine
 from quoit.storage.entry_reader import EntryFiles, ShardReader
 from quoit.storage.recovery import look_at
@@ -59,9 +60,7 @@ class Survivor:
             for place in first
             if self.has_entries(place.id)
         }
-        self.states = dict(self._first)
-        for key, raw in engine.scan(state_key(0), state_key((1 << 32) - 1)):
-            self.states[int.from_bytes(key[1:], "big")] = decode_state(raw)
+        self.states = self._first | stored_states(engine)
 
     def has_entries(self, shard: int) -> bool:
         """Whether the log has entries of the shard."""

@@ -13,6 +13,7 @@ from quoit.base.seams import Disk
 from quoit.data.effects import decode_effects
 from quoit.node.config import NodeConfig
 from quoit.node.first_placement import first_places
+from quoit.node.inventory import stored_states
 from quoit.quorum.agreement import EFFECTS, Entry
 from quoit.shard.bridging import Bridged, bridge
 from quoit.shard.splitting import decode_split
@@ -80,8 +81,7 @@ def _sole(config: NodeConfig, engine: Engine) -> Sole | None:
     sole = Sole(config.node_id, {}, has_peers=len(config.nodes) > 1)
     sole.is_write_all = config.quorum == "all"
     removed = []
-    for key, record in engine.scan(state_key(0), state_key((1 << 32) - 1)):
-        shard, state = int.from_bytes(key[1:], "big"), decode_state(record)
+    for shard, state in stored_states(engine).items():
         replicas = places.pop(shard, ())
         if state.removed:
             removed.append(shard)

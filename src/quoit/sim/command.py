@@ -52,7 +52,7 @@ def main(argv: list[str]) -> int:
     parser.add_argument("--consensus", choices=["raft", "paxos"], default="raft")
     parser.add_argument("--quorum", choices=MODES, default="majority")
     parser.add_argument("--nodes", type=int, default=0, help="size of the cluster (default: drawn)")
-    parser.add_argument("--focus", choices=FOCUSES, help="many splits and merges, with such faults")
+    parser.add_argument("--focus", choices=FOCUSES, help="split and merge shards often")
     parser.add_argument("--out", default="", help="shrink: the file to write", metavar="FILE")
     parser.add_argument("--json", action="store_true", help="one JSON object per run")
     parser.add_argument("--trace", action="store_true", help="every event on standard error")
@@ -66,6 +66,8 @@ def main(argv: list[str]) -> int:
         parser.error("--focus is for seeds; a scenario has its own faults")
     if options.focus == "life" and (options.nodes or options.quorum == "all"):
         parser.error("--focus life works with neither --nodes nor --quorum all")
+    if options.focus == "damage" and options.nodes in (1, 2):
+        parser.error("--focus damage needs three nodes or more")
     seeds = options.seeds or ([options.seed] if options.seed is not None else [])
     try:
         if options.what[:1] == ["run"]:
