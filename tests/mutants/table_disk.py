@@ -190,7 +190,7 @@ DISK_MUTANTS = [
     Mutant(
         id="xE5",
         what="a lost log replaces a damaged engine, which had more",
-        module=_SALVAGE,
+        module="quoit.runtime.own_records",
         function="log_has_all",
         old='state.applied_index <= ends.get(int.from_bytes(key[1:], "big"), -1)',
         new="True",
@@ -745,9 +745,9 @@ DISK_MUTANTS = [
     Mutant(
         id="xE31",
         what="a second salvage leaves out tables that the first one has written",
-        module=_SALVAGE,
+        module="quoit.runtime.newest_tables",
         function="leave_out_newest",
-        old="one.get(_UNFINISHED) is not None",
+        old="one.get(UNFINISHED) is not None",
         new="False",
         checks="test",
         test=_TEST_SALVAGE + "test_a_second_salvage_leaves_out_no_table_of_the_first_one",
@@ -757,8 +757,8 @@ DISK_MUTANTS = [
         what="RocksDB may merge the last table of a salvage before the earlier ones",
         module=_SALVAGE,
         function="salvage",
-        old="(_UNFINISHED, INDEX_RANGE[1])",
-        new="(_UNFINISHED,)",
+        old="(UNFINISHED, INDEX_RANGE[1])",
+        new="(UNFINISHED,)",
         checks="test",
         test=_TEST_SALVAGE + "test_a_second_salvage_leaves_out_no_table_of_the_first_one",
     ),
@@ -775,7 +775,7 @@ DISK_MUTANTS = [
     Mutant(
         id="xE40",
         what="a salvage leaves out a table whose data a merged state record counts as applied",
-        module=_SALVAGE,
+        module="quoit.runtime.newest_tables",
         function="leave_out_newest",
         old="_dispensable(source)",
         new="source.new_tables()",
@@ -795,7 +795,7 @@ DISK_MUTANTS = [
     Mutant(
         id="xE42",
         what="a salvage leaves out a table that has newer writes than the log",
-        module=_SALVAGE,
+        module="quoit.runtime.newest_tables",
         function="leave_out_newest",
         old="is_behind(recovery, newest_own(data))",
         new="False",
@@ -805,7 +805,7 @@ DISK_MUTANTS = [
     Mutant(
         id="xE43",
         what="an older log replaces the engine because the spare copy is as old",
-        module=_SALVAGE,
+        module="quoit.runtime.own_records",
         function="newest_own",
         old="own[key] = raw",
         new="pass",
@@ -942,7 +942,7 @@ DISK_MUTANTS = [
     Mutant(
         id="xBFS1",
         what="a salvage passes good blocks between two bad ones",
-        module=_SALVAGE,
+        module="quoit.runtime.gaps",
         function="_pass_bad_blocks",
         old='"big")) == error',
         new='"big"))',
@@ -1029,9 +1029,9 @@ DISK_MUTANTS = [
     Mutant(
         id="xEIO1",
         what="a salvage drops keys in silence while the disk cannot read them",
-        module="quoit.runtime.salvage",
+        module="quoit.runtime.damaged_engine",
         function="open_damaged",
-        old="_MendedEngine(data)",
+        old="MendedEngine(data)",
         new="RocksEngine(str(data), read_only=True)",
         checks="test",
         test="tests/unit/runtime/test_passing_read_errors.py::"
@@ -1095,7 +1095,7 @@ DISK_MUTANTS = [
     Mutant(
         id="xOp3",
         what="one failed write makes a salvage lose keys that the log has",
-        module="quoit.runtime.salvage",
+        module="quoit.runtime.newest_tables",
         function="leave_out_newest",
         old="is_io_error(error)",
         new="False",
@@ -1149,7 +1149,7 @@ DISK_MUTANTS = [
     Mutant(
         id="xRmv2",
         what="a salvage leaves out the data of a replica that has returned",
-        module="quoit.runtime.salvage",
+        module="quoit.runtime.newest_tables",
         function="_log_has_rest",
         old="not (term or log.entries)",
         new="True",
@@ -1179,7 +1179,7 @@ DISK_MUTANTS = [
     Mutant(
         id="xGft1",
         what="a salvaged giver offers its slots without the keys that its peers still have",
-        module=_SALVAGE,
+        module="quoit.runtime.own_records",
         function="_gift",
         old="return shard_ranges(low, high)",
         new="return []",
@@ -1190,7 +1190,7 @@ DISK_MUTANTS = [
     Mutant(
         id="xGft2",
         what="a salvage deletes the taker's data with those of the giver",
-        module=_SALVAGE,
+        module="quoit.runtime.own_records",
         function="_gift",
         old="max(first, low) <= min(last, high)",
         new="False",
@@ -1201,7 +1201,7 @@ DISK_MUTANTS = [
     Mutant(
         id="xGft3",
         what="a salvage deletes what the taker has given away in its turn",
-        module=_SALVAGE,
+        module="quoit.runtime.own_records",
         function="_gift",
         old="other.epoch > giver.epoch",
         new="False",
@@ -1212,8 +1212,8 @@ DISK_MUTANTS = [
     Mutant(
         id="xGft4",
         what="a salvaged replica begins again with slots that another shard has by now",
-        module=_SALVAGE,
-        function="_drop_copies",
+        module="quoit.runtime.own_records",
+        function="drop_copies",
         old="if is_merged or state.epoch else",
         new="if False else",
         checks="test",

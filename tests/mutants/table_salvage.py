@@ -21,48 +21,48 @@ def _mutant(number, what, place, old, new, file, test):
 
 SALVAGE_MUTANTS = [
     _mutant(
-        1, "an old record deletes the other half of a split", "runtime.salvage:_drop_copies",
+        1, "an old record deletes the other half of a split", "runtime.own_records:drop_copies",
         "min(halves,", "min([],",
         _SPARE, "test_an_old_state_record_does_not_harm_the_other_half",
     ),
     _mutant(
-        2, "a replica with peers replays its log over the other half", "runtime.salvage:_drop_copies",
+        2, "a replica with peers replays its log over the other half", "runtime.own_records:drop_copies",
         "halves or is_merged", "is_merged",
         _SPARE, "test_an_old_state_record_does_not_harm_the_other_half",
     ),
     _mutant(
-        3, "a half that is being merged again does not show the split", "runtime.salvage:_was_split_from",
+        3, "a half that is being merged again does not show the split", "runtime.own_records:_was_split_from",
         "held_slots(child)[1]", "child.slot_high",
         _SPARE, "test_an_old_state_record_does_not_harm_what_the_other_half_gives_back",
     ),
     _mutant(
-        4, "a giver with peers replays its log over the taker", "runtime.salvage:_drop_copies",
+        4, "a giver with peers replays its log over the taker", "runtime.own_records:drop_copies",
         "halves or is_merged", "halves",
         _SPARE, "test_a_givers_old_state_record_does_not_harm_a_new_taker",
     ),
     _mutant(
-        5, "a giver's old record deletes the taker's data", "runtime.salvage:_drop_copies",
+        5, "a giver's old record deletes the taker's data", "runtime.own_records:drop_copies",
         "ranges = []", "pass",
         _SPARE, "test_a_givers_old_state_record_does_not_harm_a_new_taker",
     ),
     _mutant(
-        6, "half a snapshot counts as whole", "runtime.salvage:_restore_own",
+        6, "half a snapshot counts as whole", "runtime.own_records:restore_own",
         "states[key].incomplete", "False",
         _SPARE, "test_half_a_snapshot_stays_incomplete",
     ),
     _mutant(
-        7, "a removed replica returns", "runtime.salvage:_restore_own",
+        7, "a removed replica returns", "runtime.own_records:restore_own",
         "key not in states or", "key in states and",
         _SPARE, "test_a_removed_replica_stays_removed",
     ),
     _mutant(
-        8, "damage to the cluster's record undoes a split", "runtime.salvage:_restore_own",
+        8, "damage to the cluster's record undoes a split", "runtime.own_records:restore_own",
         "has_all and has_new_slots", "False",
         _SPARE, "test_damage_to_the_clusters_record_does_not_undo_a_split",
     ),
     _mutant(
         9, "a gap without slots counts as lost keys", "runtime.salvage:salvage",
-        "_overlap([gap], used)", "True",
+        "overlap([gap], used)", "True",
         "runtime/test_salvage.py", "test_no_key_is_lost_with_the_first_block_of_a_shard_that_peers_have",
     ),
     _mutant(

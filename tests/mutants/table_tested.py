@@ -301,8 +301,8 @@ TESTED_MUTANTS = [
     Mutant(
         id="xZ60",
         what="a salvaged replica with peers goes on without some receipts and intents",
-        module="quoit.runtime.salvage",
-        function="_drop_copies",
+        module="quoit.runtime.own_records",
+        function="drop_copies",
         old="ranges += [transactions_range(shard), receipts_range(shard)]",
         new="pass",
         checks="test",
@@ -312,8 +312,8 @@ TESTED_MUTANTS = [
     Mutant(
         id="xZ61",
         what="a salvage drops a whole shard because it had other voters at the last flush",
-        module="quoit.runtime.salvage",
-        function="_drop_copies",
+        module="quoit.runtime.own_records",
+        function="drop_copies",
         old="_voters(key, state, recovery)",
         new="_voters(key, state, None)",
         checks="test",

@@ -23,9 +23,9 @@ from quoit.node.first_placement import first_places
 from quoit.quorum.agreement import CONFIG, EFFECTS
 from quoit.quorum.members import decode_members
 from quoit.runtime.disk import RealDisk
+from quoit.runtime.own_records import read_log, voters_of
 from quoit.runtime.paths import matching
 from quoit.runtime.record_file import RECORD_FILE, read_record
-from quoit.runtime.salvage import read_log, voters_of
 from quoit.runtime.spares import read_own
 from quoit.shard.state import decode_state, state_key
 from quoit.storage.api import Recovery

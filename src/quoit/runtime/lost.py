@@ -35,8 +35,9 @@ from quoit.data.errors import LOST, CommandError
 from quoit.data.keys import GENERATION_BYTES, MAIN, PAGE, is_library, split_index_key
 from quoit.data.record import STRING, encode_record
 from quoit.runtime.disk import RealDisk, survived
+from quoit.runtime.gaps import Gap, without
 from quoit.runtime.paths import matching
-from quoit.runtime.salvage import INDEX_RANGE, USER_RANGES, Gap, without
+from quoit.runtime.salvage import INDEX_RANGE, USER_RANGES
 from quoit.runtime.spares import SparedEngine
 from quoit.shard.state import decode_state
 from quoit.storage.api import LOSSES, Engine, Group

@@ -33,10 +33,10 @@ from quoit.runtime.nodes_file import (
     write_view,
 )
 from quoit.runtime.options import NodeOptions
+from quoit.runtime.own_records import read_log
 from quoit.runtime.paths import matching
 from quoit.runtime.quarantine import Quarantine
 from quoit.runtime.record_file import RECORD_FILE, read_record
-from quoit.runtime.salvage import read_log
 from quoit.runtime.upgraded_file import read_upgraded, write_upgraded
 from quoit.storage.api import Engine, Recovery
 from quoit.storage.identity import IDENTITY_FILE, Identity, claim, restore, sealed_at

@@ -36,18 +36,12 @@ import structlog
 from quoit.base.errors import Corruption, DiskFault, Diverged, EngineDamaged
 from quoit.base.seams import Disk
 from quoit.runtime.disk import RealDisk, is_io_error, patiently, survived
+from quoit.runtime.gaps import Gap
 from quoit.runtime.lost import kept_at, marks_of, next_kept, note_loss
+from quoit.runtime.newest_tables import leave_out_newest
+from quoit.runtime.own_records import is_behind, log_has_all, newest_own, voters_of
 from quoit.runtime.paths import exists, matching
-from quoit.runtime.salvage import (
-    Gap,
-    is_behind,
-    is_complete,
-    leave_out_newest,
-    log_has_all,
-    newest_own,
-    salvage,
-    voters_of,
-)
+from quoit.runtime.salvage import is_complete, salvage
 from quoit.runtime.spares import read_own
 from quoit.storage.api import Recovery
 from quoit.storage.small_file import read_file, replace_file

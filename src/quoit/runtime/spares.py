@@ -285,7 +285,7 @@ def mend(data: Path) -> list[str]:
     repaired. The engine must be closed. Raises OSError."""
     mended = []
     for path in sorted(path for path in data.iterdir() if _is_vital(path.name)):
-        # A disk may try for seconds to read a bad sector, and salvage.py reads around it again and again.
+        # A disk may try for seconds to read a bad sector, and gaps.py reads around it again and again.
         if not _is_readable(path):
             replace_whole(path, bytes(read_around(path)))
             mended.append(path.name)

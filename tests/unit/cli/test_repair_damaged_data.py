@@ -16,8 +16,8 @@ from quoit.data.keys import physical_key
 from quoit.data.record import STRING, encode_record
 from quoit.quorum.agreement import EFFECTS
 from quoit.runtime.disk import RealDisk
+from quoit.runtime.own_records import read_log
 from quoit.runtime.quarantine import Quarantine
-from quoit.runtime.salvage import read_log
 from quoit.shard.state import ShardState, encode_state, state_key
 from quoit.storage.engine import RocksEngine
 from tests.unit.cli.test_repair_later_writes import LISTS, logged, new_lists, with_gap

@@ -5,7 +5,7 @@ import pytest
 from quoit.data.keys import physical_key
 from quoit.node.services.splitting import Splitting
 from quoit.runtime.lost import Loss, LossyEngine, marks_of
-from quoit.runtime.salvage import _drop_copies
+from quoit.runtime.own_records import drop_copies
 from quoit.shard.receipts import receipts_range
 from quoit.shard.state import state_key
 from tests.unit.node.harness import Client, Cluster
@@ -26,7 +26,7 @@ def salvage(cluster, key, node=1):
     cluster.stop(node)
     engine, gaps = cluster.engines[node], [(key, key + b"\0")]
     engine.write([([], {key: None})])
-    _drop_copies(engine, gaps, node, None)
+    drop_copies(engine, gaps, node, None)
     states = engine.scan(state_key(0), state_key(100))
     engine.write([([], {marks_of(1) + name: state for name, state in states})])
     cluster.engines[node] = LossyEngine(engine, 0, 1 << 20, [Loss(1, gaps, None)])
@@ -109,7 +109,7 @@ def test_the_repair_of_a_shard_that_has_its_first_slots_again_leaves_its_childs_
     cluster.pass_ms(100)
     for node, engine in cluster.engines.items():
         cluster.stop(node)
-        assert _drop_copies(engine, [(LOWER, LOWER + b"\0")], node, None)
+        assert drop_copies(engine, [(LOWER, LOWER + b"\0")], node, None)
     for node in cluster.engines:
         cluster.start(node)
     for _ in range(10):
@@ -172,7 +172,7 @@ def test_a_merge_waits_if_all_replicas_have_dropped_the_gift(offers):
     cluster.pass_ms(100)
     for node, engine in cluster.engines.items():
         cluster.stop(node)
-        assert _drop_copies(engine, [(UPPER, UPPER + b"\0")], node, None)
+        assert drop_copies(engine, [(UPPER, UPPER + b"\0")], node, None)
     offers()
     for node in cluster.engines:
         cluster.start(node)

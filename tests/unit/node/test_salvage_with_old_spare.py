@@ -10,7 +10,7 @@ from quoit.base.errors import DataLost, EngineDamaged
 from quoit.base.slots import META_DB, META_SHARD
 from quoit.data.keys import physical_key
 from quoit.node.services.splitting import Splitting
-from quoit.runtime import old_states, salvage
+from quoit.runtime import old_states, own_records
 from quoit.runtime.directory import DirectoryLock
 from quoit.runtime.lost import find_losses
 from quoit.runtime.opening import DataDirectory
@@ -33,14 +33,14 @@ def lose(monkeypatch):
     """Salvages an engine of node 1 in which these keys cannot be read."""
 
     def lose(engine, spare, *keys, cluster=None):
-        monkeypatch.setattr(salvage, "read_own", lambda data: spare)
+        monkeypatch.setattr(own_records, "read_own", lambda data: spare)
         gaps = [(key, key + b"\0") for key in keys]
         engine.write([([], dict.fromkeys(keys))])
-        salvage._restore_own(Path(), engine, gaps)
+        own_records.restore_own(Path(), engine, gaps)
         if cluster is not None:
             log, shards = cluster.disks[1], cluster.settings["shards"]
-            old_states.advance_states(engine, 1, log, salvage.read_log(log), shards)
-        salvage._drop_copies(engine, gaps, 1, None)
+            old_states.advance_states(engine, 1, log, own_records.read_log(log), shards)
+        own_records.drop_copies(engine, gaps, 1, None)
 
     return lose
 
@@ -88,7 +88,7 @@ def test_half_a_snapshot_stays_incomplete(lose):
     assert engine.data == {**spare, state_key(1): arriving}
 
 
-def own_records(cluster):
+def records_of(cluster):
     return dict(cluster.engines[1].scan(*OWN_RANGES[0]))
 
 
@@ -124,7 +124,7 @@ def assert_current(cluster):
 @pytest.mark.parametrize("lost", [(0,), (0, 1)], ids=["parent", "parent and child"])
 def test_a_sole_voter_does_not_replay_its_log_over_the_other_half(lose, lost, has_spare, tail):
     cluster = Cluster(1, replication_factor=1, log_tail_entries=tail)
-    spare = own_records(cluster) if has_spare else {}
+    spare = records_of(cluster) if has_spare else {}
     put(cluster, "old")
     split_alone(cluster)
     put(cluster, "middle")
@@ -136,7 +136,7 @@ def test_a_sole_voter_does_not_replay_its_log_over_the_other_half(lose, lost, ha
 
 def test_the_lost_record_of_a_third_shard_does_not_undo_a_split(lose):
     cluster = Cluster(1, shards=2, replication_factor=1)
-    spare = own_records(cluster)
+    spare = records_of(cluster)
     put(cluster, "old")
     split_alone(cluster, 1, HALF + 1, 2)
     put(cluster, "v")
@@ -147,7 +147,7 @@ def test_the_lost_record_of_a_third_shard_does_not_undo_a_split(lose):
 def test_a_split_that_only_the_log_has_is_replayed(lose):
     cluster = Cluster(1, shards=2, replication_factor=1)
     split_alone(cluster, 0, 1, 2)
-    older, spare = dict(cluster.engines[1].data), own_records(cluster)
+    older, spare = dict(cluster.engines[1].data), records_of(cluster)
     put(cluster, "v")
     split_alone(cluster, 1, HALF + 1, 3)
     cluster.engines[1].write([([(b"", b"\xff")], older)])
@@ -193,7 +193,7 @@ def restart_from_files(tmp_path, cluster, spare, *keys):
 @pytest.mark.parametrize("has_record", [True, False])
 def test_a_start_salvages_real_files_with_an_old_spare_copy(tmp_path, has_record):
     cluster = Cluster(1, replication_factor=1, log_tail_entries=0)
-    spare = own_records(cluster) if has_record else {RECORD: b"record"}
+    spare = records_of(cluster) if has_record else {RECORD: b"record"}
     put(cluster, "old")
     split_alone(cluster)
     put(cluster, "v")
@@ -212,7 +212,7 @@ def test_a_salvage_does_not_load_other_shards_entries(is_damaged):
     if is_damaged:
         with closing(log.open(min(log.list()), create=False)) as segment:
             segment.pwrite(200_000, b"damage")
-    recovery = salvage.read_log(log)
+    recovery = own_records.read_log(log)
     assert recovery.damaged == is_damaged
     tracemalloc.start()
     try:
@@ -226,7 +226,7 @@ def test_a_salvage_does_not_load_other_shards_entries(is_damaged):
 def test_an_old_state_record_does_not_harm_what_the_other_half_gives_back(lose, monkeypatch):
     cluster = Cluster()
     put(cluster, "first")
-    spare = own_records(cluster)
+    spare = records_of(cluster)
     put(cluster, "old")
     split(cluster)
     put(cluster, "v")
@@ -244,7 +244,7 @@ def test_an_old_state_record_does_not_harm_what_the_other_half_gives_back(lose, 
 def test_a_givers_old_state_record_does_not_harm_a_new_taker(lose, size):
     cluster = Cluster(size, shards=2, replication_factor=size)
     put(cluster, "first")
-    spare = own_records(cluster)
+    spare = records_of(cluster)
     put(cluster, "old")
     split(cluster, at=1, child=2)
     give(cluster, 1, 2)
@@ -259,7 +259,7 @@ def test_a_givers_old_state_record_does_not_harm_a_new_taker(lose, size):
 def merged():
     """A lone node whose shard 0 has taken shard 1, and its records from before that."""
     cluster = Cluster(1, shards=2, replication_factor=1)
-    spare = own_records(cluster)
+    spare = records_of(cluster)
     put(cluster, "old")
     give(cluster, 1, 0)
     cluster.pass_ms(300)
@@ -279,7 +279,7 @@ def test_a_removed_replica_stays_removed(lose):
 
 def test_a_new_half_without_any_record_is_not_served(lose):
     cluster = Cluster(1, replication_factor=1)
-    spare = own_records(cluster)
+    spare = records_of(cluster)
     split_alone(cluster)
     put(cluster, "v")
     restart(cluster, lose, spare, 1)
@@ -304,7 +304,7 @@ def test_a_giver_without_any_record_replays_its_log_over_the_taker(lose):
 
 def test_skipped_entries_do_not_bring_back_the_keys_of_the_bad_block(tmp_path):
     cluster = Cluster(1, replication_factor=1)
-    spare, key = own_records(cluster), physical_key(0, b"b")
+    spare, key = records_of(cluster), physical_key(0, b"b")
     put(cluster, "v")
     split_alone(cluster)
     restart_from_files(tmp_path, cluster, spare, state_key(0), key)
@@ -317,7 +317,7 @@ def test_skipped_entries_do_not_bring_back_the_keys_of_the_bad_block(tmp_path):
 def test_the_log_of_a_removed_parent_does_not_bring_back_a_new_half(tmp_path):
     cluster = Cluster(1, replication_factor=1)
     split_alone(cluster)
-    spare = own_records(cluster)
+    spare = records_of(cluster)
     split_alone(cluster, 1, HALF + 1, 2)
     put(cluster, "v")
     give(cluster, 1, 0)

@@ -11,7 +11,7 @@ from quoit.data.keys import physical_key, split_physical
 from quoit.data.record import decode_record
 from quoit.node.services.splitting import Splitting
 from quoit.quorum.agreement import SPLIT
-from quoit.runtime.salvage import _drop_copies
+from quoit.runtime.own_records import drop_copies
 from quoit.shard.state import decode_state, encode_state, state_key
 from quoit.storage import shard_scan
 from quoit.storage.log_format import segment_name
@@ -185,7 +185,7 @@ def salvaged(cluster, number):
     """A survivor whose salvage has dropped its copy of shard 0."""
     flush(cluster)
     engine, key = cluster.engines[number], physical_key(0, b"b")
-    assert _drop_copies(engine, [(key, key + b"\0")], number, None)
+    assert drop_copies(engine, [(key, key + b"\0")], number, None)
     engine.flush()
     return survivor(cluster, number)
 

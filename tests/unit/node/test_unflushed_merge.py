@@ -5,7 +5,7 @@ import pytest
 from quoit.backup.survivors import Remains
 from quoit.cluster.changes import BeginMerge, BeginSplit
 from quoit.node.services.snapshot_receiving import IncomingSnapshots
-from quoit.runtime.salvage import read_log
+from quoit.runtime.own_records import read_log
 from quoit.shard.state import state_key
 from quoit.storage.memory import MemoryEngine
 from tests.unit.node.harness import Client, Cluster

@@ -14,8 +14,8 @@ from quoit.cli import main as cli
 from quoit.runtime.disk import RealDisk
 from quoit.runtime.driver import Driver
 from quoit.runtime.options import NodeOptions
+from quoit.runtime.own_records import log_has_all, read_log
 from quoit.runtime.quarantine import Quarantine
-from quoit.runtime.salvage import log_has_all, read_log
 from quoit.runtime.spares import read_own
 from tests.unit.runtime.test_driver import OK, Client, options, run
 

@@ -211,7 +211,7 @@ def test_no_failed_operation_changes_the_result_of_a_salvage(tmp_path, monkeypat
         (earlier_loss, "find_losses"),
         (whole_log, "read_log"),
         (whole_log, "_discard"),
-        (dispensable_table, "_opened_without"),
+        (dispensable_table, "opened_without"),
         (power_cut, "_name_manifest"),
         (power_cut, "_is_of_another"),
     ],

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from quoit.runtime.salvage import leave_out_newest
+from quoit.runtime.newest_tables import leave_out_newest
 from quoit.shard.state import ShardState, encode_state, state_key
 from quoit.storage.api import Group
 from quoit.storage.engine import RocksEngine

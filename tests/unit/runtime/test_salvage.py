@@ -30,7 +30,9 @@ from quoit.quorum.members import Members
 from quoit.runtime.disk import RealDisk
 from quoit.runtime.lost import Loss, LossyEngine, marks_of, next_kept, note_loss, open_engine
 from quoit.runtime.manifest import _BLOCK_BYTES, _head, _masked, check_manifest
-from quoit.runtime.salvage import _batches, leave_out_newest, read_log, salvage
+from quoit.runtime.newest_tables import leave_out_newest
+from quoit.runtime.own_records import read_log
+from quoit.runtime.salvage import _batches, salvage
 from quoit.runtime.spares import SparedEngine, mend
 from quoit.shard.state import ShardState, decode_state, encode_state, state_key
 from quoit.storage.api import Group, Recovery, ShardRecovery
@@ -243,7 +245,7 @@ def test_a_table_without_index_and_copy_costs_what_it_may_have_had(
 ) -> None:
     """It costs nothing if the table can get a new end."""
     if not knows_session:
-        monkeypatch.setattr("quoit.runtime.salvage.find_sessions", lambda data: [b"1" * 20])
+        monkeypatch.setattr("quoit.runtime.damaged_engine.find_sessions", lambda data: [b"1" * 20])
     path, model = stored
     shutil.copytree(path, tmp_path, dirs_exist_ok=True)
     shutil.rmtree(tmp_path / "data" / "spare")
@@ -816,7 +818,7 @@ def test_a_second_salvage_leaves_out_no_table_of_the_first_one(
     log = ShardRecovery.empty(0)
     log.compacted = (1, 1)
     # The tables of a salvage must be safe even without the guess which ones RocksDB has passed over.
-    monkeypatch.setattr("quoit.runtime.salvage._dispensable", RocksEngine.new_tables)
+    monkeypatch.setattr("quoit.runtime.newest_tables._dispensable", RocksEngine.new_tables)
     assert salvaged(leave_out_newest(fresh, Recovery({0: log})) or fresh) == model
 
 

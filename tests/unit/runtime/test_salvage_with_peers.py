@@ -61,7 +61,7 @@ def test_the_only_voter_says_that_it_may_have_lost_receipts_or_intents(
     sole = ShardState(members=Members((1,)), slot_high=16383)
     store_and_spoil(tmp_path, [prefix + b"%04d" % n for n in range(500)], {0: sole})
     logger = CapturingLogger()
-    monkeypatch.setattr("quoit.runtime.salvage.logger", logger)
+    monkeypatch.setattr("quoit.runtime.own_records.logger", logger)
     salvage(tmp_path / "data", tmp_path / "data.new", 1, marks_of(1))
     said = [call.kwargs["shards"] for call in logger.calls if call.args == ("outcomes_lost",)]
     assert said == ([] if prefix == b"m" else [[0]])

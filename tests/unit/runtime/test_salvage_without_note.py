@@ -6,8 +6,8 @@ from contextlib import closing
 import pytest
 
 from quoit.base.errors import DiskFault, EngineDamaged
+from quoit.runtime.damaged_engine import UNFINISHED
 from quoit.runtime.quarantine import Quarantine
-from quoit.runtime.salvage import _UNFINISHED
 from quoit.runtime.spares import SparedEngine
 from quoit.shard.state import ShardState, encode_state, state_key
 from quoit.storage.api import Recovery
@@ -58,7 +58,7 @@ def test_a_complete_copy_becomes_the_data(tmp_path, note, from_log):
 @pytest.mark.parametrize(
     "change",
     [
-        lambda place: write(place / "data.new", {_UNFINISHED: b""}),
+        lambda place: write(place / "data.new", {UNFINISHED: b""}),
         lambda place: (place / "data.new" / "CURRENT").write_bytes(b"?"),
         lambda place: (place / "data.damaged-1").rename(place / "elsewhere"),
         lambda place: (place / "data").mkdir(),
