@@ -965,6 +965,39 @@ CLIENT_MUTANTS = [
         "test_an_attempt_is_not_repeated_if_a_nested_retry_gives_up_after_a_write",
     ),
     Mutant(
+        id="xBOUND1",
+        what="EXEC runs without its WATCH after the store has closed the connection",
+        module="quoit.client.memory_channel",
+        function="Channel.needs_transaction",
+        old="(self.in_transaction() or has_waited)",
+        new="has_waited",
+        checks="test",
+        test="tests/client/test_memory_transactions.py"
+        "::test_a_transaction_fails_if_both_sides_have_closed_its_connection",
+    ),
+    Mutant(
+        id="xBOUND2",
+        what="EXEC runs without its WATCH after an unread reply to a pop",
+        module="quoit.client.memory_channel",
+        function="Channel.needs_transaction",
+        old=" or is_unread",
+        new="",
+        checks="test",
+        test="tests/client/test_memory_transactions.py"
+        "::test_a_transaction_fails_if_a_closed_loop_has_not_read_the_reply_to_its_pop",
+    ),
+    Mutant(
+        id="xBOUND3",
+        what="EXEC runs without its WATCH after an unknown outcome",
+        module="quoit.client.memory_channel",
+        function="Channel._no_reply",
+        old="not self.is_in_doubt()",
+        new="True",
+        checks="test",
+        test="tests/client/test_memory_transactions.py"
+        "::test_a_transaction_fails_after_a_pop_with_an_unknown_outcome",
+    ),
+    Mutant(
         id="xSELECT1",
         what="a write is repeated in the usual database, although a pipeline has selected another one",
         module=_RULE,

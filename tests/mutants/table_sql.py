@@ -303,6 +303,38 @@ SQL_MUTANTS = [
         "::test_a_statement_that_is_interrupted_while_it_waits_does_not_run",
     ),
     Mutant(
+        id="xHOOK1",
+        what="a hook's busy handler stays",
+        module="quoit.client.sql.file",
+        function="open_sqlite",
+        old="sqlite.set_busy_timeout(0)",
+        new="pass",
+        checks="test",
+        test="tests/sql/test_apsw_hooks.py"
+        "::test_a_busy_handler_does_not_let_a_rollback_delete_all_tables",
+    ),
+    Mutant(
+        id="xHOOK2",
+        what="a hook's locking mode stays",
+        module="quoit.client.sql.file",
+        function="open_sqlite",
+        old="execute(_SETUP)",
+        new="execute(_SETUP.partition(';')[2])",
+        checks="test",
+        test="tests/sql/test_apsw_hooks.py::test_exclusive_locking_from_a_hook_loses_no_rows",
+    ),
+    Mutant(
+        id="xHOOK3",
+        what="a PRAGMA that only mentions the busy timeout runs with one",
+        module="quoit.client.sql.session",
+        function="Session.execute",
+        old="text.is_busy_timeout(sql)",
+        new="'busy_timeout' in sql",
+        checks="test",
+        test="tests/sql/test_outermost_savepoints.py"
+        "::test_the_value_of_a_pragma_does_not_give_sqlite_a_busy_timeout",
+    ),
+    Mutant(
         id="xFINAL1",
         what="a window function reports an error after its commit",
         module="quoit.client.sql.connection",

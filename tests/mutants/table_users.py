@@ -231,6 +231,28 @@ USER_MUTANTS = [
         _CACHES + "test_a_redirected_cache_forgets_a_reply_that_comes_after_the_right_was_lost",
     ),
     Mutant(
+        id="xDRAIN1",
+        what="a second change of rights gives a forbidden command more time",
+        module="quoit.gateways.resp.access",
+        function="_deadline_us",
+        old="return min(",
+        new="return max(",
+        checks="test",
+        test="tests/users/test_revocation_deadlines.py"
+        "::test_a_second_change_gives_a_forbidden_command_no_more_time",
+    ),
+    Mutant(
+        id="xDRAIN2",
+        what="a second change of rights replaces the deadline of the first",
+        module="quoit.gateways.resp.access",
+        function="Access._restrict",
+        old="self._draining.get(client, {})",
+        new="{}",
+        checks="test",
+        test="tests/users/test_revocation_deadlines.py"
+        "::test_a_second_change_gives_a_forbidden_command_no_more_time",
+    ),
+    Mutant(
         id="xOTHERDB",
         what="a user who may not select a database reads its changes",
         module="quoit.gateways.resp.access",
