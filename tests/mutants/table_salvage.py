@@ -120,4 +120,9 @@ SALVAGE_MUTANTS = [
         "1 << 62", "0",
         _SPARE, "test_a_salvage_does_not_load_other_shards_entries",
     ),
+    _mutant(
+        21, "a giver without any record replays its log over the taker", "runtime.old_states:_note_givers",
+        "shard >= shards", "True",
+        _SPARE, "test_a_giver_without_any_record_does_not_replay_its_log_over_the_taker",
+    ),
 ]  # fmt: skip

@@ -52,11 +52,11 @@ class _DryRun(StateMachine):
 def advance_states(engine: Engine, node: int, log: Disk, recovery: Recovery, shards: int) -> None:
     """Advance the records of the shards whose only voter is `node`. `recovery` is what the `log` has. The
     cluster began with this number of shards."""
+    _note_givers(engine, recovery, shards)
     # A record that has passed a split or a merge can show that another one is old, too.
     while True:
         stored = stored_states(engine)
-        # An incomplete replica may claim slots that it lost long ago.
-        whole = [one for one in stored.values() if not (one.removed or one.incomplete)]
+        whole = _whole(stored)
         sole = {}
         for shard, found in recovery.shards.items():
             state = stored.get(shard) or _first_state(shard, shards, whole)
@@ -77,12 +77,35 @@ def advance_states(engine: Engine, node: int, log: Disk, recovery: Recovery, sha
         engine.write([([], new)])
 
 
+def _whole(stored: dict[int, ShardState]) -> list[ShardState]:
+    """An incomplete replica may claim slots that it lost long ago."""
+    return [one for one in stored.values() if not (one.removed or one.incomplete)]
+
+
+def _note_givers(engine: Engine, recovery: Recovery, shards: int) -> None:
+    """Give a first shard without any record its first one, if a merge has passed its slots on. It is then
+    treated like any other old record, with or without peers. A merge needs shards with the same members."""
+    stored = stored_states(engine)
+    for shard, log in recovery.shards.items():
+        if shard >= shards or shard in stored or _has_ended(log):
+            continue
+        low, high = _first_slots(shard, shards)
+        for taker in _whole(stored):
+            if are_held([taker], low, low, 1):
+                state = ShardState(members=taker.members, slot_low=low, slot_high=high)
+                engine.write([([], {state_key(shard): encode_state(state)})])
+
+
+def _first_slots(shard: int, shards: int) -> tuple[int, int]:
+    return shard * SLOTS // shards, (shard + 1) * SLOTS // shards - 1
+
+
 def _first_state(shard: int, shards: int, others: list[ShardState]) -> ShardState | None:
     """How a first shard without any record began, with the members that a split has passed on to one of the
     `others`. None if there is no such shard."""
     if shard >= shards:
         return None
-    low, high = shard * SLOTS // shards, (shard + 1) * SLOTS // shards - 1
+    low, high = _first_slots(shard, shards)
     for one in others:
         if low < one.slot_low <= high and not one.config_index:
             return ShardState(members=one.members, slot_low=low, slot_high=high)

@@ -256,9 +256,9 @@ def test_a_givers_old_state_record_does_not_harm_a_new_taker(lose, size):
     assert_current(cluster)
 
 
-def merged():
-    """A lone node whose shard 0 has taken shard 1, and its records from before that."""
-    cluster = Cluster(1, shards=2, replication_factor=1)
+def merged(size=1, **settings):
+    """A cluster whose shard 0 has taken shard 1, and the records of node 1 from before that."""
+    cluster = Cluster(size, shards=2, replication_factor=size, **settings)
     spare = records_of(cluster)
     put(cluster, "old")
     give(cluster, 1, 0)
@@ -271,6 +271,17 @@ def test_a_removed_replica_stays_removed(lose):
     cluster, spare = merged()
     end(cluster, 1)
     restart(cluster, lose, spare, 0)
+    assert_current(cluster)
+
+
+@pytest.mark.parametrize("tail", [0, 100], ids=["compacted", "whole log"])
+@pytest.mark.parametrize("size", [1, pytest.param(3, marks=pytest.mark.slow)])
+def test_a_giver_without_any_record_does_not_replay_its_log_over_the_taker(lose, size, tail):
+    cluster, _ = merged(size, log_tail_entries=tail)
+    restart(cluster, lose, {}, 1)
+    lead(cluster, 0, 1)
+    assert_current(cluster)
+    end(cluster, 1)
     assert_current(cluster)
 
 
@@ -294,12 +305,6 @@ def test_a_lone_node_does_not_start_if_its_log_does_not_go_back_to_the_copy(lose
     end(cluster, 1)
     with pytest.raises(DataLost):
         restart(cluster, lose, spare, 1)
-
-
-def test_a_giver_without_any_record_replays_its_log_over_the_taker(lose):
-    cluster, _ = merged()
-    restart(cluster, lose, {}, 1)
-    assert Client(cluster, 1).ask("GET", "a") == b"$3\r\nold\r\n"
 
 
 def test_skipped_entries_do_not_bring_back_the_keys_of_the_bad_block(tmp_path):
