@@ -89,11 +89,13 @@ class _Transport:
 class DataClient:
     """The connection of one request. The methods that run commands raise Wrong.
 
-    db  the database that it uses
+    db        the database that it uses
+    met_loss  whether `each` has passed over a value that was lost to a damaged disk
     """
 
     def __init__(self, connection: "RespConnection", transport: _Transport, db: int) -> None:
         self.db = db
+        self.met_loss = False
         self._connection = connection
         self._transport = transport
 
@@ -119,13 +121,16 @@ class DataClient:
         return reply
 
     async def each(self, commands: list[Command]) -> list[Any]:
-        """The replies to a pipeline, with None for commands that are forbidden or meet another type."""
+        """The replies to a pipeline, with None for commands that are forbidden, or that meet another type
+        or a lost value."""
         allowed = [place for place, command in enumerate(commands) if self.may(*command)]
         found: list[Any] = [None] * len(commands)
         replies = await self._exchange([commands[place] for place in allowed])
         for place, reply in zip(allowed, replies, strict=True):
             if not isinstance(reply, hiredis.ReplyError):
                 found[place] = reply
+            elif str(reply).startswith("LOST"):
+                self.met_loss = True
             elif not str(reply).startswith(("WRONGTYPE", "NOPERM")):
                 raise Wrong(_refusal(str(reply)))
         return found
