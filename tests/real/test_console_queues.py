@@ -257,3 +257,30 @@ def test_a_result_of_arq_that_contains_the_name_of_its_queue_is_left_out(node, d
     """console.md states this limit."""
     db.set("arq:result:a", arq_result(False, KeyError("mail"), {}))
     assert figures(node, "failed") == ({}, False)
+
+
+def seen_with(node, db, patterns):
+    """The only queue as a user with these key patterns sees it, and whether its figures are complete."""
+    db.execute_command(f"ACL SETUSER watch reset on nopass +quoit|read +@read {patterns}")
+    browser = Browser(node["admin"])
+    assert browser.log_in("watch", "") == 200
+    found = browser.get("/v1/queues")
+    (queue,) = found["queues"]
+    return queue["waiting"], queue["running"], queue["failed"], found["complete"]
+
+
+def test_figures_of_arq_from_hidden_keys_are_unknown_and_not_0(node, db):
+    db.set("mail:health-check", "Dec-31 j_ongoing=1")
+    assert seen_with(node, db, "~mail* ~arq:*") == (0, 0, 0, True)
+    db.zadd("mail", {"due": 1, "my-busy": 1})
+    db.mset({"arq:in-progress:my-busy": 1, "arq:result:my-a": arq_result(False, "error", {})})
+    assert seen_with(node, db, "~mail* ~arq:*:my-*") == (1, 1, 1, True)
+    assert seen_with(node, db, "~mail* ~arq:in-progress:*") == (1, 1, None, True)
+    assert seen_with(node, db, "~mail* ~arq:result:*") == (2, None, 1, True)
+
+
+def test_hidden_priorities_of_celery_make_the_figures_incomplete(node, db):
+    db.sadd("_kombu.binding.celery", "celery\x06\x16\x06\x16celery")
+    db.rpush("celery\x06\x163", "task")
+    assert seen_with(node, db, "~_kombu* ~celery*") == (1, None, None, True)
+    assert seen_with(node, db, "~_kombu* ~celery") == (0, None, None, False)

@@ -89,7 +89,7 @@ class Queue(msgspec.Struct):
 class Queues(msgspec.Struct):
     """The queues of a database.
 
-    complete  False if there were too many keys, queues or jobs to look at all. Figures may be too small then.
+    complete  False if not all keys, queues or jobs could be looked at. Figures may be too small then.
     """
 
     queues: list[Queue]
@@ -202,6 +202,7 @@ class _Survey:
             lists = [b"%b%b%d" % (name, sep, n) for sep in separators[name] for n in _PRIORITIES]
             lengths = await self._each([("LLEN", key) for key in (name, *lists)])
             waiting = None if lengths[0] is None else sum(filter(None, lengths))
+            self.complete &= waiting is None or all(self._client.may("LLEN", key) for key in lists)
             found[name] = Queue("celery", shown(name), shown(name), waiting)
         if found:
             await self._celery_fetched(found, routes)
@@ -313,11 +314,15 @@ class _Survey:
         }
         likely = {b"arq:queue" + rest for rest in (b"", *self._after(b"arq:queue", _QUEUES_MAX))}
         running = self._after(_ARQ_RUNNING, _JOBS_MAX)
+        # SCAN hides the keys of others, so finding none does not prove that there are none.
+        sees_running = bool(running) or self._client.may("EXISTS", _ARQ_RUNNING)
+        sees_results = any(heads) or self._client.may("GETRANGE", _ARQ_RESULT, 0, 0)
         found = []
         for name in self._first(sorted(known | likely), _QUEUES_MAX):
             queue, running = await self._arq_queue(name, running)
             if name in known or queue.waiting or queue.running or queue.scheduled:
-                queue.failed = failed[name]
+                queue.running = queue.running if sees_running else None
+                queue.failed = failed[name] if sees_results else None
                 found.append(queue)
         if self.complete and await self._arq_may_have_other_queues(found):
             self.complete = False
