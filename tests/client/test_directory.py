@@ -5,6 +5,7 @@ import contextlib
 import multiprocessing
 import os
 import pwd
+import resource
 import shutil
 import signal
 import subprocess
@@ -206,6 +207,20 @@ def test_the_server_outlives_the_client_that_started_it_and_its_terminal(directo
     _, said = client.communicate(timeout=PATIENCE_S)
     assert "KeyboardInterrupt" in said
     assert _server(_client(directory)) == server
+
+
+@pytest.mark.slow
+def test_the_server_keeps_the_resource_limits_of_the_program_that_started_it(
+    directory: Path,
+) -> None:
+    """This limit is stated in docs/how-to/connect-redis-clients.md."""
+    size = 10 * 1024 * 1024
+    program = (
+        "import quoit, resource, sys; hard = resource.getrlimit(resource.RLIMIT_FSIZE)[1]; "
+        f"resource.setrlimit(resource.RLIMIT_FSIZE, ({size}, hard)); quoit.connect(sys.argv[1]).ping()"
+    )
+    _run(program, f"file:{directory}?idle_s=600")
+    assert resource.prlimit(server_of(directory), resource.RLIMIT_FSIZE)[0] == size
 
 
 def test_the_server_keeps_no_descriptor_of_the_client(directory: Path) -> None:
