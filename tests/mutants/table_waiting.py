@@ -496,5 +496,15 @@ WAITING_MUTANTS = [
         scenario="pops-at-a-former-leader",
         options={"abandoned_pops": 0.7, "waiters": 12},
     ),
+    Mutant(
+        id="xPENDING1",
+        what="a consumer gets null instead of its pending entries during an election",
+        module="quoit.node.services.waits",
+        function="_reads_pending",
+        old="return any(",
+        new="return False and any(",
+        checks="test",
+        test="tests/unit/node/test_pending_reads.py::test_a_read_of_pending_entries_outlasts_a_short_outage",
+    ),
     *MESSAGE_MUTANTS,
 ]

@@ -158,6 +158,8 @@ class Waiting(Service):
         or else until its own time is over, if that is soon."""
         commands, item, now_us = self.commands, wait.item, self.clock.now_us()
         session = wait.owner.client = item.origin
+        if wait.reads_pending:
+            wait.owner.wait_us = session.wait_us
         # A repetition would get UNKNOWN, and the attempt of a reader of changes may last for hours.
         needs_full_time = wait.is_repeated or wait.spec is FOLLOW
         shards = [] if needs_full_time else sorted(self._shards_of(wait))
@@ -169,7 +171,7 @@ class Waiting(Service):
                 until_us = item.parked_until_us + session.delay_us
             if self._is_late(wait):
                 wait.over = wait.null
-            else:
+            elif not wait.reads_pending:
                 # The client's own limit does not include the time for which the command is told to wait.
                 until_us += max(0, commands.config.leader_wait_us - session.wait_us)
             if until_us <= now_us or commands.leaders.is_hopeless(missing, until_us, now_us):

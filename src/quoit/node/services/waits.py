@@ -4,6 +4,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
+from quoit.data.commands.streams.ids import MAX_ID, parse_id
 from quoit.data.commands.streams.reading import parse_reading
 from quoit.data.errors import CommandError
 from quoit.data.table import Spec, keys_of
@@ -27,6 +28,8 @@ class Wait(Origin):
     """A blocking command of a client. It is the origin of its own attempts.
 
     item      the client's command
+    reads_pending  whether it asks for a consumer's pending entries. Then it waits only for a leader and has
+              no deadline, because its client would take null for an empty list
     deadline_us  when the time is over; 0 if never
     kind      the lines in which it waits, see `_kind`
     lines     these lines, once it waits
@@ -49,8 +52,8 @@ class Wait(Origin):
 
     __slots__ = (
         "_owner", "args", "attempts", "close", "deadline_us", "follows", "item", "kind", "lines",
-        "may_hold", "null", "once", "over", "probes", "routed", "seals", "shard", "shards", "spans", "spec",
-        "stuck_us", "tried_us", "trying", "unblocked", "waiting", "woken",
+        "may_hold", "null", "once", "over", "probes", "reads_pending", "routed", "seals", "shard", "shards",
+        "spans", "spec", "stuck_us", "tried_us", "trying", "unblocked", "waiting", "woken",
     )  # fmt: skip
 
     def __init__(self, waiting: "Waiting", shard: int, item: Item, owner: Pipeline) -> None:
@@ -59,7 +62,8 @@ class Wait(Origin):
         self.item = item
         self.spec: Spec = item.args.spec
         self.args: list[bytes] = item.args.args
-        self.deadline_us: int = item.args.deadline_us
+        self.reads_pending = _reads_pending(self.spec, self.args)
+        self.deadline_us: int = 0 if self.reads_pending else item.args.deadline_us
         self.kind = _kind(self.spec, self.args)
         self.lines: list[Line] = []
         self.shards: set[int] = set()
@@ -160,6 +164,14 @@ class Lines(dict[Key, dict[bytes, Line]]):
                     del lines[line.kind]
                     if not lines:
                         del self[line.key]
+
+
+def _reads_pending(spec: Spec, args: list[bytes]) -> bool:
+    if spec.name == "XREADGROUP":
+        with suppress(CommandError):  # Its first attempt reports the error.
+            ids = parse_reading(args, "xreadgroup").ids
+            return any(text != b">" and parse_id(text) != MAX_ID for text in ids)
+    return False
 
 
 def _kind(spec: Spec, args: list[bytes]) -> bytes:
