@@ -44,3 +44,19 @@ def test_a_pop_takes_nothing_if_its_client_hangs_up_after_the_time_out():
     reconnect(client)
     assert Client(cluster, cluster.leader()).ask("LLEN", "q") == b":1\r\n"
     assert cluster.idle()
+
+
+@pytest.mark.parametrize(
+    "command", ["BLPOP a b 1", "BLMOVE a b LEFT LEFT 1", "XREAD BLOCK 1000 STREAMS {a}s {b}s 0 0"]
+)
+def test_a_wait_on_several_shards_can_get_nil_if_its_client_ends_its_input_at_once(command):
+    """The client may have gone, and would then lose the job."""
+    cluster = Cluster(size=1, shards=2)
+    client = Client(cluster, 1)
+    client.ask("RPUSH", "a", "job")
+    client.ask("XADD", "{a}s", "1", "kind", "job")
+    ticket = client.send(*command.split())
+    cluster.members[1].waiting.end_input(client.session)
+    cluster.pass_ms(50)
+    assert client.replies[ticket] == NIL
+    assert b"job" in Client(cluster, 1).ask(*command.split())
