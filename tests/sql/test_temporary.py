@@ -121,3 +121,16 @@ def test_a_write_that_flushes_a_full_text_index_stores_the_right_count(
     replace()
     con.execute("insert into t values (changes())")
     assert column(con) == [2]
+
+
+@pytest.mark.parametrize("module", ["fts4", "fts5"])
+def test_query_only_accepts_a_statement_without_effect_that_flushes_a_full_text_index(
+    con: quoit.sql.Connection, replace: Replace, module: str
+) -> None:
+    con.execute(f"create virtual table temp.words using {module}(x)")
+    con.execute("insert into words values ('a'), ('b')")
+    con.execute("pragma query_only = 1")
+    replace()
+    con.execute("create table if not exists t(x)")
+    with pytest.raises(sqlite3.OperationalError, match="readonly"):
+        con.execute("insert into t values (1)")

@@ -64,6 +64,9 @@ class Counters:
         """Take back `changes()`, too, if an attempt has changed it. SQLite must be allowed to write the file,
         although it writes nothing unless the file is empty. Raises the errors of a statement."""
         if self._sqlite.changes() != self._changes:
+            if self._sqlite.execute("PRAGMA query_only", can_cache=False).get:
+                # SQLite would refuse the insert, and the statement cannot store the count anyway.
+                return
             try:
                 self._sqlite.execute(_INSERT_ROWS, (self._changes,)).fetchall()
             finally:
