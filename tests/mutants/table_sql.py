@@ -345,4 +345,15 @@ SQL_MUTANTS = [
         test="tests/sql/test_aggregates.py"
         "::test_a_window_ignores_an_error_after_its_last_value_as_in_sqlite3",
     ),
+    Mutant(
+        id="xDEFENSIVE1",
+        what="in defensive mode, a temporary trigger outlasts its rollback",
+        module="quoit.client.sql.session",
+        function="_keeping_temporary_changes",
+        old="sqlite.config(apsw.SQLITE_DBCONFIG_DEFENSIVE, 0)",
+        new="pass",
+        checks="test",
+        test="tests/sql/test_apsw_hooks.py"
+        "::test_defensive_mode_does_not_keep_a_trigger_that_was_rolled_back",
+    ),
 ]

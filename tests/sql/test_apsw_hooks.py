@@ -6,6 +6,7 @@ from typing import Any
 
 import apsw
 import pytest
+import redis
 from apsw import bestpractice
 
 from tests.sql.conftest import Connect, column
@@ -114,3 +115,22 @@ def test_a_refused_hook_can_still_be_caught_as_a_busy_error(
     with pytest.raises(apsw.BusyError) as caught:
         process()
     assert vars(caught.value)["result"] == apsw.SQLITE_BUSY
+
+
+@pytest.mark.parametrize("defensive", [0, 1])
+@pytest.mark.parametrize("rollback", ["rollback", "rollback to s; commit"])
+def test_defensive_mode_does_not_keep_a_trigger_that_was_rolled_back(
+    process: Connect, db: redis.Redis, hooks: list[Any], rollback: str, defensive: int
+) -> None:
+    opened: list[apsw.Connection] = []
+    hooks += [opened.append, lambda one: one.config(apsw.SQLITE_DBCONFIG_DEFENSIVE, defensive)]
+    con = process()
+    con.executescript("create table t(x); insert into t values (1); savepoint s")
+    con.execute("create temp trigger purge before insert on t begin delete from t; end")
+    db.set("shop", db["shop"])  # Like an import, this makes the driver read the schema again.
+    assert column(con) == [1]
+    for sql in rollback.split(";"):
+        con.execute(sql)
+    con.execute("insert into t values (2)")
+    assert column(con) == [1, 2]
+    assert opened[0].config(apsw.SQLITE_DBCONFIG_DEFENSIVE, -1) == defensive

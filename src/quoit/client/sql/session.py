@@ -485,13 +485,17 @@ def _keeping_temporary_changes(sqlite: apsw.Connection) -> Iterator[None]:
     run = partial(sqlite.execute, can_cache=False)
     query_only, version = run("PRAGMA query_only; PRAGMA temp.schema_version").get
     rowid = sqlite.last_insert_rowid()
+    defensive = sqlite.config(apsw.SQLITE_DBCONFIG_DEFENSIVE, -1)
     try:
         # A savepoint makes full-text indexes write what they have only in memory.
         run("PRAGMA query_only=0; SAVEPOINT quoit_flush; RELEASE quoit_flush")
         yield
         # SQLite has also forgotten that a rollback must reload the schemas. This write tells it again.
+        # In defensive mode, which a hook may have set, SQLite would silently skip the write.
+        sqlite.config(apsw.SQLITE_DBCONFIG_DEFENSIVE, 0)
         run(f"PRAGMA temp.schema_version={version}")
     finally:
+        sqlite.config(apsw.SQLITE_DBCONFIG_DEFENSIVE, defensive)
         sqlite.set_last_insert_rowid(rowid)
         run(f"PRAGMA query_only={query_only}")
 
