@@ -134,3 +134,37 @@ def test_defensive_mode_does_not_keep_a_trigger_that_was_rolled_back(
     con.execute("insert into t values (2)")
     assert column(con) == [1, 2]
     assert opened[0].config(apsw.SQLITE_DBCONFIG_DEFENSIVE, -1) == defensive
+
+
+def _answering(action: int, answer: int) -> Any:
+    return lambda one: one.set_authorizer(lambda asked, *_: answer if asked == action else 0)
+
+
+def test_an_authorizer_can_refuse_the_statements_of_the_driver(
+    process: Connect, hooks: list[Any]
+) -> None:
+    """A documented limit."""
+    hooks.append(_answering(apsw.SQLITE_RECURSIVE, apsw.SQLITE_DENY))
+    con = process()
+    con.executescript("create table t(x); insert into t values (1)")
+    with pytest.raises(sqlite3.OperationalError, match="not authorized"):
+        con.execute("with a as (select 2) insert into t select * from a")
+    hooks.append(_answering(apsw.SQLITE_PRAGMA, apsw.SQLITE_DENY))
+    with pytest.raises(apsw.AuthError):
+        process()
+
+
+def test_an_authorizer_that_ignores_pragmas_keeps_the_schema_of_a_replaced_database(
+    process: Connect, db: redis.Redis, hooks: list[Any]
+) -> None:
+    """A documented limit."""
+    writer = process()
+    writer.executescript("create table t(x, y); insert into t values ('x', 'y')")
+    hooks.append(_answering(apsw.SQLITE_PRAGMA, apsw.SQLITE_IGNORE))
+    con = process()
+    assert column(con) == ["x"]
+    db.delete("shop")
+    writer.executescript("create table t(y, x); insert into t values ('y', 'x')")
+    assert column(con) == ["y"]
+    with pytest.raises(sqlite3.OperationalError, match="other files"):
+        con.execute("delete from t")
