@@ -176,3 +176,16 @@ def test_what_cannot_commit_together_is_refused_at_once(
 def test_a_name_that_cannot_be_a_hash_tag_is_not_advised_as_one(url: str, name: str) -> None:
     with pytest.raises(sqlite3.ProgrammingError, match="cannot be a hash tag"):
         Connection(url, name).redis.set("k", 1)
+
+
+def test_query_only_refuses_only_a_command_that_begins_a_transaction(
+    con: Connection, db: redis.Redis
+) -> None:
+    """A documented limit."""
+    con.execute("pragma query_only = 1")
+    with pytest.raises(sqlite3.OperationalError, match="readonly"):
+        con.redis.rpush(MAILS, 1)
+    with con:
+        con.execute("begin")
+        con.redis.rpush(MAILS, 2)
+    assert db.lrange(MAILS, 0, -1) == [b"2"]
