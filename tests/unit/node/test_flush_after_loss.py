@@ -55,3 +55,16 @@ def test_a_flush_of_intact_empty_shards_rewrites_no_library(monkeypatch):
     assert written and not any(ranges for ranges, _ in written)
     assert not [key for _, items in written for key in items if key.startswith(b"s")]
     assert client.ask("FCALL", "one", "0") == b":1\r\n"
+
+
+@pytest.mark.parametrize("is_swept", [False, True])
+def test_a_lost_key_ends_at_its_time_from_before_a_flush_unless_the_index_was_swept(is_swept):
+    """docs/explanation/storage-and-damage.md states this limit."""
+    cluster = Cluster(1)
+    for line in ("SET a old EX 100", "FLUSHALL", "SET a new"):
+        Client(cluster, 1).ask(*line.split())
+    if is_swept:
+        cluster.pass_s(6)
+    restart_without(cluster, 0, ["a"])
+    cluster.clock.wall_shift_ms = 200_000
+    assert Client(cluster, 1).ask("GET", "a").startswith(b"-LOST" if is_swept else b"$-1")
