@@ -67,12 +67,12 @@ SALVAGE_MUTANTS = [
     ),
     _mutant(
         10, "a sole voter replays its log over the other half", "runtime.salvage:salvage",
-        "advance_states(target, node, log, recovery, shards)", "pass",
+        "advance_states(target, node, log, recovery, first)", "pass",
         _SPARE, "test_a_start_salvages_real_files_with_an_old_spare_copy",
     ),
     _mutant(
         11, "a shard without a spare record replays its whole log", "runtime.old_states:_first_state",
-        "shard >= shards", "True",
+        "shard >= len(first)", "True",
         _SPARE, "test_a_sole_voter_does_not_replay_its_log_over_the_other_half",
     ),
     _mutant(
@@ -112,7 +112,7 @@ SALVAGE_MUTANTS = [
     ),
     _mutant(
         19, "a start does not pass the log to the salvage", "runtime.opening:DataDirectory._recover",
-        "node.shards, disk)", "node.shards)",
+        ", disk, first)", ")",
         _SPARE, "test_a_start_salvages_real_files_with_an_old_spare_copy",
     ),
     _mutant(
@@ -122,7 +122,12 @@ SALVAGE_MUTANTS = [
     ),
     _mutant(
         21, "a giver without any record replays its log over the taker", "runtime.old_states:_note_givers",
-        "shard >= shards", "True",
+        "shard >= len(first)", "True",
         _SPARE, "test_a_giver_without_any_record_does_not_replay_its_log_over_the_taker",
+    ),
+    _mutant(
+        22, "only a split's half can show a shard's first members", "runtime.old_states:_first_state",
+        "Members(first[shard].replicas)", "None",
+        _SPARE, "test_a_parent_without_any_record_passes_a_split_whose_half_has_changed_members",
     ),
 ]  # fmt: skip

@@ -5,16 +5,15 @@ shard has got the slots here, the engine has all writes up to that change, and t
 later ones. So the old record has to pass these entries without their data being written again.
 """
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from types import SimpleNamespace
 from typing import cast
 
-from quoit.base.limits import SLOTS
 from quoit.base.seams import Disk
 from quoit.node.inventory import stored_states
 from quoit.placement.shard_map import ShardRange
 from quoit.quorum.agreement import CONFIG, GIVE, SPLIT, TAKE, Agreement, Entry
-from quoit.quorum.members import decode_members
+from quoit.quorum.members import Members, decode_members
 from quoit.shard.state import ShardState, encode_state, state_key
 from quoit.shard.state_machine import StateMachine
 from quoit.storage.api import Engine, Group, Recovery, ShardRecovery
@@ -49,17 +48,19 @@ class _DryRun(StateMachine):
         self.engine.write([([], states)])
 
 
-def advance_states(engine: Engine, node: int, log: Disk, recovery: Recovery, shards: int) -> None:
+def advance_states(
+    engine: Engine, node: int, log: Disk, recovery: Recovery, first: Sequence[ShardRange]
+) -> None:
     """Advance the records of the shards whose only voter is `node`. `recovery` is what the `log` has. The
-    cluster began with this number of shards."""
-    _note_givers(engine, recovery, shards)
+    cluster began with the `first` shards."""
+    _note_givers(engine, recovery, first)
     # A record that has passed a split or a merge can show that another one is old, too.
     while True:
         stored = stored_states(engine)
         whole = _whole(stored)
         sole = {}
         for shard, found in recovery.shards.items():
-            state = stored.get(shard) or _first_state(shard, shards, whole)
+            state = stored.get(shard) or _first_state(shard, first, whole)
             if state is None or state.removed or state.incomplete:
                 continue
             may_be_old = any(one.epoch > state.epoch for one in whole)
@@ -82,34 +83,32 @@ def _whole(stored: dict[int, ShardState]) -> list[ShardState]:
     return [one for one in stored.values() if not (one.removed or one.incomplete)]
 
 
-def _note_givers(engine: Engine, recovery: Recovery, shards: int) -> None:
+def _note_givers(engine: Engine, recovery: Recovery, first: Sequence[ShardRange]) -> None:
     """Give a first shard without any record its first one, if a merge has passed its slots on. It is then
     treated like any other old record, with or without peers. A merge needs shards with the same members."""
     stored = stored_states(engine)
     for shard, log in recovery.shards.items():
-        if shard >= shards or shard in stored or _has_ended(log):
+        if shard >= len(first) or shard in stored or _has_ended(log):
             continue
-        low, high = _first_slots(shard, shards)
+        low, high = first[shard].slot_low, first[shard].slot_high
         for taker in _whole(stored):
             if are_held([taker], low, low, 1):
                 state = ShardState(members=taker.members, slot_low=low, slot_high=high)
                 engine.write([([], {state_key(shard): encode_state(state)})])
 
 
-def _first_slots(shard: int, shards: int) -> tuple[int, int]:
-    return shard * SLOTS // shards, (shard + 1) * SLOTS // shards - 1
-
-
-def _first_state(shard: int, shards: int, others: list[ShardState]) -> ShardState | None:
+def _first_state(
+    shard: int, first: Sequence[ShardRange], others: list[ShardState]
+) -> ShardState | None:
     """How a first shard without any record began, with the members that a split has passed on to one of the
-    `others`. None if there is no such shard."""
-    if shard >= shards:
+    `others`, or else with its first ones. None if there is no such shard."""
+    if shard >= len(first):
         return None
-    low, high = _first_slots(shard, shards)
+    low, high = first[shard].slot_low, first[shard].slot_high
     for one in others:
         if low < one.slot_low <= high and not one.config_index:
             return ShardState(members=one.members, slot_low=low, slot_high=high)
-    return None
+    return ShardState(members=Members(first[shard].replicas), slot_low=low, slot_high=high)
 
 
 def _has_ended(log: ShardRecovery | None) -> bool:

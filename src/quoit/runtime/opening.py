@@ -19,6 +19,7 @@ from quoit.base.errors import BadRequest, DiskFull
 from quoit.base.seams import Clock
 from quoit.base.version import VERSION
 from quoit.cluster.state import ClusterState
+from quoit.node.first_placement import first_shards
 from quoit.runtime.alone import open_log
 from quoit.runtime.directory import DirectoryLock
 from quoit.runtime.disk import PatientDisk, RealDisk, survived
@@ -148,7 +149,8 @@ class DataDirectory:
         # The engine has a lock of its own. If somebody has removed that of the directory, it stops a second
         # process before that can open the log, which would void what the first one writes.
         give_room(disk)
-        self.quarantine.repair(partial(read_log, disk), self._options.node.shards, disk)
+        first = first_shards(self._options.node)
+        self.quarantine.repair(partial(read_log, disk), len(first), disk, first)
         self.engine = self._open_engine()
         self.log, recovery = open_log(
             disk, self._options.node, self.engine, self._options.data_dir, has_run=has_run

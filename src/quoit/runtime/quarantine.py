@@ -27,7 +27,7 @@ the machine.
 """
 
 import shutil
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from pathlib import Path
 
 import msgspec
@@ -35,6 +35,7 @@ import structlog
 
 from quoit.base.errors import Corruption, DiskFault, Diverged, EngineDamaged
 from quoit.base.seams import Disk
+from quoit.placement.shard_map import ShardRange
 from quoit.runtime.disk import RealDisk, is_io_error, patiently, survived
 from quoit.runtime.gaps import Gap
 from quoit.runtime.lost import kept_at, marks_of, next_kept, note_loss
@@ -181,11 +182,15 @@ class Quarantine:
         return (self._node,) in voters if voters else self._alone
 
     def repair(
-        self, read_log: Callable[[], Recovery], shards: int, log: Disk | None = None
+        self,
+        read_log: Callable[[], Recovery],
+        shards: int,
+        log: Disk | None = None,
+        first: Sequence[ShardRange] = (),
     ) -> None:
         """Replace a damaged engine if necessary. Call this before the engine is opened. `read_log`
-        returns what the `log` has of a cluster that began with this number of shards. Raises DiskFault, and
-        Corruption if nothing can be read."""
+        returns what the `log` has of a cluster that began with this number of shards. A `log` needs their
+        `first` places. Raises DiskFault, and Corruption if nothing can be read."""
         if self._has_lost_note and self._is_between_renames():
             self._rename(self._path / _FRESH, self._path / _DATA)
         if self._note.waits and self._has_lost_peers(read_log()):
@@ -199,7 +204,7 @@ class Quarantine:
                 note = self._note
                 self._write(_Note(note.found_ms, note.salvages, waits=True))
             else:
-                self._salvage(recovery, shards, log)
+                self._salvage(recovery, shards, log, first)
         if self._note.waits:
             self._set_aside()
 
@@ -223,7 +228,9 @@ class Quarantine:
         was_alone = (self._node,) in voters_of(own)
         return not was_alone and (self._node,) in voters_of(own, recovery)
 
-    def _salvage(self, recovery: Recovery, shards: int, log: Disk | None) -> None:
+    def _salvage(
+        self, recovery: Recovery, shards: int, log: Disk | None, first: Sequence[ShardRange]
+    ) -> None:
         """Copy what can be read from `data`, and keep `data` itself."""
         note = self._note
         data, fresh = self._path / _DATA, self._path / _FRESH
@@ -257,7 +264,7 @@ class Quarantine:
                         knows_ends=self._knows_ends,
                         recovery=recovery,
                         log=log,
-                        shards=shards,
+                        first=first,
                     )
                     if older is not None:
                         shutil.rmtree(older, ignore_errors=True)

@@ -15,7 +15,7 @@ The damaged files stay where they are, because they know which reads need a bad 
 
 import contextlib
 import shutil
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
 
 from quoit.base.errors import DiskFault, EngineDamaged
@@ -23,6 +23,7 @@ from quoit.base.limits import SLOTS
 from quoit.base.seams import Disk
 from quoit.data.effects import index_keys
 from quoit.data.keys import MAIN, PREFIXES, shard_ranges
+from quoit.placement.shard_map import ShardRange
 from quoit.runtime.damaged_engine import (
     UNFINISHED,
     MendedEngine,
@@ -55,12 +56,12 @@ def salvage(
     knows_ends: bool = True,
     recovery: Recovery | None = None,
     log: Disk | None = None,
-    shards: int = 0,
+    first: Sequence[ShardRange] = (),
 ) -> tuple[list[Gap], bool]:
     """Copy the engine in `data` into a new one in `fresh`. `marks` is the prefix of the loss (see lost.py).
     `knows_ends` is False if the expiry index may have outdated entries. Then lost keys do not expire.
     `recovery` is what the `log` has, which shows how members and slots have changed since the last flush.
-    `shards` is the number of shards with which the cluster began.
+    `first` are the shards with which the cluster began.
 
     Returns the gaps in data of which `node` has the only copy, and whether it has to get other data from its
     peers. Raises EngineDamaged if nothing can be read, and DiskFault."""
@@ -79,7 +80,7 @@ def salvage(
             _fill_gaps(data, source, target, gaps)
             restore_own(data, target, gaps)
             if log is not None and recovery is not None and overlap(gaps, OWN_RANGES[:1]):
-                advance_states(target, node, log, recovery, shards)
+                advance_states(target, node, log, recovery, first)
             if overlap(gaps, [INDEX_RANGE]):
                 _index_again(target)
             rebuilt = drop_copies(target, gaps, node, recovery)

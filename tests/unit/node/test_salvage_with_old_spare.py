@@ -9,6 +9,8 @@ import pytest
 from quoit.base.errors import DataLost, EngineDamaged
 from quoit.base.slots import META_DB, META_SHARD
 from quoit.data.keys import physical_key
+from quoit.node.config import NodeConfig, PeerAddress
+from quoit.node.first_placement import first_shards
 from quoit.node.services.splitting import Splitting
 from quoit.runtime import old_states, own_records
 from quoit.runtime.directory import DirectoryLock
@@ -19,6 +21,7 @@ from quoit.runtime.spares import OWN_RANGES, SparedEngine
 from quoit.shard.state import ShardState, encode_state, state_key
 from quoit.storage.memory import MemoryEngine
 from tests.unit.node.harness import Client, Cluster
+from tests.unit.node.test_membership import begin, finish
 from tests.unit.node.test_merging import end, give, lead
 from tests.unit.node.test_salvage_and_slots import LOWER, VALUE
 from tests.unit.node.test_splitting import HALF, split
@@ -26,6 +29,11 @@ from tests.unit.node.test_survivors import flush
 from tests.unit.runtime.test_driver import options
 
 RECORD = physical_key(META_DB, b"record")
+
+
+def first_of(cluster):
+    peers = tuple(PeerAddress(one, f"n{one}") for one in cluster.disks)
+    return first_shards(NodeConfig(node_id=1, cluster_id="test", nodes=peers, **cluster.settings))
 
 
 @pytest.fixture
@@ -38,8 +46,8 @@ def lose(monkeypatch):
         engine.write([([], dict.fromkeys(keys))])
         own_records.restore_own(Path(), engine, gaps)
         if cluster is not None:
-            log, shards = cluster.disks[1], cluster.settings["shards"]
-            old_states.advance_states(engine, 1, log, own_records.read_log(log), shards)
+            log, first = cluster.disks[1], first_of(cluster)
+            old_states.advance_states(engine, 1, log, own_records.read_log(log), first)
         own_records.drop_copies(engine, gaps, 1, None)
 
     return lose
@@ -155,9 +163,11 @@ def test_a_split_that_only_the_log_has_is_replayed(lose):
     assert_current(cluster)
 
 
-def open_directory(tmp_path):
+def open_directory(tmp_path, shards):
     """Return the records with which a lone node starts, and ask the next start for a salvage."""
-    settings = options(tmp_path, engine="rocks", shards=1, replication_factor=1, meta_shard=False)
+    settings = options(
+        tmp_path, engine="rocks", shards=shards, replication_factor=1, meta_shard=False
+    )
     directory = DataDirectory(settings, DirectoryLock(tmp_path / "n1"), RealClock())
     try:
         directory.open()
@@ -171,7 +181,8 @@ def open_directory(tmp_path):
 def restart_from_files(tmp_path, cluster, spare, *keys):
     """Node 1 starts from a real directory in which a bad block has these keys."""
     cluster.stop(1)
-    open_directory(tmp_path)
+    shards = cluster.settings["shards"]
+    open_directory(tmp_path, shards)
     for name in cluster.disks[1].list():
         with closing(cluster.disks[1].open(name, create=False)) as file:
             (tmp_path / "n1/log" / name).write_bytes(file.pread(0, file.size()))
@@ -185,7 +196,7 @@ def restart_from_files(tmp_path, cluster, spare, *keys):
     (data / "spare/own").write_bytes(copy)
     with open(sorted(data.glob("*.sst"))[1], "r+b") as table:
         table.write(b"damage")
-    cluster.engines[1].write([([(b"", b"\xff")], open_directory(tmp_path))])
+    cluster.engines[1].write([([(b"", b"\xff")], open_directory(tmp_path, shards))])
     cluster.start(1)
     cluster.pass_s(3)
 
@@ -216,7 +227,7 @@ def test_a_salvage_does_not_load_other_shards_entries(is_damaged):
     assert recovery.damaged == is_damaged
     tracemalloc.start()
     try:
-        old_states.advance_states(cluster.engines[1], 1, log, recovery, 2)
+        old_states.advance_states(cluster.engines[1], 1, log, recovery, first_of(cluster))
         assert tracemalloc.get_traced_memory()[1] < 6_000_000
     finally:
         tracemalloc.stop()
@@ -282,6 +293,30 @@ def test_a_giver_without_any_record_does_not_replay_its_log_over_the_taker(lose,
     lead(cluster, 0, 1)
     assert_current(cluster)
     end(cluster, 1)
+    assert_current(cluster)
+
+
+def test_a_taker_without_any_record_passes_a_split_of_the_slots_that_it_took(tmp_path):
+    cluster, _ = merged()
+    end(cluster, 1)
+    put(cluster, "middle")
+    split_alone(cluster, child=2)
+    put(cluster, "v")
+    restart_from_files(tmp_path, cluster, {RECORD: b"record"}, state_key(0))
+    assert_current(cluster)
+
+
+@pytest.mark.parametrize("size", [1, 2])
+def test_a_parent_without_any_record_passes_a_split_whose_half_has_changed_members(lose, size):
+    cluster = Cluster(2, replication_factor=1, founders=(1,))
+    put(cluster, "old")
+    split_alone(cluster)
+    for kind in ("add-replica", "remove-replica"):
+        finish(cluster, begin(cluster, kind, 2, shard=1))
+    put(cluster, "v")
+    cluster.stop(2)
+    cluster.size = size
+    restart(cluster, lose, {}, 0)
     assert_current(cluster)
 
 
