@@ -130,4 +130,9 @@ SALVAGE_MUTANTS = [
         "Members(first[shard].replicas)", "None",
         _SPARE, "test_a_parent_without_any_record_passes_a_split_whose_half_has_changed_members",
     ),
+    _mutant(
+        23, "a salvage ignores a compacted change of members", "runtime.old_states:latest_voters",
+        "len(later.voters) == 1", "False",
+        _SPARE, "test_a_compacted_change_of_members_shows_that_an_old_record_has_one_voter",
+    ),
 ]  # fmt: skip

@@ -150,6 +150,11 @@ def held_slots(state: ShardState) -> tuple[int, int]:
 def latest_voters(state: ShardState, log: ShardRecovery | None) -> tuple[int, ...] | None:
     """The voters according to the record and to later entries of the log. None if they are unknown."""
     members = state.members
+    change = log.compacted_config if log is not None else None
+    if change is not None and change.index > state.applied_index:
+        # Added voters do not count. Records that are so old may lack a shard which has no others.
+        later = decode_members(change.data)
+        members = later if len(later.voters) == 1 else members
     for entry in log.entries if log is not None else ():
         if entry.kind == CONFIG and entry.index > state.applied_index:
             members = decode_members(entry.data)

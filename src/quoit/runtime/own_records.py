@@ -90,6 +90,8 @@ def read_log(disk: Disk) -> Recovery:
     matters (storage/salvage.py)."""
     found = look_at(disk)
     shards = {shard: scan.result(shard) for shard, scan in found.scans.items()}
+    for shard, scan in found.scans.items():
+        shards[shard].compacted_config = scan.compacted_config
     return Recovery(shards, found.damaged, amnesia=found.amnesia)
 
 

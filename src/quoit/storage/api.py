@@ -173,6 +173,8 @@ class ShardRecovery(msgspec.Struct):
     """Earlier entries have no data here, except changes of members. They can be read from the log."""
     keeps_promises: bool = False
     """Whether a damaged replica lacks only entries, because its node has ended it and begun it again."""
+    compacted_config: Entry | None = None
+    """The last compacted change of members that a segment still has. Only set for a salvage."""
 
     @classmethod
     def empty(cls, shard: ShardId) -> "ShardRecovery":

@@ -27,17 +27,19 @@ class ShardScan:
     damaged    whether synced data were lost; must_reach and must_term limit what may have been promised
     past       (first index, locations) of the compacted entries that the segments still have
     merges     the indexes of the entries GIVE and TAKE
+    compacted_config  the last change of members that `finish` has dropped
     """
 
     __slots__ = (
-        "base", "bytes", "chosen", "compacted", "damaged", "entries", "hard_state", "keeps_promises",
-        "locations", "merges", "must_reach", "must_term", "past", "unloaded",
+        "base", "bytes", "chosen", "compacted", "compacted_config", "damaged", "entries", "hard_state",
+        "keeps_promises", "locations", "merges", "must_reach", "must_term", "past", "unloaded",
     )  # fmt: skip
 
     def __init__(self) -> None:
         self.hard_state = HardState()
         self.base: Index = 0
         self.compacted: tuple[Index, Term] = (0, 0)
+        self.compacted_config: Entry | None = None
         self.chosen: Index = 0
         self.entries: list[Entry] = []
         self.unloaded = 0
@@ -140,6 +142,9 @@ class ShardScan:
         index, _ = self.compacted
         if index >= self.base:
             drop = min(index - self.base, len(self.entries))
+            for entry in self.entries[:drop]:
+                if entry.kind == CONFIG:
+                    self.compacted_config = entry
             del self.entries[:drop]
             del self.locations[:drop]
             self.unloaded = max(0, self.unloaded - drop)

@@ -45,10 +45,12 @@ def lose(monkeypatch):
         gaps = [(key, key + b"\0") for key in keys]
         engine.write([([], dict.fromkeys(keys))])
         own_records.restore_own(Path(), engine, gaps)
+        recovery = None
         if cluster is not None:
             log, first = cluster.disks[1], first_of(cluster)
-            old_states.advance_states(engine, 1, log, own_records.read_log(log), first)
-        own_records.drop_copies(engine, gaps, 1, None)
+            recovery = own_records.read_log(log)
+            old_states.advance_states(engine, 1, log, recovery, first)
+        own_records.drop_copies(engine, gaps, 1, recovery)
 
     return lose
 
@@ -320,6 +322,32 @@ def test_a_parent_without_any_record_passes_a_split_whose_half_has_changed_membe
     assert_current(cluster)
 
 
+def remove_peer(cluster, *shards):
+    for shard in shards:
+        lead(cluster, shard, 1)
+        finish(cluster, begin(cluster, "remove-replica", 2, shard=shard))
+    cluster.stop(2)
+
+
+def shrunken():
+    """A cluster whose shard has split and then lost a voter, and the records of node 1 from before that."""
+    cluster = Cluster(2, replication_factor=2, founders=(1, 2), log_tail_entries=0)
+    spare = records_of(cluster)
+    put(cluster, "old")
+    split(cluster)
+    remove_peer(cluster, 0, 1)
+    put(cluster, "v")
+    return cluster, spare
+
+
+@pytest.mark.parametrize("has_spare", [True, False])
+def test_a_compacted_change_of_members_shows_that_an_old_record_has_one_voter(lose, has_spare):
+    cluster, spare = shrunken()
+    cluster.size = 1
+    restart(cluster, lose, spare if has_spare else {}, 0)
+    assert_current(cluster)
+
+
 # Limits that docs/explanation/storage-and-damage.md states
 
 
@@ -371,3 +399,18 @@ def test_the_log_of_a_removed_parent_does_not_bring_back_a_new_half(tmp_path):
     ticket = client.send("GET", "a")
     cluster.pass_s(10)
     assert client.replies[ticket].startswith(b"-CLUSTERDOWN")
+
+
+def first_words(cluster):
+    client = Client(cluster, 1)
+    tickets = [client.send("GET", key) for key in "ab"]
+    cluster.pass_s(12)
+    replies = [client.replies[ticket] for ticket in tickets]
+    return [reply.split(b" ")[0] for reply in replies]
+
+
+def test_a_new_sole_voter_with_peers_waits_if_its_log_does_not_go_back_to_the_copy(lose):
+    cluster, spare = shrunken()
+    cluster.start(2)
+    restart(cluster, lose, spare, 0)
+    assert first_words(cluster) == [VALUE, b"-CLUSTERDOWN"]
