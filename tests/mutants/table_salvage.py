@@ -135,4 +135,9 @@ SALVAGE_MUTANTS = [
         "len(later.voters) == 1", "False",
         _SPARE, "test_a_compacted_change_of_members_shows_that_an_old_record_has_one_voter",
     ),
+    _mutant(
+        24, "a former follower replays its log up to a merge", "runtime.old_states:_advanced",
+        "state.epoch + 1", "1 << 62",
+        _SPARE, "test_a_former_follower_passes_a_merge_if_a_later_half_has_its_own_slots",
+    ),
 ]  # fmt: skip

@@ -128,7 +128,10 @@ def _advanced(
     state = run.state
     for entry in entries:
         if entry.kind == TAKE and latest_voters(state, None) != (node,):
-            break  # A follower can wait here while a later owner of the slots has a replica already.
+            # A follower can wait here while a later owner of the new slots has a replica already. But nobody
+            # gets the follower's own slots while it waits.
+            if not are_held(others, state.slot_low, state.slot_high, state.epoch + 1):
+                break
         high = state.slot_high
         run.apply(entry)
         if state.slot_high < high and are_held(others, state.slot_high + 1, high, state.epoch):

@@ -348,6 +348,23 @@ def test_a_compacted_change_of_members_shows_that_an_old_record_has_one_voter(lo
     assert_current(cluster)
 
 
+def salvage_former_follower(lose, at):
+    """The spare copy is older than a merge, a split at this slot, and the removal of the other node."""
+    cluster, spare = merged(2, founders=(1, 2))
+    end(cluster, 1)
+    put(cluster, "middle")
+    split(cluster, at=at, child=2)
+    remove_peer(cluster, 0, 2)
+    put(cluster, "v")
+    cluster.size = 1
+    restart(cluster, lose, spare, 0)
+    return cluster
+
+
+def test_a_former_follower_passes_a_merge_if_a_later_half_has_its_own_slots(lose):
+    assert_current(salvage_former_follower(lose, 100))
+
+
 # Limits that docs/explanation/storage-and-damage.md states
 
 
@@ -414,3 +431,7 @@ def test_a_new_sole_voter_with_peers_waits_if_its_log_does_not_go_back_to_the_co
     cluster.start(2)
     restart(cluster, lose, spare, 0)
     assert first_words(cluster) == [VALUE, b"-CLUSTERDOWN"]
+
+
+def test_a_former_follower_cannot_pass_a_merge_if_a_later_half_has_only_taken_slots(lose):
+    assert sorted(first_words(salvage_former_follower(lose, HALF))) == [VALUE, b"-CLUSTERDOWN"]
