@@ -140,4 +140,9 @@ SALVAGE_MUTANTS = [
         "state.epoch + 1", "1 << 62",
         _SPARE, "test_a_former_follower_passes_a_merge_if_a_later_half_has_its_own_slots",
     ),
+    _mutant(
+        25, "a giver keeps a first record that its log does not follow", "runtime.old_states:advance_states",
+        "map(state_key, useless)", "()",
+        _SPARE, "test_a_joined_node_starts_alone_without_the_record_of_a_giver",
+    ),
 ]  # fmt: skip

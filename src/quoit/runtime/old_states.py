@@ -53,7 +53,7 @@ def advance_states(
 ) -> None:
     """Advance the records of the shards whose only voter is `node`. `recovery` is what the `log` has. The
     cluster began with the `first` shards."""
-    _note_givers(engine, recovery, first)
+    givers = _note_givers(engine, recovery, first)
     # A record that has passed a split or a merge can show that another one is old, too.
     while True:
         stored = stored_states(engine)
@@ -74,8 +74,11 @@ def advance_states(
             if one == shard or not (one in stored or _has_ended(recovery.shards.get(one)))
         }
         if not new:
-            return
+            break
         engine.write([([], new)])
+    # The log does not lead on from these first records, so a start would take their entries for lost.
+    useless = [one for one in givers if one in sole and not stored[one].applied_index]
+    engine.write([([], dict.fromkeys(map(state_key, useless)))])
 
 
 def _whole(stored: dict[int, ShardState]) -> list[ShardState]:
@@ -83,9 +86,10 @@ def _whole(stored: dict[int, ShardState]) -> list[ShardState]:
     return [one for one in stored.values() if not (one.removed or one.incomplete)]
 
 
-def _note_givers(engine: Engine, recovery: Recovery, first: Sequence[ShardRange]) -> None:
+def _note_givers(engine: Engine, recovery: Recovery, first: Sequence[ShardRange]) -> list[int]:
     """Give a first shard without any record its first one, if a merge has passed its slots on. It is then
-    treated like any other old record, with or without peers. A merge needs shards with the same members."""
+    treated like any other old record, with or without peers. A merge needs shards with the same members.
+    Returns these shards."""
     stored = stored_states(engine)
     for shard, log in recovery.shards.items():
         if shard >= len(first) or shard in stored or _has_ended(log):
@@ -95,6 +99,7 @@ def _note_givers(engine: Engine, recovery: Recovery, first: Sequence[ShardRange]
             if are_held([taker], low, low, 1):
                 state = ShardState(members=taker.members, slot_low=low, slot_high=high)
                 engine.write([([], {state_key(shard): encode_state(state)})])
+    return [shard for shard in stored_states(engine) if shard not in stored]
 
 
 def _first_state(

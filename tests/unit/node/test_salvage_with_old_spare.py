@@ -365,6 +365,22 @@ def test_a_former_follower_passes_a_merge_if_a_later_half_has_its_own_slots(lose
     assert_current(salvage_former_follower(lose, 100))
 
 
+def test_a_joined_node_starts_alone_without_the_record_of_a_giver(lose):
+    """The giver's log begins with a snapshot, so it does not lead from the first record to the merge."""
+    cluster = Cluster(2, shards=2, replication_factor=1, founders=(2,))
+    put(cluster, "old")
+    for shard in (0, 1):
+        finish(cluster, begin(cluster, "add-replica", 1, shard=shard))
+    remove_peer(cluster, 0, 1)
+    give(cluster, 1, 0)
+    cluster.pass_ms(300)
+    put(cluster, "v")
+    cluster.size = 1
+    restart(cluster, lose, {}, 1)
+    end(cluster, 1)
+    assert_current(cluster)
+
+
 # Limits that docs/explanation/storage-and-damage.md states
 
 
