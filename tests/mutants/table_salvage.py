@@ -145,4 +145,9 @@ SALVAGE_MUTANTS = [
         "map(state_key, useless)", "()",
         _SPARE, "test_a_joined_node_starts_alone_without_the_record_of_a_giver",
     ),
+    _mutant(
+        26, "a replica that the spare copy lacks is set aside", "runtime.own_records:may_lack_sole_replica",
+        "state_key(shard) not in own", "False",
+        _SPARE, "test_an_engine_is_salvaged_if_the_spare_copy_lacks_its_only_shard_without_peers",
+    ),
 ]  # fmt: skip

@@ -20,7 +20,7 @@ from quoit.storage.api import Engine, Group, Recovery, ShardRecovery
 from quoit.storage.memory import MemoryEngine
 from quoit.storage.salvage import entries_after
 
-__all__ = ["advance_states", "are_held", "held_slots", "latest_voters"]
+__all__ = ["advance_states", "are_held", "has_ended", "held_slots", "latest_voters"]
 
 
 class _DryRun(StateMachine):
@@ -71,7 +71,7 @@ def advance_states(
             state_key(one): encode_state(state)
             for shard, entries in entries_after(log, node, applied, recovery.shards).items()
             for one, state in _advanced(shard, sole[shard], entries, whole, node).items()
-            if one == shard or not (one in stored or _has_ended(recovery.shards.get(one)))
+            if one == shard or not (one in stored or has_ended(recovery.shards.get(one)))
         }
         if not new:
             break
@@ -92,7 +92,7 @@ def _note_givers(engine: Engine, recovery: Recovery, first: Sequence[ShardRange]
     Returns these shards."""
     stored = stored_states(engine)
     for shard, log in recovery.shards.items():
-        if shard >= len(first) or shard in stored or _has_ended(log):
+        if shard >= len(first) or shard in stored or has_ended(log):
             continue
         low, high = first[shard].slot_low, first[shard].slot_high
         for taker in _whole(stored):
@@ -116,7 +116,7 @@ def _first_state(
     return ShardState(members=Members(first[shard].replicas), slot_low=low, slot_high=high)
 
 
-def _has_ended(log: ShardRecovery | None) -> bool:
+def has_ended(log: ShardRecovery | None) -> bool:
     """The log of a removed replica ends without a term."""
     return log is not None and not (log.compacted[1] or log.entries)
 

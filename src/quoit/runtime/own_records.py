@@ -16,7 +16,7 @@ from quoit.base.slots import META_SHARD
 from quoit.data.keys import shard_ranges
 from quoit.runtime.gaps import Gap, overlap, without
 from quoit.runtime.manifest import check_manifest
-from quoit.runtime.old_states import are_held, held_slots, latest_voters
+from quoit.runtime.old_states import are_held, has_ended, held_slots, latest_voters
 from quoit.runtime.spares import OWN_RANGES, forget_options, read_own
 from quoit.shard.intents import transactions_range
 from quoit.shard.receipts import receipts_range
@@ -29,6 +29,7 @@ __all__ = [
     "drop_copies",
     "is_behind",
     "log_has_all",
+    "may_lack_sole_replica",
     "newest_own",
     "read_log",
     "report_outcomes",
@@ -128,6 +129,15 @@ def voters_of(own: dict[bytes, bytes], recovery: Recovery | None = None) -> list
     entries of the log."""
     found = (_voters(key, state, recovery) for key, state in _states(own.items()).items())
     return [voters for voters in found if voters is not None]
+
+
+def may_lack_sole_replica(own: dict[bytes, bytes], recovery: Recovery, node: int) -> bool:
+    """Whether the log has a replica that is newer than these records, and shows no other voter of it."""
+    return any(
+        latest_voters(ShardState(), log) in (None, (node,))
+        for shard, log in recovery.shards.items()
+        if state_key(shard) not in own and not has_ended(log)
+    )
 
 
 def _voters(key: bytes, state: ShardState, recovery: Recovery | None) -> tuple[int, ...] | None:

@@ -40,7 +40,13 @@ from quoit.runtime.disk import RealDisk, is_io_error, patiently, survived
 from quoit.runtime.gaps import Gap
 from quoit.runtime.lost import kept_at, marks_of, next_kept, note_loss
 from quoit.runtime.newest_tables import leave_out_newest
-from quoit.runtime.own_records import is_behind, log_has_all, newest_own, voters_of
+from quoit.runtime.own_records import (
+    is_behind,
+    log_has_all,
+    may_lack_sole_replica,
+    newest_own,
+    voters_of,
+)
 from quoit.runtime.paths import exists, matching
 from quoit.runtime.salvage import is_complete, salvage
 from quoit.runtime.spares import read_own
@@ -220,6 +226,8 @@ class Quarantine:
         """Whether all shards have got other voters since the last flush. Then these have all data."""
         own = read_own(self._path / _DATA)
         was_alone = (self._node,) in voters_of(own)
+        if may_lack_sole_replica(own, recovery, self._node):
+            return False
         return was_alone and (self._node,) not in voters_of(own, recovery)
 
     def _has_lost_peers(self, recovery: Recovery) -> bool:

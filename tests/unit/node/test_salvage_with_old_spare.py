@@ -16,6 +16,7 @@ from quoit.runtime import old_states, own_records
 from quoit.runtime.directory import DirectoryLock
 from quoit.runtime.lost import find_losses
 from quoit.runtime.opening import DataDirectory
+from quoit.runtime.quarantine import Quarantine
 from quoit.runtime.seams import RealClock
 from quoit.runtime.spares import OWN_RANGES, SparedEngine
 from quoit.shard.state import ShardState, encode_state, state_key
@@ -381,6 +382,18 @@ def test_a_joined_node_starts_alone_without_the_record_of_a_giver(lose):
     assert_current(cluster)
 
 
+def test_an_engine_is_salvaged_if_the_spare_copy_lacks_its_only_shard_without_peers(tmp_path):
+    """The spare copy is older than a split, after which only the lower half has got a second voter."""
+    cluster = Cluster(2, replication_factor=1, founders=(1,))
+    spare = records_of(cluster)
+    split_alone(cluster)
+    finish(cluster, begin(cluster, "add-replica", 2))
+    put(cluster, "v")
+    restart_from_files(tmp_path, cluster, spare, physical_key(0, b"b"))
+    assert not (tmp_path / "n1/data.damaged").exists()
+    assert_current(cluster)
+
+
 # Limits that docs/explanation/storage-and-damage.md states
 
 
@@ -451,3 +464,16 @@ def test_a_new_sole_voter_with_peers_waits_if_its_log_does_not_go_back_to_the_co
 
 def test_a_former_follower_cannot_pass_a_merge_if_a_later_half_has_only_taken_slots(lose):
     assert sorted(first_words(salvage_former_follower(lose, HALF))) == [VALUE, b"-CLUSTERDOWN"]
+
+
+def test_a_start_sets_the_engine_aside_if_the_copy_has_only_shards_with_peers(tmp_path):
+    cluster = Cluster(2, replication_factor=2, founders=(1, 2))
+    with closing(SparedEngine(str(tmp_path / "data"))) as engine:
+        engine.write([([], records_of(cluster))])
+        engine.flush()
+    split(cluster)
+    remove_peer(cluster, 1)
+    quarantine = Quarantine(str(tmp_path), alone=False, node=1)
+    quarantine.found(EngineDamaged("block 0"), 0)
+    quarantine.repair(lambda: own_records.read_log(cluster.disks[1]), 1)
+    assert (tmp_path / "data.damaged").exists()
