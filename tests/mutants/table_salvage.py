@@ -150,4 +150,9 @@ SALVAGE_MUTANTS = [
         "state_key(shard) not in own", "False",
         _SPARE, "test_an_engine_is_salvaged_if_the_spare_copy_lacks_its_only_shard_without_peers",
     ),
+    _mutant(
+        27, "a power cut empties the files from before a repair", "cli.repair:_keep",
+        '*kept.rglob("*"), ', "",
+        "cli/test_repair.py", "test_the_old_files_are_durable_before_a_repair_changes_the_log",
+    ),
 ]  # fmt: skip

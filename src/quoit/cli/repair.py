@@ -324,6 +324,7 @@ def _doubts(bridged: "Bridged", path: Path) -> list[str]:
     if lines != whole:
         try:
             path.write_text("\n".join([*whole, ""]))
+            _sync(path, path.parent)
         except OSError:
             lines = whole
     if bridged.merged:
@@ -353,10 +354,21 @@ def _keep(directory: Path) -> Path:
                     directory / name, kept / name,
                     ignore=shutil.ignore_patterns(SPARE), copy_function=_link,
                 )  # fmt: skip
+        _sync(*kept.rglob("*"), kept, directory)
     except BaseException:
         shutil.rmtree(kept, ignore_errors=True)  # A part of the files would pass for all.
         raise
     return kept
+
+
+def _sync(*paths: Path) -> None:
+    """Make these files and folders durable."""
+    for path in paths:
+        descriptor = os.open(path, os.O_RDONLY)
+        try:
+            os.fsync(descriptor)
+        finally:
+            os.close(descriptor)
 
 
 def _link(source: str, target: str) -> None:

@@ -285,3 +285,23 @@ def test_a_repair_that_cannot_begin_leaves_no_copy(
     monkeypatch.setattr("quoit.cli.repair._link", is_full)
     assert main.dispatch(["repair", str(directory), "--accept-loss"]) == 1
     assert not any(directory.glob("before-repair*"))
+
+
+def test_the_old_files_are_durable_before_a_repair_changes_the_log(
+    directory: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def has_no_links(*_: Any) -> None:
+        raise OSError(errno.EPERM, "Operation not permitted")
+
+    def note(descriptor: int) -> None:
+        if not (directory / "log" / segment_name(2)).exists():
+            synced.add(os.fstat(descriptor).st_ino)
+
+    synced: set[int] = set()
+    damage(directory)
+    monkeypatch.setattr(os, "link", has_no_links)
+    monkeypatch.setattr(os, "fsync", note)
+    assert main.dispatch(["repair", str(directory), "--accept-loss"]) == 0
+    kept = directory / "before-repair"
+    paths = [directory, kept, *kept.rglob("*")]
+    assert [path for path in paths if path.stat().st_ino not in synced] == []
