@@ -313,4 +313,14 @@ FEED_MUTANTS = [
         test="tests/real/test_copy_target.py"
         "::test_an_interrupted_run_does_not_pass_its_option_on_to_the_next",
     ),
+    Mutant(
+        id="xFEEDNIL1",
+        what="a read of changes without BLOCK gets null although no leader has answered",
+        module="quoit.node.services.feed",
+        function="Feed._answer",
+        old="item.origin.over == null",
+        new="False",
+        checks="test",
+        test="tests/unit/node/test_feed.py::test_a_read_without_block_that_is_ended_in_an_outage_gets_no_nil",
+    ),
 ]

@@ -690,3 +690,24 @@ def test_short_waits_from_0_do_not_learn_of_damage_before_the_first_change():
     consumer = Consumer(cluster)
     assert [consumer.read("BLOCK", "50") for _ in range(3)] == [None] * 3
     assert consumer.read("BLOCK", "2000").startswith("GONE")
+
+
+@pytest.mark.parametrize("is_unblocked", [False, True])
+@pytest.mark.parametrize("has_begun", [False, True])
+def test_a_read_without_block_that_is_ended_in_an_outage_gets_no_nil(is_unblocked, has_begun):
+    cluster = Cluster()
+    write(cluster, "v")
+    client = Client(cluster, cluster.follower())
+    member = cluster.members[client.number]
+    ticket = client.send("XREAD", "STREAMS", STREAM, "0")
+    while has_begun and not member.feed.reads:
+        cluster.step()
+    for other in cluster.nodes.keys() - {client.number}:
+        cluster.stop(other)
+    if is_unblocked:
+        member.waiting.unblock(client.session, b"")
+    else:
+        member.waiting.end_input(client.session)
+    cluster.pass_s(15)
+    assert client.replies[ticket].startswith(b"-CLUSTERDOWN")
+    assert cluster.idle()

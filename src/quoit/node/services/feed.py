@@ -408,8 +408,13 @@ class Feed(Service):
         self._answer(read.attempt, reply)
 
     def _answer(self, item: Item, reply: bytes) -> None:
-        if reply == resp.null_array(item.proto) and not item.origin.item.args.args.blocks:
-            self.waiting.end(_session(item))  # Otherwise it would wait for a key.
+        null = resp.null_array(item.proto)
+        if not item.origin.item.args.args.blocks:
+            if reply == null:
+                self.waiting.end(_session(item))  # Otherwise it would wait for a key.
+            elif reply[:1] == b"-" and item.origin.over == null:
+                # The wait has been ended. Null instead of a refusal would say that there are no changes.
+                self.waiting.end(_session(item), reply)
         item.origin.deliver(item.ticket, reply)
 
     # Readers between two commands
