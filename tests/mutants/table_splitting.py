@@ -262,4 +262,15 @@ SPLITTING_MUTANTS = [
         test="tests/unit/node/test_unflushed_merge.py::"
         "test_the_log_of_a_merged_half_stays_while_its_split_may_be_replayed",
     ),
+    Mutant(
+        id="xRANDOMKEY1",
+        what="RANDOMKEY takes a database for empty because its node has missed a split",
+        module="quoit.node.fanout",
+        function="_Any.ask",
+        old="guard, guarded,",
+        new="self.spec, self.args,",
+        checks="test",
+        test="tests/unit/node/test_splitting.py"
+        "::test_randomkey_finds_the_only_key_through_a_node_that_has_missed_the_split",
+    ),
 ]

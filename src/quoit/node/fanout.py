@@ -377,11 +377,11 @@ def begins_script(item: Item) -> bool:
 class _Any(_FanOut):
     """Asks one shard after the other, in random order, until one has a result.
 
-    rest  the shards that were not asked yet
-    map   how often the map of slots had changed when they were listed
+    rest  (shard, first slot, last slot) of those that were not asked yet. A shard with other slots answers
+          MOVED, because this node may not know the shard that has the keys now
     """
 
-    __slots__ = ("args", "db", "map", "proto", "rest")
+    __slots__ = ("args", "db", "proto", "rest")
 
     def __init__(
         self, dispatcher: Dispatcher, session: Session, ticket: int, spec: Spec, args: list[bytes]
@@ -390,26 +390,29 @@ class _Any(_FanOut):
         self.args = args
         self.db = session.db
         self.proto = session.proto
-        self.map = dispatcher.router.changes
-        self.rest = list(dispatcher.router.database(session.db))
+        self.rest = self._ranges()
         for last in range(len(self.rest) - 1, 0, -1):
             other = dispatcher.rng.randrange(0, last + 1)
             self.rest[last], self.rest[other] = self.rest[other], self.rest[last]
 
+    def _ranges(self) -> list[tuple[int, int, int]]:
+        router = self.dispatcher.router
+        return [one for one in router.ranges() if not self.db or one[0] == router.home[self.db]]
+
     def ask(self) -> None:
         """Send the command to the next shard."""
-        shard = self.rest.pop()
-        self._send(shard, Item(self, 0, self.spec, self.args, self.db, self.proto))
+        shard, low, high = self.rest.pop()
+        guarded = [b"WITHIN", b"%d" % low, b"%d" % high, *self.args]
+        # The command's own `fanout` makes the later ones of its client wait.
+        guard = replace(self.spec, handler=WITHIN.handler)
+        self._send(shard, Item(self, 0, guard, guarded, self.db, self.proto))
 
     def deliver(self, ticket: int, reply: bytes) -> None:
         self._received(ticket)
-        router = self.dispatcher.router
-        is_empty = reply in (resp.NULL2, resp.NULL3)
-        if (reply == MOVED or (is_empty and self.map != router.changes)) and self._may_repeat():
-            self.map = router.changes
-            self.rest = list(router.database(self.db))
+        if reply == MOVED and self._may_repeat():
+            self.rest = self._ranges()
             self._ask_again(self.ask)
-        elif self.rest and is_empty:
+        elif self.rest and reply in (resp.NULL2, resp.NULL3):
             self.ask()
         else:
             self.dispatcher.reply(self.session, self.ticket, reply)

@@ -648,3 +648,17 @@ def test_randomkey_finds_the_only_key_although_it_moves_to_a_new_shard(cluster):
     split_before_arrival(cluster, client)
     assert client.replies[ticket] == b"$1\r\na\r\n"
     assert cluster.idle()
+
+
+def test_randomkey_finds_the_only_key_through_a_node_that_has_missed_the_split(cluster):
+    client, leader = Client(cluster, cluster.follower()), cluster.leader()
+    client.ask("SET", "a", "v")
+    cluster.disconnect(client.number, leader)
+    assert cluster.members[leader].splitting.begin(0, HALF, 1, 0) == ""
+    cluster.pass_ms(30)
+    cluster.connect(client.number, leader)
+    assert client.node.commands.router.all_shards == [0]
+    client.ask("RANDOMKEY")
+    cluster.pass_s(1)
+    assert client.replies[client.ticket] == b"$1\r\na\r\n"
+    assert cluster.idle()
