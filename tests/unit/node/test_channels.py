@@ -554,3 +554,17 @@ def test_a_message_reaches_each_matching_pattern_in_the_order_of_subscribing(clu
         client.got.clear()
         assert client.channels.publish(b"c" + name, b"") == len(client.got)
         assert [got[0] for got in client.got] == [p for p in patterns if Glob(p).matches(name)]
+
+
+def test_a_node_does_not_count_the_subscribers_of_nodes_that_it_cannot_reach(cluster):
+    channels = cluster.members[1].channels
+    subscriber = Subscriber(cluster, 2, b"cnews")
+    cluster.run()
+    cluster.disconnect(1, 2)
+    assert (channels.subscribers(b"cnews"), channels.subscriptions(b"c")) == (0, {})
+    assert publish(cluster, 1, b"cnews") == 0
+    cluster.pass_s(2)
+    assert not subscriber.missed
+    cluster.connect(1, 2)
+    cluster.run()
+    assert channels.subscribers(b"cnews") == subscriber.missed == 1
