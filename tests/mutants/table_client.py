@@ -1018,4 +1018,15 @@ CLIENT_MUTANTS = [
         checks="test",
         test="tests/client/test_cache.py::test_the_cache_follows_a_select_in_a_pipeline",
     ),
+    Mutant(
+        id="xCLOSING1",
+        what="a transaction counts as unsent if its client is closed after the last TLS record",
+        module="quoit.client.duplex",
+        function="_at_once",
+        old="raise_own(error)",
+        new="raise error",
+        checks="test",
+        test="tests/client/test_closed_while_sending.py"
+        "::test_a_transaction_is_in_doubt_after_its_last_tls_record",
+    ),
 ]

@@ -20,6 +20,7 @@ from typing import Any
 
 import redis
 
+from quoit.client.interrupts import raise_own
 from quoit.client.packing import PackedPipeline
 
 __all__ = ["send_in_parts", "while_reading"]
@@ -93,6 +94,8 @@ def while_reading(connection: Any, chunks: Iterable[bytes]) -> Iterable[bytes]:
 
 
 def _send(parser: Any, sock: socket.socket, chunks: list[bytes]) -> Iterator[bytes]:
+    """Send the chunks. After their last byte, this must not fail, even if another thread has closed the
+    connection. The caller would take a transaction for incomplete, and run it again."""
     replies: deque[bytes] = deque()
     timeout_s = sock.gettimeout()
     # TLS reports no progress before it has sent all that it was given, so it gets one record at a time.
@@ -119,14 +122,17 @@ def _send(parser: Any, sock: socket.socket, chunks: list[bytes]) -> Iterator[byt
         if rest:
             # A node that refuses a value reads on after its last reply, which tells the reason.
             sock.sendall(rest)
-    if replies:
-        # redis-py's own parser has the socket in a buffer object.
-        holder = parser if hasattr(parser, "read_from_socket") else parser._buffer
+    if replies and (holder := _holder(parser)) is not None:
         if isinstance(earlier := holder._sock, _Received):
             earlier.replies.extend(replies)
         else:
             _Received(holder, replies)
     yield from ()
+
+
+def _holder(parser: Any) -> Any:
+    """What has the parser's socket. In redis-py's own parser, that is a buffer, or None once it is closed."""
+    return parser if hasattr(parser, "read_from_socket") else parser._buffer
 
 
 def _at_once(sock: socket.socket, call: Callable[..., Any], argument: Any) -> Any:
@@ -141,7 +147,11 @@ def _at_once(sock: socket.socket, call: Callable[..., Any], argument: Any) -> An
     except (ssl.SSLWantReadError, ssl.SSLWantWriteError):
         return None
     finally:
-        sock.settimeout(timeout_s)
+        try:
+            sock.settimeout(timeout_s)
+        except OSError as error:
+            # Another thread has closed the socket, but what was sent still counts. The next call will fail.
+            raise_own(error)
 
 
 async def send_in_parts(connection: Any, chunks: Any) -> None:

@@ -1,0 +1,61 @@
+"""Another thread closes the client while a command is being sent."""
+
+import ssl
+
+import pytest
+from redis._parsers import _RESP3Parser
+
+import quoit
+from quoit.client import duplex
+from tests.client.fake import FakeNode
+from tests.client.test_nodes import pair
+
+__all__ = ["pair"]
+
+
+@pytest.fixture
+def node():
+    node = FakeNode()
+    yield node
+    node.close()
+
+
+@pytest.fixture
+def tls_url(node, pair):
+    key, certificate = pair
+    node.tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    node.tls.load_cert_chain(certificate, key)
+    return f"rediss://{node.address}?ssl_ca_certs={certificate}"
+
+
+def _check_close_after_exec(url, monkeypatch, **options):
+    """The node keeps no receipts, so the client must not send the transaction again."""
+    db = quoit.connect(url, socket_connect_timeout=30, **options)
+    at_once, sent = duplex._at_once, []
+
+    def closing(sock, call, argument):
+        def send(data, *flags):
+            count = call(data, *flags)
+            if bytes(data[:count]).endswith(b"EXEC\r\n"):
+                assert not sent, "the transaction was sent twice"
+                sent.append(count)
+                db.close()
+            return count
+
+        return at_once(sock, call if isinstance(argument, int) else send, argument)
+
+    monkeypatch.setattr(duplex, "_at_once", closing)
+    # This is more than the sockets hold, so the reply to MULTI comes while it is sent.
+    transaction = db.pipeline().append("k", bytes(16_000_000))
+    with db, pytest.raises(quoit.OutcomeUnknown):
+        transaction.execute()
+    assert sent
+
+
+def test_a_transaction_is_in_doubt_after_its_last_tls_record(tls_url, monkeypatch):
+    _check_close_after_exec(tls_url, monkeypatch)
+
+
+@pytest.mark.parametrize("options", [{}, {"parser_class": _RESP3Parser}], ids=["hiredis", "python"])
+def test_a_transaction_with_early_replies_is_in_doubt(node, monkeypatch, options):
+    _check_close_after_exec(f"redis://{node.address}", monkeypatch, **options)
