@@ -1,5 +1,6 @@
 """Another thread closes the client while a command is being sent."""
 
+import socket
 import ssl
 
 import pytest
@@ -7,7 +8,7 @@ from redis._parsers import _RESP3Parser
 
 import quoit
 from quoit.client import duplex
-from tests.client.fake import FakeNode
+from tests.client.fake import SILENCE, FakeNode
 from tests.client.test_nodes import pair
 
 __all__ = ["pair"]
@@ -59,3 +60,21 @@ def test_a_transaction_is_in_doubt_after_its_last_tls_record(tls_url, monkeypatc
 @pytest.mark.parametrize("options", [{}, {"parser_class": _RESP3Parser}], ids=["hiredis", "python"])
 def test_a_transaction_with_early_replies_is_in_doubt(node, monkeypatch, options):
     _check_close_after_exec(f"redis://{node.address}", monkeypatch, **options)
+
+
+def test_a_socket_encrypts_for_as_long_as_it_can_send(node, tls_url, monkeypatch):
+    db = quoit.connect(tls_url, socket_connect_timeout=30, single_connection_client=True)
+    own, shutdown = db.connection._sock, socket.socket.shutdown
+
+    def send_first(sock, how):
+        """Other threads can run just before the system call."""
+        if sock is own:
+            monkeypatch.undo()
+            sock.sendall(b"*2\r\n$4\r\nECHO\r\n$6\r\nsecret\r\n")
+        shutdown(sock, how)
+
+    node.answers.append(SILENCE)
+    monkeypatch.setattr(socket.socket, "shutdown", send_first)
+    db.close()
+    assert node.ended.wait(30)
+    assert node.asked == [[b"ECHO", b"secret"]], "the node understands only TLS"

@@ -1029,4 +1029,15 @@ CLIENT_MUTANTS = [
         test="tests/client/test_closed_while_sending.py"
         "::test_a_transaction_is_in_doubt_after_its_last_tls_record",
     ),
+    Mutant(
+        id="xCLOSING2",
+        what="a thread sends plain text while another one closes its TLS connection",
+        module="quoit.client.tls_socket",
+        function="keep_encrypted",
+        old="sock.__class__ = _Socket",
+        new="pass",
+        checks="test",
+        test="tests/client/test_closed_while_sending.py"
+        "::test_a_socket_encrypts_for_as_long_as_it_can_send",
+    ),
 ]

@@ -30,6 +30,7 @@ from quoit.client.max_age import WITHOUT_DATA, Answers, milliseconds
 from quoit.client.numbers import Numbers
 from quoit.client.patience import TIMEOUT_S
 from quoit.client.place import Place
+from quoit.client.tls_socket import keep_encrypted
 
 __all__ = ["Hosts", "TlsFiles", "arguments", "async_arguments"]
 
@@ -393,6 +394,11 @@ class NodeConnection(_Node, Careful, Connection):
 
 class TlsNodeConnection(TlsFiles, NodeConnection, SSLConnection):
     """Like NodeConnection, with TLS."""
+
+    def _connect(self) -> Any:
+        sock = super()._connect()
+        keep_encrypted(sock)
+        return sock
 
     def _wrap_socket_with_ssl(self, sock: socket.socket) -> Any:
         context = tls_contexts.for_threads(self, self.hosts, self._new_context)
