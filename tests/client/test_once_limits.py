@@ -1,6 +1,7 @@
 """Limits of `quoit.once` and `quoit.changes` that react-to-changes.md states."""
 
 import asyncio
+import enum
 from typing import Any
 
 import pytest
@@ -96,3 +97,18 @@ def test_deleting_the_offset_resets_only_a_stopped_consumer(
         add_up(first)
     add_up(quoit.changes(db, "orders:*", name="sum", block=False))
     assert db.get("sum") == total
+
+
+def test_the_time_to_keep_a_task_may_be_an_enum(quoit_memory: MemoryStore) -> None:
+    class Keep(enum.IntEnum):
+        DAY = 86400
+
+    async def main() -> None:
+        async with quoit_memory.async_client() as db:
+            for is_first in (True, False):
+                assert await quoit.once(db, 1, lambda tx: tx.incr("n"), keep_s=Keep.DAY) is is_first
+            with pytest.raises(ValueError, match="keep_s"):
+                await quoit.once(db, 2, lambda tx: tx.incr("n"), keep_s=True)
+            assert await db.get("n") == b"1"
+
+    asyncio.run(main())

@@ -1040,4 +1040,14 @@ CLIENT_MUTANTS = [
         test="tests/client/test_closed_while_sending.py"
         "::test_a_socket_encrypts_for_as_long_as_it_can_send",
     ),
+    Mutant(
+        id="xKEEP1",
+        what="a task commits without its key if keep_s is an enum",
+        module="quoit.client.once",
+        function="once",
+        old="int(keep_s)",
+        new="keep_s",
+        checks="test",
+        test="tests/client/test_once_limits.py::test_the_time_to_keep_a_task_may_be_an_enum",
+    ),
 ]

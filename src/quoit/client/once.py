@@ -65,11 +65,12 @@ def once(
     another awaitable."""
     if not isinstance(id, str | bytes | int) or is_word(id, ""):
         raise ValueError(f"the id of a task must be a number or a string that is not empty: {id!r}")
-    if not isinstance(keep_s, int) or keep_s < 1:
+    if not isinstance(keep_s, int) or keep_s is True or keep_s < 1:
         raise ValueError("keep_s must be a whole number of seconds, at least 1")
     key = b"once:" + (id if isinstance(id, bytes) else str(id).encode())
     commit = commit_if_async if isinstance(db, redis.asyncio.Redis) else commit_if
-    return commit(db, key, None, "1", writes, watches, min(keep_s, _FOREVER_S))
+    # redis-py would send the repr of an IntEnum, so the task's writes would commit without the key.
+    return commit(db, key, None, "1", writes, watches, min(int(keep_s), _FOREVER_S))
 
 
 def commit_if(
