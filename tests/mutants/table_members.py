@@ -314,4 +314,15 @@ MEMBER_MUTANTS = [
         test="tests/unit/cluster/test_paused_leader.py"
         "::test_a_leader_that_wakes_up_does_not_declare_a_node_dead_that_has_returned",
     ),
+    Mutant(
+        id="xPART1",
+        what="a removal discards the replies that wait for the removed node",
+        module="quoit.cluster.record",
+        function="ClusterRecord._follow",
+        old="peers.remove(node.id)",
+        new="peers.remove(node.id); self.links.drop(node.id)",
+        checks="test",
+        test="tests/unit/cluster/test_last_replies.py"
+        "::test_a_removal_discards_no_reply_to_the_removed_node",
+    ),
 ]

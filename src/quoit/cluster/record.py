@@ -348,9 +348,9 @@ class ClusterRecord(Service):
             if node.id == self.config.node_id or node == known:
                 continue
             if node.state == REMOVED:
+                # Replies that wait for it are still sent, because it finishes its clients' commands.
                 peers.remove(node.id)
                 liveness.remove_peer(node.id)
-                self.links.drop(node.id)
                 continue
             if known is not None and known.state == REMOVED:
                 peers.take_back(node.id)
