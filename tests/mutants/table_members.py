@@ -325,4 +325,14 @@ MEMBER_MUTANTS = [
         test="tests/unit/cluster/test_last_replies.py"
         "::test_a_removal_discards_no_reply_to_the_removed_node",
     ),
+    Mutant(
+        id="xPART2",
+        what="a node that has missed its removal can go on sending commands",
+        module="quoit.runtime.connections",
+        function="PeerConnections._hang_up",
+        old="accepted.cut()",
+        new="pass",
+        checks="test",
+        test="tests/unit/runtime/test_parting.py::test_a_node_that_has_missed_its_removal_is_refused",
+    ),
 ]

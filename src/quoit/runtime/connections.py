@@ -166,6 +166,11 @@ class PeerConnections:
     def _hang_up(self, number: int) -> None:
         if number in self._member.peers.nodes:
             return  # The cluster has taken it back.
+        # A node that has missed its removal would go on sending commands, which would run without a reply.
+        # Now it has to dial again, and is refused.
+        for accepted in list(self.accepted.live):
+            if accepted.peer == number:
+                accepted.cut()
         dialer = self.dialers.pop(number, None)
         if dialer is not None:
             self._node.on_peer(number, False)
@@ -290,6 +295,8 @@ class PeerConnections:
 
     def peer_refuses(self, peer: int, reason: str) -> None:
         """Stop for good, because `peer` has proved its identity and refuses this node."""
+        if WAS_REMOVED in reason and self._member.cluster.removed:
+            return  # This node knows it, and stops in an orderly way.
         if not self._runner.ended:
             record = self._member.cluster.state
             if record.nodes and record.node(peer) is None and WAS_REMOVED not in reason:

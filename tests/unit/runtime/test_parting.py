@@ -1,0 +1,66 @@
+"""How the connections to a removed node end."""
+
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from pathlib import Path
+from unittest.mock import Mock
+
+import pytest
+
+from quoit.cluster.changes import SetSettings, SetState
+from quoit.cluster.record import WAS_REMOVED
+from quoit.cluster.state import REMOVED, Settings
+from quoit.runtime import connections
+from quoit.runtime.driver import Driver
+from tests.unit.runtime.test_driver import free_ports, run, until
+from tests.unit.runtime.test_join import options
+
+
+@asynccontextmanager
+async def two_nodes(tmp_path: Path) -> AsyncIterator[tuple[Driver, Driver]]:
+    """A node with all replicas, and one without any."""
+    ports = free_ports(2)
+    first = Driver(options(tmp_path, 1, ports, [1], [1]))
+    second = Driver(options(tmp_path, 2, ports, [1, 2], [1]))
+    await first.start()
+    record = first.member.cluster
+    await until(lambda: record.state.nodes)
+    record.propose(SetSettings(Settings(rebalance=False, replication_factor=1)), Mock())
+    await until(lambda: not record.state.settings.rebalance)
+    await second.start()
+    try:
+        await until(lambda: second.member.cluster.state.node(2))
+        yield first, second
+    finally:
+        await second.stop()
+        await first.stop()
+
+
+def test_a_node_that_has_missed_its_removal_is_refused(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Otherwise the leaders would go on running its clients' pops, and could send no reply."""
+    monkeypatch.setattr(connections, "_PART_S", 0.05)
+
+    async def main() -> None:
+        async with two_nodes(tmp_path) as (first, second):
+            monkeypatch.setattr(second.member.cluster, "received", Mock())
+            incoming = [one for one in first.connections.accepted.live if one.peer == 2]
+            first.member.cluster.propose(SetState(2, REMOVED), Mock())
+            await until(lambda: 2 not in first.connections.dialers)
+            assert all(one.transport is None or one.transport.is_closing() for one in incoming)
+            await until(second.failed.done)
+            assert WAS_REMOVED in second.failed.result()
+
+    run(main)
+
+
+def test_a_refusal_does_not_cut_short_the_orderly_stop_of_a_removed_node(tmp_path: Path) -> None:
+    async def main() -> None:
+        async with two_nodes(tmp_path) as (first, second):
+            first.member.cluster.propose(SetState(2, REMOVED), Mock())
+            await until(second.removed.done)
+            second.connections.peer_refuses(1, first.member.cluster.refuses(2))
+            assert not second.failed.done()
+
+    run(main)
