@@ -109,3 +109,13 @@ def test_a_new_node_takes_over_shards_that_prefer_it():
     rank = {s.id: list(ring.walk(position(f"shard/{s.id}"))).index(7) for s in after.shards}
     taken = [rank[shard.id] for shard in after.shards if 7 in shard.replicas]
     assert sum(taken) / len(taken) < 0.6 * sum(rank.values()) / len(rank)
+
+
+def test_four_replicas_can_leave_out_one_of_three_zones():
+    """The manual states this limit: the rule for zones bounds only the fullest one."""
+    nodes = [NodeInfo(number, f"n{number}", "abc"[number % 3]) for number in range(1, 7)]
+    spreads = {
+        tuple(sorted(Counter(node % 3 for node in shard.replicas).values()))
+        for shard in ShardMap.create(12, nodes, 4).shards
+    }
+    assert spreads == {(1, 1, 2), (2, 2)}
