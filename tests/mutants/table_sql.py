@@ -356,4 +356,15 @@ SQL_MUTANTS = [
         test="tests/sql/test_apsw_hooks.py"
         "::test_defensive_mode_does_not_keep_a_trigger_that_was_rolled_back",
     ),
+    Mutant(
+        id="xROLLWAIT1",
+        what="a rollback whose wait for the store is interrupted leaves a failed transaction",
+        module="quoit.client.sql.session",
+        function="Session._execute",
+        old="self._explicit = False",
+        new="pass",
+        checks="test",
+        test="tests/sql/test_interrupted_rollbacks.py"
+        "::test_a_rollback_ends_the_transaction_even_if_its_wait_is_interrupted",
+    ),
 ]

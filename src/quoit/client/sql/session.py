@@ -81,7 +81,8 @@ class Session:
     _epoch       the cache's epoch for which SQLite's own caches are valid, or -1
     _failure     makes the error for the statements of a failed transaction
     _unfinished  a call has begun, and has neither ended in order nor been cleaned up after
-    _explicit    the program had a transaction open when that call began, or has opened one in it
+    _explicit    the program had a transaction open when that call began, or has opened one in it, and
+                 has not rolled it back
     _committing  the store may have got the commit of that call
     _has_temporary  there may be temporary tables. Their changes stay if the store refuses a commit
     _interrupted  the program has called `interrupt` since the latest statement began
@@ -238,6 +239,9 @@ class Session:
                     if not (self._tasks.queued or self.sqlite.txn_state("main")):
                         self._end()
                 else:
+                    if succeeded and is_rollback:
+                        # Nobody would roll back again if an exception ends the wait for the store.
+                        self._explicit = False
                     self._commit(with_tasks=succeeded and not is_rollback)
                 break
             except Conflict:
