@@ -132,9 +132,11 @@ class _SchemaEditor(schema.DatabaseSchemaEditor):  # type: ignore[misc]
         except BaseException as failure:
             # Django leaves its block open if a last statement fails, and never reconnects inside a block.
             is_open = self.atomic_migration and self.atomic in connection.atomic_blocks
-            if is_open and connection._has_failed():
-                self.atomic.__exit__(type(failure), failure, failure.__traceback__)
-            connection._restore_foreign_keys()
+            try:
+                if is_open and connection._has_failed():
+                    self.atomic.__exit__(type(failure), failure, failure.__traceback__)
+            finally:
+                connection._restore_foreign_keys()
             raise
 
 
@@ -217,9 +219,13 @@ class DatabaseWrapper(base.DatabaseWrapper):  # type: ignore[misc]
                 self.connection.execute("PRAGMA foreign_keys = ON")
 
     def _rollback(self) -> None:
-        super()._rollback()
-        if self._owes_foreign_keys:
-            self._restore_foreign_keys()
+        try:
+            super()._rollback()
+        finally:
+            # A time limit can end the wait for the store. Django would run the hooks after the next commit.
+            self.run_on_commit: list[Any] = []
+            if self._owes_foreign_keys:
+                self._restore_foreign_keys()
 
     def _commit(self) -> None:
         try:
@@ -229,6 +235,5 @@ class DatabaseWrapper(base.DatabaseWrapper):  # type: ignore[misc]
         except BaseException:
             # Django rolls back only after its own errors. After an unknown outcome or an interruption, the
             # connection would refuse everything, and the hooks would run after the next commit.
-            self.connection.rollback()
-            self.run_on_commit: list[Any] = []
+            self._rollback()
             raise
