@@ -1014,3 +1014,19 @@ def test_the_number_of_a_node_that_shares_its_name_can_be_another_founders_name(
     (shown,) = tab("say(prepare(given).node(1).name);", frame)
     found, _ = _Planner(member, Mock()).preview(Action("drain", node=shown))
     assert b"/v1/nodes/3/drain" in msgspec.json.encode(found)
+
+
+def with_a_removed_voter():
+    """A frame whose only shard has the voters 1, 2 and 3, of which 3 is removed. Node 4 is free."""
+    frame = large_frame(4, 1, down=(3,))
+    del frame.nodes[2]
+    return frame
+
+
+def test_a_removed_voter_has_no_link_because_it_has_no_page(tab):
+    script = """
+    const { Node } = await import('./parts.js');
+    ui.live = prepare(given);
+    for (const id of [2, 3]) say([textOf(Node(id)), Node(id)[0].props.href]);
+    """
+    assert tab(script, with_a_removed_voter()) == [["n2", "#/node/n2"], ["node 3", None]]

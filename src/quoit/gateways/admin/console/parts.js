@@ -25,9 +25,10 @@ const SHAPES = {
 export const Glyph = (is) => html`<svg class="glyph ${is}" viewBox="0 0 16 16" aria-hidden="true"><path d=${SHAPES[is] ?? SHAPES.warn} /></svg>`;
 export const State = (n) => html`<span class="state ${n.word}">${Glyph(n.word)}${n.word}${n.observer && ', observer'}</span>`;
 export const mark = (marked) => () => change({ marked });
+/** A link to a node. A removed one is not in the frame, and has no page. */
 export function Node(id) {
-  const { name } = frame().node(id);
-  return html`<a class="id" href=${link('node', name)}>${name}</a>`;
+  const { name, seen } = frame().node(id);
+  return html`<a class="id" href=${seen && link('node', name)}>${name}</a>`;
 }
 export const Shard = (id) => html`<a class="id" href=${link('shard', id)}>shard ${id}</a>`;
 export const Progress = (over) => html`<progress max="1" value=${over || 0} aria-label="Progress" />`;
