@@ -12,7 +12,7 @@ import pytest
 
 from quoit.cluster.chronicle import Chronicle, Scene
 from quoit.cluster.overview import frame_of
-from quoit.cluster.state import ClusterState, NodeRecord
+from quoit.cluster.state import LIVE, REMOVED, ClusterState, NodeRecord
 from quoit.gateways.admin.overview import _KINDS
 from quoit.gateways.admin.page import compressed_files
 from quoit.gateways.admin.preview import Action, _Planner
@@ -1030,3 +1030,22 @@ def test_a_removed_voter_has_no_link_because_it_has_no_page(tab):
     for (const id of [2, 3]) say([textOf(Node(id)), Node(id)[0].props.href]);
     """
     assert tab(script, with_a_removed_voter()) == [["n2", "#/node/n2"], ["node 3", None]]
+
+
+def test_the_replica_of_a_removed_voter_can_be_moved(tab):
+    script = """
+    Object.assign(ui, { live: prepare(given), id: '0', session: { may: { operate: true } } });
+    JSON.stringify(ShardView(ui.live), (name, part) => {
+      if (!part?.['aria-label']?.startsWith('Move')) return part;
+      part.onclick();
+      say(ui.dialog.request);
+    });
+    """
+    member = Mock()
+    records = (
+        NodeRecord(id=n, name=f"n{n}", state=REMOVED if n == 3 else LIVE) for n in (1, 2, 3, 4)
+    )
+    member.cluster.state = ClusterState(nodes=tuple(records))
+    actions = msgspec.convert(tab(script, with_a_removed_voter()), list[Action])
+    bodies = [_Planner(member, Mock()).preview(action)[0].request.body for action in actions]
+    assert sorted((body["source"], body["node"]) for body in bodies) == [(1, 4), (2, 4), (3, 4)]

@@ -170,7 +170,8 @@ export function ShardView(f) {
   const free = f.nodes.filter((n) => n.word === 'live' && !n.observer && !n.shards.includes(s));
   const rows = s.members.map((m) => {
     const n = f.node(m.node), copy = s.copy?.node === m.node, width = copy ? s.copy.over : m.index == null ? 0 : 1 - 0.72 * lag(m) / spread;
-    const request = { action: 'move', shard: s.id, from: n.name, to: free[0]?.name };
+    // The frame does not have the name of a removed node.
+    const request = { action: 'move', shard: s.id, from: n.seen ? n.name : n.id, to: free[0]?.name };
     return { key: m.node, cells: [Node(m.node), n.up ? m.role : State(n),
       html`<i class=${copy ? 'copy' : !n.up ? 'lost' : m.node === s.leader ? 'leads' : null} style=${{ width: `${100 * width}%` }} />`,
       whole(m.index), whole(lag(m)), ...may('operate') && free.length ? [s.voters.includes(m) && Act('Move', request, `Move shard ${s.id} from ${n.name}`)] : []] };
