@@ -1049,3 +1049,11 @@ def test_the_replica_of_a_removed_voter_can_be_moved(tab):
     actions = msgspec.convert(tab(script, with_a_removed_voter()), list[Action])
     bodies = [_Planner(member, Mock()).preview(action)[0].request.body for action in actions]
     assert sorted((body["source"], body["node"]) for body in bodies) == [(1, 4), (2, 4), (3, 4)]
+
+
+def test_the_dash_of_a_lost_queue_is_not_blamed_on_the_users_rights(tab):
+    (text,) = tab("""
+    answers['/v1/queues'] = { queues: [{ key: 'a', name: 'a', waiting: null }], complete: false };
+    await draw((await import('./data.js')).QueuesView);
+    """)
+    assert "or that cannot be read" in text and "you may not" not in text

@@ -91,5 +91,5 @@ export function QueuesView() {
     more: `${past() || 'Read from the keys of Celery, RQ and arq.'}${data?.complete === false ? ' Not all keys were searched, so there may be more.' : ''}` })}
     <div class="fields">${Database(db, (text) => edit({ db: text }))}</div>${Problem(error)}
     ${queues.length > 0 && html`${Paged(queues, (page) => Table('Queues', ['queue|text', 'system', ...['waiting', 'age of next', 'running', 'scheduled', 'failed', 'workers'].map((title) => `${title}|num`)], page.map(row)))}
-      <p class="soft more">A dash stands for a figure that the system does not keep, or that you may not read.</p>`}`;
+      <p class="soft more">A dash stands for a figure that the system does not keep, or that cannot be read.</p>`}`;
 }
