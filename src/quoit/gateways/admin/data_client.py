@@ -104,6 +104,11 @@ class DataClient:
         """The bytes of all replies so far."""
         return self._transport.received
 
+    @property
+    def may_miss_keys(self) -> bool:
+        """Whether a damaged disk may have hidden something. SCAN leaves lost keys out without an error."""
+        return self.met_loss or bool(self._connection.host.member.lost)
+
     def shard(self, key: bytes) -> int:
         """The shard that has this key."""
         return self._connection.host.commands.router.shard(self.db, key)

@@ -117,7 +117,7 @@ async def queues(request: web.Request, client: DataClient) -> Queues:
     survey = _Survey(client)
     await survey.scan()
     found = [*await survey.celery(), *await survey.rq(), *await survey.arq()]
-    return Queues(found, survey.complete and not client.met_loss)
+    return Queues(found, survey.complete and not client.may_miss_keys)
 
 
 class _Survey:

@@ -1,6 +1,7 @@
 """What the console shows of a store that has lost values to a damaged disk."""
 
 import asyncio
+from unittest.mock import Mock
 
 import hiredis
 import pytest
@@ -15,12 +16,12 @@ from tests.unit.node.harness import Client, Cluster
 
 
 class Console(DataClient):
-    """Sends its commands straight to the only node."""
+    """Sends its commands straight to the only node. `lost` is what the console's own node reports."""
 
     received = 0
 
-    def __init__(self, cluster):
-        super().__init__(None, None, 0)
+    def __init__(self, cluster, lost=""):
+        super().__init__(Mock(**{"host.member.lost": lost}), None, 0)
         self.client = Client(cluster, 1)
 
     def shard(self, key):
@@ -76,3 +77,21 @@ def test_a_lost_key_of_one_queue_does_not_hide_the_other_figures():
     found = Console(cluster).get(queues.queues)
     assert [(one.name, one.waiting) for one in found.queues] == [("a", None), ("b", 1)]
     assert not found.complete
+
+
+@pytest.mark.parametrize("key", [b"_kombu.binding.mail", b"arq:in-progress:1"])
+def test_a_lost_key_that_only_a_scan_would_find_makes_the_queues_incomplete(key):
+    cluster = Cluster(1)
+    Client(cluster, 1).transact(
+        "SADD _kombu.binding.mail mail::mail",
+        "RPUSH mail task",
+        "ZADD arq:queue 1 1",
+        "SET arq:in-progress:1 1",
+    )
+    before = Console(cluster).get(queues.queues)
+    lose(cluster, [physical_key(0, key)])
+    after = Console(cluster, lost="1 key is lost").get(queues.queues)
+    assert before.complete and after.queues != before.queues
+    assert not after.complete
+    # console.md states this limit: a node without losses of its own does not know.
+    assert Console(cluster).get(queues.queues).complete
