@@ -284,3 +284,19 @@ def test_hidden_priorities_of_celery_make_the_figures_incomplete(node, db):
     db.rpush("celery\x06\x163", "task")
     assert seen_with(node, db, "~_kombu* ~celery*") == (1, None, None, True)
     assert seen_with(node, db, "~_kombu* ~celery") == (0, None, None, False)
+
+
+@pytest.mark.parametrize(
+    "own, index", [("~celery*", "~_kombu.binding.*"), ("~rq:*:mail", "~rq:queues")]
+)
+def test_a_queue_is_left_out_if_the_key_that_lists_it_is_hidden(node, db, own, index):
+    """console.md states this limit."""
+    db.sadd("_kombu.binding.celery", "celery\x06\x16\x06\x16celery")
+    db.sadd("rq:queues", "rq:queue:mail")
+    for key in ("celery", "rq:queue:mail"):
+        db.rpush(key, "task")
+    assert seen_with(node, db, f"{own} {index}")[0] == 1
+    db.execute_command(f"ACL SETUSER watch resetkeys {own}")
+    browser = Browser(node["admin"])
+    assert browser.log_in("watch", "") == 200
+    assert browser.get("/v1/queues") == {"queues": [], "complete": True}
