@@ -310,6 +310,8 @@ def test_a_change_of_a_temporary_table_does_not_run_again(
 def test_the_next_thread_does_not_overtake_another_process(
     con: Connection, process: Connect, monkeypatch: pytest.MonkeyPatch, ending: str
 ) -> None:
+    monkeypatch.setattr("quoit.data.writers.PLACE_MS", 600_000)
+    monkeypatch.setattr("quoit.data.writers.LOCK_MS", 600_000)
     shared, other = con._open().shared, remote_of(process())
     if ending == "task":
         con.redis.rpush("{shop}tasks", 1)
