@@ -10,6 +10,8 @@ __all__ = ["SlowCommand", "SlowLog"]
 
 _WORDS_MAX = 32
 _WORD_BYTES_MAX = 128
+_WRAPPERS = (b"WITHIN", b"WITHIN.WRITE")
+"""Nodes put one of these and two slots before a client's command on all keys (commands/keyspace.py)."""
 
 
 class SlowCommand(msgspec.Struct, frozen=True):
@@ -50,6 +52,8 @@ class SlowLog:
 
 def _shortened(args: list[bytes]) -> list[bytes]:
     """The arguments as Redis logs them."""
+    if args and args[0] in _WRAPPERS:
+        args = args[3:]
     words = args if len(args) <= _WORDS_MAX else args[: _WORDS_MAX - 1]
     kept = [
         word

@@ -81,3 +81,15 @@ def test_a_command_over_several_shards_is_named(monkeypatch) -> None:
     words = [b"EVAL", b"return 1", b"2", b"a", b"b"]
     nodes.Client(cluster, 1).ask(*words)
     assert words in [one.words for one in log.kept]
+
+
+@pytest.mark.parametrize("is_forwarded", [False, True])
+@pytest.mark.parametrize("line", [b"RANDOMKEY", b"DBSIZE", b"KEYS a", b"FUNCTION FLUSH"])
+def test_a_command_on_all_keys_is_listed_as_it_was_sent(monkeypatch, line, is_forwarded) -> None:
+    monkeypatch.setattr(batch, "LONG_US", -1)
+    cluster = nodes.Cluster()
+    log = cluster.nodes[cluster.leader()].commands.slow_log
+    log.than_us = 0
+    client = nodes.Client(cluster, cluster.follower() if is_forwarded else cluster.leader())
+    client.ask(*line.split())
+    assert [one.words for one in log.kept] == [line.split()]
