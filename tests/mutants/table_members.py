@@ -335,4 +335,15 @@ MEMBER_MUTANTS = [
         checks="test",
         test="tests/unit/runtime/test_parting.py::test_a_node_that_has_missed_its_removal_is_refused",
     ),
+    Mutant(
+        id="xPART3",
+        what="the timer of an earlier removal cuts off a node that still has to answer its clients",
+        module="quoit.runtime.connections",
+        function="PeerConnections.follow",
+        old="self._parting[number].cancel()",
+        new="pass",
+        checks="test",
+        test="tests/unit/runtime/test_parting.py"
+        "::test_a_node_that_is_removed_again_gets_the_full_time_to_finish",
+    ),
 ]

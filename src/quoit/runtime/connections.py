@@ -64,6 +64,7 @@ class PeerConnections:
     dialers   node -> the connection on which this node sends to it
     accepted  the connections on which it receives
     servers   listen for them
+    _parting  removed node -> the timer that ends its connections
     _seal_s   when to try again to seal the directory; 0 unless the disk was full
     _rejected  the addresses and reasons that were logged since `_rejected_since_s`
     _reasons  name of a dialed node -> why this node last rejected it, and when
@@ -95,6 +96,7 @@ class PeerConnections:
         self._rejected: set[tuple[str, str]] = set()
         self._rejected_since_s = self._loop.time()
         self._reasons: dict[str, tuple[str, float]] = {}
+        self._parting: dict[int, asyncio.TimerHandle] = {}
         self._seal_s = 0.0
 
     async def start(self, sockets: Sockets) -> None:
@@ -161,9 +163,13 @@ class PeerConnections:
             self._dial(node)
         for number in left:
             logger.info("node_removed", node=number)
-            self._loop.call_later(_PART_S, self._runner.run, self._hang_up, number)
+            if number in self._parting:
+                self._parting[number].cancel()  # It was taken back, and is removed again.
+            timer = self._loop.call_later(_PART_S, self._runner.run, self._hang_up, number)
+            self._parting[number] = timer
 
     def _hang_up(self, number: int) -> None:
+        self._parting.pop(number, None)
         if number in self._member.peers.nodes:
             return  # The cluster has taken it back.
         # A node that has missed its removal would go on sending commands, which would run without a reply.

@@ -1,5 +1,6 @@
 """How the connections to a removed node end."""
 
+import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
@@ -62,5 +63,24 @@ def test_a_refusal_does_not_cut_short_the_orderly_stop_of_a_removed_node(tmp_pat
             await until(second.removed.done)
             second.connections.peer_refuses(1, first.member.cluster.refuses(2))
             assert not second.failed.done()
+
+    run(main)
+
+
+def test_a_node_that_is_removed_again_gets_the_full_time_to_finish(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def main() -> None:
+        async with two_nodes(tmp_path) as (first, _):
+            peers = first.member.peers
+            address = peers.nodes[2]
+            for part_s in (0, 3600):
+                monkeypatch.setattr(connections, "_PART_S", part_s)
+                peers.take_back(2)
+                peers.learn(address)
+                peers.remove(2)
+                first.connections.follow()
+            await asyncio.sleep(0.01)  # The time of the first removal is over.
+            assert 2 in first.connections.dialers
 
     run(main)
