@@ -1,7 +1,9 @@
-"""Another thread closes the client while a command is being sent."""
+"""Another thread closes the client while a command is under way."""
 
+import select
 import socket
 import ssl
+from contextlib import suppress
 
 import pytest
 from redis._parsers import _RESP3Parser
@@ -78,3 +80,36 @@ def test_a_socket_encrypts_for_as_long_as_it_can_send(node, tls_url, monkeypatch
     db.close()
     assert node.ended.wait(30)
     assert node.asked == [[b"ECHO", b"secret"]], "the node understands only TLS"
+
+
+def test_a_reader_takes_no_encrypted_bytes_for_its_value(node, tls_url, monkeypatch):
+    """The last record of the value has arrived when the socket is shut down."""
+    db = quoit.connect(tls_url, socket_connect_timeout=30, single_connection_client=True)
+    own, value, reads = db.connection._sock, b"v" * 20_000, []
+
+    def read(buffer):
+        if len(reads) == 1:
+            select.select([own], [], [], 30)
+            with suppress(OSError):
+                own.shutdown(socket.SHUT_RDWR)
+        reads.append(type(own).recv_into(own, buffer))
+        return reads[-1]
+
+    node.answers.extend([b"$20000\r\n%b\r\n" % value] * 2)
+    monkeypatch.setattr(own, "recv_into", read)
+    with db:
+        assert set(db.get("k")) == set(value)
+
+
+@pytest.mark.parametrize("options", [{}, {"parser_class": _RESP3Parser}], ids=["hiredis", "python"])
+def test_a_write_is_in_doubt_if_tls_ends_just_before_the_read(tls_url, monkeypatch, options):
+    db = quoit.connect(tls_url, socket_connect_timeout=30, single_connection_client=True, **options)
+    own = db.connection._sock
+
+    def read(*args):
+        db.connection.disconnect()
+        return ssl.SSLSocket.read(own, *args)
+
+    monkeypatch.setattr(own, "read", read)
+    with db, pytest.raises(quoit.OutcomeUnknown):
+        db.append("k", "v")

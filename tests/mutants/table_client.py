@@ -1050,4 +1050,15 @@ CLIENT_MUTANTS = [
         checks="test",
         test="tests/client/test_once_limits.py::test_the_time_to_keep_a_task_may_be_an_enum",
     ),
+    Mutant(
+        id="xCLOSING3",
+        what="a value ends in encrypted bytes if another thread closes its connection",
+        module="quoit.client.tls_socket",
+        function="_Socket.recv_into",
+        old="self._decrypt(nbytes or len(buffer), buffer)",
+        new="SSLSocket.recv_into(self, buffer)",
+        checks="test",
+        test="tests/client/test_closed_while_sending.py"
+        "::test_a_reader_takes_no_encrypted_bytes_for_its_value",
+    ),
 ]
