@@ -64,7 +64,13 @@ def test_a_transaction_with_early_replies_is_in_doubt(node, monkeypatch, options
     _check_close_after_exec(f"redis://{node.address}", monkeypatch, **options)
 
 
-def test_a_socket_encrypts_for_as_long_as_it_can_send(node, tls_url, monkeypatch):
+class _LibrarySocket(ssl.SSLSocket):
+    """truststore has such a subclass."""
+
+
+@pytest.mark.parametrize("kind", [ssl.SSLSocket, _LibrarySocket])
+def test_a_socket_encrypts_for_as_long_as_it_can_send(node, tls_url, monkeypatch, kind):
+    monkeypatch.setattr(ssl.SSLContext, "sslsocket_class", kind)
     db = quoit.connect(tls_url, socket_connect_timeout=30, single_connection_client=True)
     own, shutdown = db.connection._sock, socket.socket.shutdown
 

@@ -1061,4 +1061,15 @@ CLIENT_MUTANTS = [
         test="tests/client/test_closed_while_sending.py"
         "::test_a_reader_takes_no_encrypted_bytes_for_its_value",
     ),
+    Mutant(
+        id="xCLOSING4",
+        what="a library's TLS socket sends plain text while it is closed",
+        module="quoit.client.tls_socket",
+        function="keep_encrypted",
+        old="(_Socket, kind)",
+        new="(kind,)",
+        checks="test",
+        test="tests/client/test_closed_while_sending.py"
+        "::test_a_socket_encrypts_for_as_long_as_it_can_send",
+    ),
 ]

@@ -12,6 +12,8 @@ from typing import Any
 
 __all__ = ["keep_encrypted"]
 
+_METHODS = ("shutdown", "recv", "recv_into")
+
 
 class _Socket(SSLSocket):
     def shutdown(self, how: int) -> None:
@@ -39,7 +41,13 @@ class _Socket(SSLSocket):
 
 
 def keep_encrypted(sock: object) -> None:
-    """Protect `sock`, unless a library has replaced its class. gevent and Eventlet run no other task during
-    a shutdown."""
-    if type(sock) is SSLSocket and SSLSocket.__module__ == "ssl":
+    """Protect `sock`, unless a library has replaced the methods concerned. gevent and Eventlet do that, and
+    run no other task during a shutdown."""
+    kind = type(sock)
+    if not issubclass(kind, SSLSocket) or SSLSocket.__module__ != "ssl":
+        return
+    if kind is SSLSocket:
         sock.__class__ = _Socket
+    elif all(getattr(kind, name) is getattr(SSLSocket, name) for name in _METHODS):
+        # truststore has a subclass for each context.
+        sock.__class__ = type(kind.__name__, (_Socket, kind), {})
