@@ -1,5 +1,6 @@
 """Another thread closes the client while a command is under way."""
 
+import itertools
 import select
 import socket
 import ssl
@@ -119,3 +120,30 @@ def test_a_write_is_in_doubt_if_tls_ends_just_before_the_read(tls_url, monkeypat
     monkeypatch.setattr(own, "read", read)
     with db, pytest.raises(quoit.OutcomeUnknown):
         db.append("k", "v")
+
+
+def _pop_and_close(node, monkeypatch, at):
+    """A blocking command sets the time-out after it is sent (0), and again after its reply (1)."""
+    db = quoit.connect(
+        f"redis://{node.address}", socket_connect_timeout=30, single_connection_client=True
+    )
+    own, settimeout, calls = db.connection._sock, socket.socket.settimeout, itertools.count()
+
+    def close_first(sock, seconds):
+        if sock is own and next(calls) == at:
+            db.connection.disconnect()
+        settimeout(sock, seconds)
+
+    node.answers.append(b"*2\r\n$1\r\nk\r\n$3\r\njob\r\n")
+    monkeypatch.setattr(socket.socket, "settimeout", close_first)
+    with db:
+        return db.blpop(["k"], 30)
+
+
+def test_a_pop_is_in_doubt_once_it_is_sent(node, monkeypatch):
+    with pytest.raises(quoit.OutcomeUnknown):
+        _pop_and_close(node, monkeypatch, 0)
+
+
+def test_a_pop_returns_the_element_that_it_has_read(node, monkeypatch):
+    assert list(_pop_and_close(node, monkeypatch, 1)) == [b"k", b"job"]

@@ -1072,4 +1072,15 @@ CLIENT_MUTANTS = [
         test="tests/client/test_closed_while_sending.py"
         "::test_a_socket_encrypts_for_as_long_as_it_can_send",
     ),
+    Mutant(
+        id="xCLOSING5",
+        what="a pop drops its element if the client is closed just after the reply",
+        module="quoit.client.careful",
+        function="Careful.update_current_socket_timeout",
+        old="self.is_connected and not is_closing",
+        new="True",
+        checks="test",
+        test="tests/client/test_closed_while_sending.py"
+        "::test_a_pop_returns_the_element_that_it_has_read",
+    ),
 ]

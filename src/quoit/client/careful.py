@@ -173,6 +173,17 @@ class Careful(Rule, NewsReader):
         if self.numbers.is_claim_stale():
             self._introduce()
 
+    def update_current_socket_timeout(self, *args: Any, **options: Any) -> None:
+        """Does nothing if another thread closes the connection meanwhile. An error would take the place of a
+        pop's element, or hide that the pop was sent."""
+        try:
+            super().update_current_socket_timeout(*args, **options)
+        except (AttributeError, OSError) as error:
+            raise_own(error)
+            is_closing = isinstance(error, AttributeError) and _is_of_closed_socket(error)
+            if self.is_connected and not is_closing:
+                raise
+
     def should_reconnect(self) -> bool:
         if self._unread > 0:
             # Nobody reads the news behind an abandoned reply, and this connection may stay idle for ever.
