@@ -155,4 +155,9 @@ SALVAGE_MUTANTS = [
         '*kept.rglob("*"), ', "",
         "cli/test_repair.py", "test_the_old_files_are_durable_before_a_repair_changes_the_log",
     ),
+    _mutant(
+        40, "a new half does not inherit its peers", "runtime.own_records:may_lack_sole_replica",
+        "inherited.get(shard)", "None",
+        _SPARE, "test_halves_that_have_inherited_peers_get_their_data_from_them",
+    ),
 ]  # fmt: skip

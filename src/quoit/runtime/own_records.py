@@ -14,12 +14,15 @@ from quoit.base.errors import DiskFault, EngineDamaged
 from quoit.base.seams import Disk
 from quoit.base.slots import META_SHARD
 from quoit.data.keys import shard_ranges
+from quoit.quorum.agreement import CONFIG, SPLIT
+from quoit.quorum.members import Members, decode_members
 from quoit.runtime.gaps import Gap, overlap, without
 from quoit.runtime.manifest import check_manifest
 from quoit.runtime.old_states import are_held, has_ended, held_slots, latest_voters
 from quoit.runtime.spares import OWN_RANGES, forget_options, read_own
 from quoit.shard.intents import transactions_range
 from quoit.shard.receipts import receipts_range
+from quoit.shard.splitting import decode_split
 from quoit.shard.state import ShardState, decode_state, encode_state, state_key
 from quoit.storage.api import Engine, Recovery
 from quoit.storage.engine import RocksEngine
@@ -133,11 +136,30 @@ def voters_of(own: dict[bytes, bytes], recovery: Recovery | None = None) -> list
 
 def may_lack_sole_replica(own: dict[bytes, bytes], recovery: Recovery, node: int) -> bool:
     """Whether the log has a replica that is newer than these records, and shows no other voter of it."""
+    inherited = _inherited_members(own, recovery)
     return any(
-        latest_voters(ShardState(), log) in (None, (node,))
+        latest_voters(ShardState(members=inherited.get(shard)), log) in (None, (node,))
         for shard, log in recovery.shards.items()
         if state_key(shard) not in own and not has_ended(log)
     )
+
+
+def _inherited_members(own: dict[bytes, bytes], recovery: Recovery) -> dict[int, Members | None]:
+    """The members with which the halves of later splits began, as far as the loaded entries show that."""
+    found: dict[int, Members | None] = {}
+    for shard, log in sorted(recovery.shards.items()):
+        state = decode_state(own.get(state_key(shard)))
+        # A half begins behind index 1. Compacted entries may have changed the members.
+        is_known = log.compacted[0] <= max(state.applied_index, 1)
+        members = (state.members or found.get(shard)) if is_known else None
+        for entry in log.entries:
+            if entry.index <= state.applied_index:
+                continue
+            if entry.kind == CONFIG:
+                members = decode_members(entry.data)
+            elif entry.kind == SPLIT and entry.data:
+                found[decode_split(entry.data).child] = members
+    return found
 
 
 def _voters(key: bytes, state: ShardState, recovery: Recovery | None) -> tuple[int, ...] | None:

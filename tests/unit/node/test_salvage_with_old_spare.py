@@ -6,12 +6,13 @@ from pathlib import Path
 
 import pytest
 
-from quoit.base.errors import DataLost, EngineDamaged
+from quoit.base.errors import Corruption, DataLost, EngineDamaged
 from quoit.base.slots import META_DB, META_SHARD
 from quoit.data.keys import physical_key
 from quoit.node.config import NodeConfig, PeerAddress
 from quoit.node.first_placement import first_shards
 from quoit.node.services.splitting import Splitting
+from quoit.quorum.agreement import SPLIT, Entry
 from quoit.runtime import old_states, own_records
 from quoit.runtime.directory import DirectoryLock
 from quoit.runtime.lost import find_losses
@@ -394,6 +395,38 @@ def test_an_engine_is_salvaged_if_the_spare_copy_lacks_its_only_shard_without_pe
     assert_current(cluster)
 
 
+def repair_after_growth(tmp_path, change):
+    """Nothing can be read but the spare copy, which is older than a second voter, a split and `change`."""
+    cluster = Cluster(2, replication_factor=1, founders=(1,))
+    with closing(SparedEngine(str(tmp_path / "data"))) as engine:
+        engine.write([([], records_of(cluster))])
+        engine.flush()
+    for path in (tmp_path / "data").rglob("*"):
+        if "manifest" in path.name.lower():
+            path.write_bytes(b"damage" * 20)
+    finish(cluster, begin(cluster, "add-replica", 2))
+    split(cluster)
+    put(cluster, "v")
+    change(cluster)
+    quarantine = Quarantine(str(tmp_path), alone=False, node=1)
+    quarantine.found(EngineDamaged("manifest"), 0)
+    quarantine.repair(lambda: own_records.read_log(cluster.disks[1]), 1)
+
+
+def test_halves_that_have_inherited_peers_get_their_data_from_them(tmp_path):
+    def split_again(cluster):
+        lead(cluster, 1, 1)
+        split_alone(cluster, 1, HALF + 1, 2)
+
+    repair_after_growth(tmp_path, split_again)
+    assert (tmp_path / "data.damaged").exists()
+
+
+def test_a_half_that_has_lost_its_inherited_peers_is_not_set_aside(tmp_path):
+    with pytest.raises(Corruption, match="Nothing was removed"):
+        repair_after_growth(tmp_path, lambda cluster: remove_peer(cluster, 1))
+
+
 # Limits that docs/explanation/storage-and-damage.md states
 
 
@@ -477,3 +510,18 @@ def test_a_start_sets_the_engine_aside_if_the_copy_has_only_shards_with_peers(tm
     quarantine.found(EngineDamaged("block 0"), 0)
     quarantine.repair(lambda: own_records.read_log(cluster.disks[1]), 1)
     assert (tmp_path / "data.damaged").exists()
+
+
+def test_a_start_salvages_if_it_cannot_see_that_a_new_half_has_peers(tmp_path, monkeypatch):
+    def unload(cluster):
+        """A recovery keeps only the data of a long log's last entries."""
+        recovery = own_records.read_log(cluster.disks[1])
+        log = recovery.shards[0]
+        log.entries = [
+            Entry(one.index, one.term, SPLIT, b"") if one.kind == SPLIT else one
+            for one in log.entries
+        ]
+        monkeypatch.setattr(own_records, "read_log", lambda disk: recovery)
+
+    with pytest.raises(Corruption, match="replace this node"):
+        repair_after_growth(tmp_path, unload)
