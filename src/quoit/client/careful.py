@@ -72,9 +72,9 @@ __all__ = [
 ]
 
 
-def _is_of_closed_socket(error: AttributeError) -> bool:
+def _is_of_closed_socket(error: Exception) -> bool:
     """Whether a parser has used its socket or its reader after they were set to None."""
-    return error.obj is None and error.name is not None
+    return isinstance(error, AttributeError) and error.obj is None and error.name is not None
 
 
 class Careful(Rule, NewsReader):
@@ -180,9 +180,16 @@ class Careful(Rule, NewsReader):
             super().update_current_socket_timeout(*args, **options)
         except (AttributeError, OSError) as error:
             raise_own(error)
-            is_closing = isinstance(error, AttributeError) and _is_of_closed_socket(error)
-            if self.is_connected and not is_closing:
+            if not self._was_closed(error):
                 raise
+
+    def _was_closed(self, error: Exception) -> bool:
+        """Whether `error` shows that another thread has closed the socket, the parser or its buffer."""
+        if isinstance(error, OSError):
+            return not self.is_connected
+        if isinstance(error, ValueError):
+            return self._unread > 0 and str(error).startswith("I/O operation on closed file")
+        return _is_of_closed_socket(error)
 
     def should_reconnect(self) -> bool:
         if self._unread > 0:
@@ -381,10 +388,10 @@ class Careful(Rule, NewsReader):
             if sock is not None:
                 self.avoid(is_lost=is_lost, is_stall=self._is_stall(error))
             raise self._unanswered(error) from None
-        except AttributeError as error:
+        except (AttributeError, ValueError) as error:
             raise_own(error)
             # Older releases of redis-py do not expect that the connection is closed while they read.
-            if not _is_of_closed_socket(error):
+            if not self._was_closed(error):
                 raise
             self._failed()
             raise self._unanswered(redis.ConnectionError(CLOSED)) from None
