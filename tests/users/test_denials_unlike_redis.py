@@ -38,7 +38,10 @@ def test_acl_check_cmd_denies_a_command_without_its_arguments(shop):
 def test_a_user_has_a_limited_number_of_rules_selectors_and_passwords(cluster, rule, most):
     admin = cluster.line()
     rules = [rule.format(number) for number in range(most + 1)]
-    assert admin("ACL", "SETUSER", "shop", *rules[:most]) == b"OK"
+    # On a busy machine, hashing all passwords at once takes longer than a simulated turn may.
+    step = 1 if rule.startswith(">") else most
+    for first in range(0, most, step):
+        assert admin("ACL", "SETUSER", "shop", *rules[first : first + step]) == b"OK"
     assert "at most" in admin("ACL", "SETUSER", "shop", rules[most])
 
 
