@@ -326,6 +326,17 @@ MEMBER_MUTANTS = [
         "::test_a_removal_discards_no_reply_to_the_removed_node",
     ),
     Mutant(
+        id="xONEWAY",
+        what="a node goes on sending pops to a leader whose replies do not arrive",
+        module="quoit.node.leaders",
+        function="Leaders.reached",
+        old="0 if is_silent else leader",
+        new="leader",
+        checks="test",
+        test="tests/unit/cluster/test_one_way_link.py"
+        "::test_only_the_pop_that_meets_the_break_loses_its_element",
+    ),
+    Mutant(
         id="xPART2",
         what="a node that has missed its removal can go on sending commands",
         module="quoit.runtime.connections",

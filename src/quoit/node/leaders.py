@@ -1,10 +1,11 @@
 """Knows who leads each shard, and whether it is worth waiting for a leader."""
 
-from collections.abc import Container, Iterable, Mapping
+from collections.abc import Iterable, Mapping
 
 from quoit.base.seams import Clock
 from quoit.base.words import shard_text
 from quoit.node.config import NodeConfig
+from quoit.node.links import Links
 from quoit.node.router import UNHEARD
 from quoit.quorum.members import quorums
 from quoit.shard.replica import Replica
@@ -13,6 +14,9 @@ __all__ = ["Leaders"]
 
 _HOPELESS_WAIT_US = 1_500_000
 """How long a command waits if its shard will hardly get a leader soon."""
+_SILENT_US = 3_000_000
+"""A leader that has sent nothing for so long gets no more commands. If only its connection to this node is
+broken, they would run without a reply. The failure detector pings each peer at least once per second."""
 _NO_LEADER = b"-CLUSTERDOWN %b has no leader; nothing was changed, try again\r\n"
 _NO_OWNER = (
     b"-CLUSTERDOWN a shard has no leader after a split or merge; nothing was changed, try again\r\n"
@@ -30,8 +34,8 @@ class Leaders:
     """
 
     __slots__ = (
-        "_clock", "_config", "_connected", "_given_up", "_replicas", "changes", "hints", "lost_us",
-        "retry_us",
+        "_clock", "_config", "_connected", "_given_up", "_heard_us", "_replicas", "changes", "hints",
+        "lost_us", "retry_us",
     )  # fmt: skip
 
     def __init__(
@@ -39,12 +43,13 @@ class Leaders:
         config: NodeConfig,
         clock: Clock,
         replicas: Mapping[int, Replica],
-        connected: Container[int],
+        links: Links,
     ) -> None:
         self._config = config
         self._clock = clock
         self._replicas = replicas
-        self._connected = connected
+        self._connected = links.connected
+        self._heard_us = links.heard_us
         self.hints: dict[int, int] = {}
         self.retry_us: dict[int, int] = {}
         self.lost_us: dict[int, int] = {}
@@ -73,10 +78,12 @@ class Leaders:
 
     def reached(self, shard: int) -> int:
         """The other node that leads the shard and takes commands now, or 0."""
-        leader = self.of(shard)
-        if leader not in self._connected or self._clock.now_us() < self.retry_us.get(shard, 0):
+        leader, now_us = self.of(shard), self._clock.now_us()
+        if leader not in self._connected or now_us < self.retry_us.get(shard, 0):
             return 0
-        return leader
+        since_us = now_us - _SILENT_US
+        is_silent = self._heard_us.get(leader, 0) < since_us and self._connected[leader] < since_us
+        return 0 if is_silent else leader
 
     def changed(self, shard: int, leader: int, now_us: int) -> None:
         """This node's replica follows `leader` now; 0 means that it knows none."""
