@@ -92,7 +92,7 @@ def open_setting(window, node):
     window.open(node, "settings")
     window.button("Change dead_after_s").click()
     window.page.get_by_label("New value").fill("90")
-    window.says("to 90 on all nodes", "dialog")
+    window.says("to 90 for all nodes", "dialog")
     return sent
 
 
@@ -103,7 +103,7 @@ def test_enter_right_after_a_digit_does_not_send_the_value_without_it(window, no
       field.dispatchEvent(new Event('input'));
       field.form.requestSubmit();
     }""")
-    window.says("to 900 on all nodes", "dialog")
+    window.says("to 900 for all nodes", "dialog")
     assert sent == []
 
 

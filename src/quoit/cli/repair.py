@@ -355,8 +355,11 @@ def _keep(directory: Path) -> Path:
                     ignore=shutil.ignore_patterns(SPARE), copy_function=_link,
                 )  # fmt: skip
         _sync(*kept.rglob("*"), kept, directory)
-    except BaseException:
+    except BaseException as error:
         shutil.rmtree(kept, ignore_errors=True)  # A part of the files would pass for all.
+        if isinstance(error, shutil.Error):
+            source, _, reason = error.args[0][0]  # It lists every file that failed.
+            raise OSError(f"cannot keep a copy of {source} before the repair: {reason}") from error
         raise
     return kept
 

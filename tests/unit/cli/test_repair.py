@@ -273,18 +273,23 @@ def test_a_loss_can_be_accepted_without_one_of_the_folders(directory: Path, name
     assert not (directory / "before-repair").exists()
 
 
-def test_a_repair_that_cannot_begin_leaves_no_copy(
-    directory: Path, monkeypatch: pytest.MonkeyPatch
+def test_a_repair_that_cannot_begin_leaves_no_copy(directory: Path) -> None:
+    (directory / "data" / "000001.sst").touch()
+    assert main.dispatch(["repair", str(directory), "--accept-loss"]) == 1
+    assert not any(directory.glob("before-repair*"))
+
+
+def test_a_repair_on_a_full_disk_says_so_once_and_leaves_no_copy(
+    directory: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     def is_full(*_: Any) -> None:
         raise OSError(errno.ENOSPC, "No space left on device")
 
-    (directory / "data" / "000001.sst").touch()
-    assert main.dispatch(["repair", str(directory), "--accept-loss"]) == 1
-    (directory / "data" / "000001.sst").unlink()
     monkeypatch.setattr("quoit.cli.repair._link", is_full)
     assert main.dispatch(["repair", str(directory), "--accept-loss"]) == 1
     assert not any(directory.glob("before-repair*"))
+    message = capsys.readouterr().err.splitlines()[-1]
+    assert "cannot keep a copy of" in message and message.count("No space left") == 1
 
 
 def test_the_old_files_are_durable_before_a_repair_changes_the_log(

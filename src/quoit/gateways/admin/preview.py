@@ -277,7 +277,8 @@ class _Planner:
         if after is self._state:
             yield f"Nothing changes: {name} is {_text(value) or 'empty'} already."
             return
-        yield f"{name} changes from {_text(before) or 'nothing'} to {_text(value) or 'nothing'} on all nodes."
+        old, new = _text(before) or "nothing", _text(value) or "nothing"
+        yield f"{name} changes from {old} to {new} for all nodes."
         if name == "plain" and not value:
             yield "Connections without TLS are closed, and new ones are refused."
         if name == "dead_after_s" and (days := after.settings.dead_after_s // _DAY_S) > 1:
