@@ -274,4 +274,15 @@ LOAD_MUTANTS = [
         test="tests/unit/gateways/test_forwarded_scripts.py"
         "::test_a_pipeline_of_scripts_waits_instead_of_filling_the_queue",
     ),
+    Mutant(
+        id="xGONEDIR1",
+        what="workers whose directories were moved found an empty store",
+        module="quoit.cli.workers",
+        function="_Supervisor._keep",
+        old="if self._has_lost_data():",
+        new="if False:",
+        checks="test",
+        test="tests/unit/cli/test_workers.py"
+        "::test_workers_do_not_found_an_empty_store_where_theirs_was",
+    ),
 ]

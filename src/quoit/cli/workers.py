@@ -48,6 +48,7 @@ KILLED_S = 5.0
 _POLL_S = 0.05
 _NOT_ADDED = "see its error above; the other workers go on, and the next start tries again"
 _NOT_YET = "see its error above; the other workers go on, and this one will try again"
+_DATA_GONE = "the directories of all workers were deleted or moved, so they are not started again"
 
 logger = structlog.get_logger("quoit")
 
@@ -84,6 +85,7 @@ class _Process:
     shut_out  whether the cluster had removed or refused the worker when it last ended, or it could not be
               added; the machine does without it then
     has_data  whether the worker had run before the supervisor started
+    has_served  whether it has served clients since then, so that it must have data now
     is_kept   whether it runs, or will be started again
     is_late   whether it has failed to join, and has not started since
     """
@@ -100,6 +102,7 @@ class _Process:
         self.shut_out = False
         self.is_kept = True
         self.is_late = False
+        self.has_served = False
         self.has_data = may_exist(Path(worker.config.data_dir, "node.json"))
 
     async def run(self, log_format: str) -> int:
@@ -127,6 +130,7 @@ class _Process:
 
     def _started(self, line: bytes) -> None:
         self.begins = False
+        self.has_served = True
         if self.is_late:
             self.shut_out = self.is_late = False
         self.up.set()
@@ -246,12 +250,23 @@ class _Supervisor:
     def _are_up(self) -> bool:
         return all(process.up.is_set() for process in self._members)
 
+    def _has_lost_data(self) -> bool:
+        """Whether the directories of all workers have vanished. They would found an empty store together."""
+        files = (Path(one.worker.config.data_dir, "node.json") for one in self.processes)
+        with contextlib.suppress(OSError):  # The worker reports that.
+            return any(one.has_served for one in self.processes) and not any(map(may_exist, files))
+        return False
+
     async def _keep(self, process: _Process) -> None:
         """Run a worker and restart it after each crash, until the supervisor stops."""
         # A removed worker asks the running nodes whether `quoit node recommission` has taken it back.
         while process.shut_out and not self._are_up() and not self.stop.is_set():
             await asyncio.sleep(_POLL_S)
         while not self.stop.is_set():
+            if self._has_lost_data():
+                logger.error("worker_not_started", worker=process.name, reason=_DATA_GONE)
+                self._end(FAILED)
+                break
             began = time.monotonic()
             try:
                 code = await process.run(self.log_format)

@@ -329,3 +329,30 @@ def test_a_worker_that_was_told_to_stop_stays_down_beside_the_others(
     )
     asyncio.run(supervisor._keep(supervisor.processes[0]))
     assert not codes and not supervisor.stop.is_set()
+
+
+@pytest.mark.parametrize(("moved", "code", "starts"), [("data", FAILED, 1), ("data/1", 0, 2)])
+def test_workers_do_not_found_an_empty_store_where_theirs_was(
+    moved: str, code: int, starts: int, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    """A single worker may start without its directory, because the others know that it had data."""
+    monkeypatch.setattr(workers, "BACKOFF_FIRST_S", 0.001)
+    configs = [ServeConfig(data_dir=str(tmp_path / "data" / name)) for name in "12"]
+    machine = [Worker(config=config, words=[]) for config in configs]
+    supervisor = workers._Supervisor(machine, configs[0], Output(io.StringIO()))
+    began = []
+
+    async def runs(process: Any, log_format: str) -> int:
+        began.append(process)
+        if len(began) > 1:
+            return 0
+        for config in configs:
+            Path(config.data_dir).mkdir(parents=True)
+            Path(config.data_dir, "node.json").touch()
+        process._started(b"")
+        (tmp_path / moved).rename(tmp_path / "elsewhere")
+        return FAILED
+
+    monkeypatch.setattr(workers._Process, "run", runs)
+    asyncio.run(supervisor._keep(supervisor.processes[0]))
+    assert (supervisor.code, len(began)) == (code, starts)
