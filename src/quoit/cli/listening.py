@@ -19,6 +19,7 @@ from quoit.runtime.directory import check_unused
 from quoit.runtime.disk import RealDisk
 from quoit.runtime.former_peers import has_log
 from quoit.runtime.nodes_file import ClusterView, read_view, view_file
+from quoit.runtime.paths import exists
 from quoit.runtime.ports import Sockets, bind
 from quoit.storage.identity import IDENTITY_FILE
 
@@ -97,6 +98,12 @@ def open_ports(
     founds = not config.join if view is None else (config.node_id or view.own or 1) in view.founders
     if view is not None:
         _check_stopped(first)
+        # A machine goes on without a worker that was stopped or removed.
+        for number in range(place + 2, workers + 1):
+            later = Path(config.data_dir, f"worker-{number}")
+            with suppress(OSError):  # The worker reports that.
+                if exists(later / "lock"):
+                    _check_stopped(later)
     # Workers open their ports themselves if they found a cluster or are listed as peers.
     if workers > 1 and (founds or config.peers):
         return config, {}

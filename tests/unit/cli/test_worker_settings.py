@@ -77,6 +77,20 @@ def test_a_second_supervisor_is_refused_before_it_can_remove_the_ready_files(
         lock.release()
 
 
+def test_no_second_supervisor_starts_while_only_a_later_worker_runs(tmp_path: Path) -> None:
+    """It would remove the ready files of the machine that runs."""
+    values: dict[str, Any] = {"data_dir": str(tmp_path), "workers": 2}
+    for worker in workers_of({}, values):
+        node = msgspec.structs.replace(node_options(worker.config).node, founders=(1, 2))
+        write_view(RealDisk(worker.config.data_dir), view_of(node, node.nodes))
+    lock = DirectoryLock(tmp_path / "worker-2")
+    try:
+        with pytest.raises(Unusable, match="another process uses"):
+            workers_of({}, values)
+    finally:
+        lock.release()
+
+
 def test_workers_that_never_joined_found_one_cluster_and_not_one_each(tmp_path: Path) -> None:
     remember_workers(ServeConfig(data_dir=str(tmp_path), node_id=0, workers=2))
     workers = workers_of({}, {"data_dir": str(tmp_path), "workers": 2})
