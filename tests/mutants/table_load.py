@@ -285,4 +285,15 @@ LOAD_MUTANTS = [
         test="tests/unit/cli/test_workers.py"
         "::test_workers_do_not_found_an_empty_store_where_theirs_was",
     ),
+    Mutant(
+        id="xLASTPOP1",
+        what="a stopping node runs forwarded pops until it ends, and never answers the last ones",
+        module="quoit.node.runner",
+        function="Ending.is_over",
+        old="node.commands.receiver.close()",
+        new="pass",
+        checks="test",
+        test="tests/unit/node/test_stopping_with_one_copy.py"
+        "::test_it_answers_every_pop_that_it_runs_although_they_never_pause",
+    ),
 ]

@@ -124,9 +124,10 @@ class Receiver:
               because by then their peers wait for no reply
     arrived   (peer, commands) that wait for a later turn, because there were too many for this one
     _room     how many more commands of peers this turn may run
+    _is_open  False once the node is about to end
     """
 
-    __slots__ = ("_room", "arrived", "forget_us", "network", "older", "origins")
+    __slots__ = ("_is_open", "_room", "arrived", "forget_us", "network", "older", "origins")
 
     def __init__(self, network: Network) -> None:
         self.network = network
@@ -135,6 +136,11 @@ class Receiver:
         self.forget_us = 0
         self.arrived: deque[tuple[int, list[Forward]]] = deque()
         self._room = limits.TURN_COMMANDS_MAX
+        self._is_open = True
+
+    def close(self) -> None:
+        """Send all further commands back, because the node would end before it has answered them."""
+        self._is_open = False
 
     def expire(self, now_us: int) -> None:
         """Forget the accounts of idle pipelines."""
@@ -256,7 +262,7 @@ class Receiver:
 
     def _receive(self, origin: RemoteOrigin, shard: int, item: Item, after_write: bool) -> None:
         try:
-            accepted = self.network.receive(shard, item, after_write)
+            accepted = self._is_open and self.network.receive(shard, item, after_write)
         except Overloaded:
             origin.note_refusal(item.once)
             origin.deliver(item.ticket, _BUSY)

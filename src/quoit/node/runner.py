@@ -58,12 +58,16 @@ class Ending:
     """Stops a node gracefully: it hands its leaderships over and answers its clients' commands.
 
     Clients that never pause are served for half of the grace period. Then their connections are closed
-    between two commands, so that each command was answered or never began."""
+    between two commands, so that each command was answered or never began.
+
+    A node keeps the shards that nobody can take over, so other nodes may go on forwarding commands. It
+    refuses these in the last quarter of the period."""
 
     def __init__(self, node: Node, clients: Clients | None, now_us: int, grace_us: int) -> None:
         self.node = node
         self.clients = clients
         self.leave_us = now_us + grace_us // 2
+        self.refuse_us = now_us + grace_us * 3 // 4
         self.end_us = now_us + grace_us
         self.quiet = 0
         self.left = False
@@ -72,6 +76,8 @@ class Ending:
         """Whether the process may end now. Call this every POLL_US. `turn_due` says that another turn will
         follow, which may bring replies."""
         clients, node = self.clients, self.node
+        if now_us >= self.refuse_us:
+            node.commands.receiver.close()
         self.quiet = self.quiet + 1 if clients is None or clients.is_quiet() else 0
         idle = self.quiet > _QUIET_POLLS or clients is None or not clients.clients
         done = idle and not (turn_due or node.pending or node.shards.can_hand_over)

@@ -1,0 +1,50 @@
+"""A node stops while it leads a shard that nobody can take over, as the workers of a machine do."""
+
+import pytest
+
+from quoit.node.runner import POLL_US, Ending
+from tests.unit.node.harness import Client, Cluster
+
+GRACE_US = 5_000_000
+JOBS = 2000
+
+
+@pytest.fixture
+def cluster():
+    cluster = Cluster(size=2, replication_factor=1)
+    Client(cluster, cluster.leader()).ask("RPUSH", "q", *["job"] * JOBS)
+    return cluster
+
+
+def _ending(cluster):
+    node = cluster.nodes[cluster.leader()]
+    node.begin_stop()
+    return Ending(node, None, cluster.clock.now_us(), GRACE_US)
+
+
+def _is_over(cluster, ending):
+    return ending.is_over(cluster.clock.now_us(), turn_due=False)
+
+
+def test_it_ends_at_once_if_nobody_uses_it(cluster):
+    ending = _ending(cluster)
+    assert [_is_over(cluster, ending) for _ in range(2)] == [False, True]
+
+
+def test_it_answers_every_pop_that_it_runs_although_they_never_pause(cluster):
+    leader = cluster.leader()
+    ending, clients = _ending(cluster), []
+    while len(clients) < 3 or not _is_over(cluster, ending):
+        clients.append(Client(cluster, 3 - leader))
+        clients[-1].send("LPOP", "q")
+        cluster.clock.us += 5 * POLL_US
+        for node in cluster.nodes.values():
+            node.tick()
+        cluster.step()
+    cluster.stop(leader)
+    cluster.pass_s(6)
+    cluster.start(leader)
+    cluster.settle()
+    taken = sum(client.replies[1] == b"$3\r\njob\r\n" for client in clients)
+    assert taken
+    assert Client(cluster, leader).ask("LLEN", "q") == b":%d\r\n" % (JOBS - taken)
