@@ -296,4 +296,15 @@ LOAD_MUTANTS = [
         test="tests/unit/node/test_stopping_with_one_copy.py"
         "::test_it_answers_every_pop_that_it_runs_although_they_never_pause",
     ),
+    Mutant(
+        id="xLASTPOP2",
+        what="a worker ends while the others still finish commands for its shards",
+        module="quoit.node.runner",
+        function="Ending.is_over",
+        old="self._serves_peers() or ",
+        new="",
+        checks="test",
+        test="tests/unit/node/test_stopping_with_one_copy.py"
+        "::test_it_stays_while_another_stopping_node_serves_its_clients",
+    ),
 ]

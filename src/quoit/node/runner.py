@@ -11,6 +11,8 @@ POLL_US = 10_000
 """How often to call `Ending.is_over` while a node stops."""
 _QUIET_POLLS = 10
 """Clients count as idle if they have sent nothing for more than this number of polls."""
+_PEER_POLLS = 30
+"""The same for the clients of other nodes, which may be waiting for another shard meanwhile."""
 
 
 class Runner:
@@ -61,7 +63,12 @@ class Ending:
     between two commands, so that each command was answered or never began.
 
     A node keeps the shards that nobody can take over, so other nodes may go on forwarding commands. It
-    refuses these in the last quarter of the period."""
+    stays for these, because the workers of a machine stop together and must finish their clients' commands.
+    It refuses them in the last quarter of the period.
+
+    forwards    how many commands other nodes had forwarded at the last poll
+    peer_polls  for how many more polls the node waits for another one
+    """
 
     def __init__(self, node: Node, clients: Clients | None, now_us: int, grace_us: int) -> None:
         self.node = node
@@ -71,6 +78,14 @@ class Ending:
         self.end_us = now_us + grace_us
         self.quiet = 0
         self.left = False
+        self.forwards = 0
+        self.peer_polls = 0
+
+    def _serves_peers(self) -> bool:
+        """Whether other nodes still use a shard that this one leads. Call this once for each poll."""
+        before, self.forwards = self.forwards, self.node.counters["forwards_received"]
+        self.peer_polls = _PEER_POLLS if self.forwards != before else self.peer_polls - 1
+        return self.peer_polls > 0 and bool(self.node.serving)
 
     def is_over(self, now_us: int, *, turn_due: bool) -> bool:
         """Whether the process may end now. Call this every POLL_US. `turn_due` says that another turn will
@@ -80,7 +95,8 @@ class Ending:
             node.commands.receiver.close()
         self.quiet = self.quiet + 1 if clients is None or clients.is_quiet() else 0
         idle = self.quiet > _QUIET_POLLS or clients is None or not clients.clients
-        done = idle and not (turn_due or node.pending or node.shards.can_hand_over)
+        is_needed = self._serves_peers() or node.shards.can_hand_over
+        done = idle and not (turn_due or node.pending or is_needed)
         if self.left:
             return done or now_us >= self.end_us
         if done or now_us >= self.leave_us:

@@ -26,6 +26,18 @@ def _is_over(cluster, ending):
     return ending.is_over(cluster.clock.now_us(), turn_due=False)
 
 
+def test_it_stays_while_another_stopping_node_serves_its_clients(cluster):
+    client = Client(cluster, 3 - cluster.leader())
+    ending = _ending(cluster)
+    while cluster.clock.now_us() <= ending.leave_us:
+        assert client.ask("LPOP", "q") == b"$3\r\njob\r\n"
+        assert not _is_over(cluster, ending)
+        cluster.pass_ms(10)
+    while not _is_over(cluster, ending):
+        cluster.pass_ms(10)
+    assert cluster.clock.now_us() < ending.leave_us + 500_000
+
+
 def test_it_ends_at_once_if_nobody_uses_it(cluster):
     ending = _ending(cluster)
     assert [_is_over(cluster, ending) for _ in range(2)] == [False, True]
