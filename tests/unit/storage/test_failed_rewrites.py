@@ -1,0 +1,72 @@
+"""A copy or a digest keeps the old tables on the disk, so a rewrite can run out of room."""
+
+import os
+from contextlib import closing
+
+import pytest
+
+from quoit.storage.engine import RocksEngine
+from quoit.storage.room import Room
+
+FREE = 8_000_000
+KEYS = [b"m%04d" % key for key in range(1_600)]
+
+
+class Machine:
+    """An engine on a tight disk, with deletions that wait for a rewrite. It stands in for RocksDB's handle,
+    because only root could mount a disk that is really full. RocksDB counts a failed compaction, and
+    rocksdict does not raise."""
+
+    def __init__(self, path):
+        self.free, self.now_s = 5 * FREE, 0.0
+        self.is_failing = False
+        self.errors = 0
+        self.engine = engine = RocksEngine(str(path), lambda: self.free, lambda: self.now_s)
+        self.db, engine._rocks.db = engine._rocks.db, self
+        engine.write([([], {key: os.urandom(10_000) for key in KEYS})])
+        engine.erase()
+        engine.write([([], dict.fromkeys(KEYS[::4]))])
+        engine.flush()
+        self.free = FREE
+
+    def __getattr__(self, name):
+        return getattr(self.db, name)
+
+    def compact_range(self, *args):
+        if self.is_failing:
+            self.errors += 1
+            self.now_s += 1
+        else:
+            self.db.compact_range(*args)
+
+    def property_int_value(self, name):
+        if name == "rocksdb.background-errors":
+            return self.errors
+        return self.db.property_int_value(name)
+
+    def idle(self):
+        """Compact whenever the engine wants it, as a node without writes does."""
+        for _ in range(10):
+            self.now_s += 60
+            if self.engine.wants_compaction:
+                self.engine.compact()
+
+
+@pytest.fixture
+def machine(tmp_path, monkeypatch):
+    # RocksDB's own compactions stay off, so the tables do not depend on timing.
+    monkeypatch.setattr(Room, "hold_back", lambda room, size: None)
+    machine = Machine(tmp_path)
+    with closing(machine.engine):
+        yield machine
+
+
+def test_a_rewrite_beside_a_scan_takes_more_room_than_is_free(machine):
+    """A documented limit."""
+    engine = machine.engine
+    before = engine.bytes_used()
+    scan = engine.scan(KEYS[1], KEYS[2])
+    engine.compact()
+    grown = engine.bytes_used() - before
+    assert len(list(scan)) == 1
+    assert grown > FREE
