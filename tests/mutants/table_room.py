@@ -1,4 +1,4 @@
-"""The mutants of splits and merges on full disks. `Mutant` in patch.py explains the fields."""
+"""The mutants of splits, merges and rewrites on full disks. `Mutant` in patch.py explains the fields."""
 
 from tests.mutants.patch import Mutant
 
@@ -7,6 +7,7 @@ __all__ = ["ROOM_MUTANTS"]
 _SPACE = "quoit.node.space"
 _SPLITTING = "quoit.node.services.splitting"
 _TEST_MERGES = "tests/unit/node/test_room_for_merges.py::"
+_TEST_REWRITES = "tests/unit/storage/test_failed_rewrites.py::"
 _TEST_SPLITS = "tests/unit/node/test_room_for_splits.py::"
 
 ROOM_MUTANTS = [
@@ -259,5 +260,26 @@ ROOM_MUTANTS = [
         new="True",
         checks="test",
         test=_TEST_MERGES + "test_an_offer_that_does_not_fit_does_not_pause_the_taker",
+    ),
+    Mutant(
+        id="xGrw1",
+        what="a failed rewrite is forgotten",
+        module="quoit.storage.compactor",
+        function="Compactor._compact",
+        old="0 < self._failed <= _RETRIES",
+        new="False",
+        checks="test",
+        test=_TEST_REWRITES
+        + "test_a_rewrite_that_has_found_the_disk_full_goes_on_when_there_is_room",
+    ),
+    Mutant(
+        id="xGrw2",
+        what="a failed rewrite is repeated for ever",
+        module="quoit.storage.compactor",
+        function="Compactor._compact",
+        old="0 < self._failed <= _RETRIES",
+        new="0 < self._failed",
+        checks="test",
+        test=_TEST_REWRITES + "test_a_rewrite_that_never_fits_does_not_fill_the_disk_for_ever",
     ),
 ]

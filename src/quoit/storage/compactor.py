@@ -24,6 +24,8 @@ each step then merges one table into the next level. A second one could be far a
 include all tables of the next level between the two. Such steps leave more small tables and messages."""
 _PAUSES = 9
 """After a compaction on a full disk, the next one waits for so many times as long as it took."""
+_RETRIES = 3
+"""How often a failed compaction is repeated without a new reason. Each attempt may fill the disk."""
 
 
 class Compactor:
@@ -35,6 +37,7 @@ class Compactor:
     _pause_s  when the next compaction may begin on a full disk
     _postponed  whether one waits for that
     _lacked   how much space the disk had when the last compaction had too little, or 0
+    _failed   how many compactions in a row have failed
     """
 
     def __init__(self, rocks: Rocks, room: Room, now_s: Callable[[], float]) -> None:
@@ -46,7 +49,7 @@ class Compactor:
         self._step_limit = rocks.step_tables
         self._pause_s = 0.0
         self._postponed = False
-        self._lacked = 0
+        self._lacked = self._failed = 0
 
     def note_dropped(self, low: bytes, high: bytes) -> None:
         """Note that a range is being deleted."""
@@ -112,7 +115,7 @@ class Compactor:
             elif not self._room.has_room_for_all(free - free // 8):
                 self._lacked = max(free, 1)
                 return
-        start_s = self._now_s()
+        start_s, failures = self._now_s(), self._rocks.failures()
         options: Any = CompactOptions()
         options.set_exclusive_manual_compaction(False)  # Or writes might have to wait.
         if merges_all:
@@ -137,6 +140,10 @@ class Compactor:
             self._merge(low, high, options)
         end_s = self._now_s()
         self._pause_s = end_s + _PAUSES * (end_s - start_s)
+        # A scan keeps the old tables, so the disk may have filled up. A full node takes no writes that would
+        # lead to another compaction when the scan has ended.
+        self._failed = self._failed + 1 if self._rocks.failures() > failures else 0
+        self._postponed = 0 < self._failed <= _RETRIES
 
     def _end_compaction(self) -> None:
         self._limit_steps(self._rocks.step_tables)

@@ -123,6 +123,10 @@ class Rocks:
         """The size of all tables that are in use."""
         return self.number("rocksdb.live-sst-files-size")
 
+    def failures(self) -> int:
+        """How many flushes and compactions have failed since the start. `compact_range` reports no error."""
+        return self.number("rocksdb.background-errors")
+
     def interrupt(self) -> None:
         """See Engine."""
         self.interrupted = True

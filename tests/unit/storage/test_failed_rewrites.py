@@ -70,3 +70,24 @@ def test_a_rewrite_beside_a_scan_takes_more_room_than_is_free(machine):
     grown = engine.bytes_used() - before
     assert len(list(scan)) == 1
     assert grown > FREE
+
+
+def test_a_rewrite_that_has_found_the_disk_full_goes_on_when_there_is_room(machine):
+    before = machine.engine.bytes_used()
+    machine.is_failing = True
+    machine.engine.compact()
+    machine.free = 0
+    machine.idle()
+    machine.is_failing, machine.free = False, FREE
+    machine.idle()
+    assert machine.engine.bytes_used() < before * 0.8
+    assert not machine.engine.wants_compaction
+
+
+def test_a_rewrite_that_never_fits_does_not_fill_the_disk_for_ever(machine):
+    machine.is_failing = True
+    machine.engine.compact()
+    machine.idle()
+    errors = machine.errors
+    machine.idle()
+    assert machine.errors == errors
