@@ -282,4 +282,15 @@ ROOM_MUTANTS = [
         checks="test",
         test=_TEST_REWRITES + "test_a_rewrite_that_never_fits_does_not_fill_the_disk_for_ever",
     ),
+    Mutant(
+        id="xGrw3",
+        what="after a failed rewrite, snapshots never wait for the disk again",
+        module="quoit.storage.engine",
+        function="RocksEngine.flush",
+        old="self._survived = failures",
+        new="pass",
+        checks="test",
+        test="tests/unit/runtime/test_slow_tables.py"
+        "::test_snapshots_wait_for_an_engine_that_has_recovered",
+    ),
 ]

@@ -62,6 +62,7 @@ class RocksEngine:
     _ranges    range -> how often it was deleted since `_limit_nesting` last began a memtable
     _repeats   the greatest of these numbers, minus one
     _drops     how many collections were deleted in that time
+    _survived  how many of RocksDB's failures were followed by a flush that succeeded
     """
 
     def __init__(
@@ -84,7 +85,7 @@ class RocksEngine:
         self._closed = False
         self._greatest = max(self._new_starts(), default=b"!")
         self._ranges: Counter[tuple[bytes, bytes]] = Counter()
-        self._repeats = self._drops = 0
+        self._repeats = self._drops = self._survived = 0
         if not read_only:
             self._room.look_ahead()
             # Otherwise the blocks of tables that compaction has replaced stay in the cache, and even a small
@@ -190,10 +191,9 @@ class RocksEngine:
 
     @property
     def is_behind(self) -> bool:
-        """See Engine. Never after RocksDB has failed, because only a write would report that."""
-        count = self._rocks.number
-        is_many = count("rocksdb.num-immutable-mem-table") >= _MEMTABLES_BEHIND
-        return is_many and not count("rocksdb.background-errors")
+        """See Engine. Never just after RocksDB has failed, because only a write would report that."""
+        is_many = self._rocks.number("rocksdb.num-immutable-mem-table") >= _MEMTABLES_BEHIND
+        return is_many and self._rocks.failures() == self._survived
 
     def settle(self, records: int) -> bool:
         """Nothing is buffered."""
@@ -201,7 +201,9 @@ class RocksEngine:
 
     def flush(self) -> None:
         """See Engine."""
+        failures = self._rocks.failures()
         self._room.flush()
+        self._survived = failures
 
     @property
     def reserve_bytes(self) -> int:

@@ -3,9 +3,12 @@
 import contextlib
 import os
 
+import pytest
+
 from quoit.base.errors import DiskFault
 from quoit.runtime.lost import open_engine
 from quoit.storage import room
+from quoit.storage.rocks import Rocks
 from tests.unit.storage.test_engine import until
 
 
@@ -35,3 +38,18 @@ def test_no_write_waits_for_tables_that_the_disk_does_not_take(tmp_path, monkeyp
                 later.callback(os.close, os.open(pipe, os.O_RDONLY | os.O_NONBLOCK))
                 pipe.unlink()
         until(lambda: not engine.is_behind)
+
+
+@pytest.mark.parametrize("has_recovered", [False, True])
+def test_snapshots_wait_for_an_engine_that_has_recovered(tmp_path, monkeypatch, has_recovered):
+    """RocksDB goes on after a compaction has found the disk full, but keeps counting that error."""
+    figures = {"rocksdb.background-errors": 1, "rocksdb.num-immutable-mem-table": 20}
+    number = Rocks.number
+    engine, _, _ = open_engine(str(tmp_path / "data"), 1 << 20, 1 << 20)
+    with contextlib.closing(engine):
+        monkeypatch.setattr(Rocks, "number", lambda one, name: figures.get(name, number(one, name)))
+        if has_recovered:
+            engine.flush()
+        assert engine.is_behind == has_recovered
+        figures["rocksdb.background-errors"] += 1
+        assert not engine.is_behind
