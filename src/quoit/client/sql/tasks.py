@@ -6,8 +6,11 @@ from typing import Any
 
 from redis.commands.core import DataAccessCommands, PubSubCommands
 
+# The command table has about ninety modules, which must not load in the middle of a transaction.
+import quoit.data  # noqa: F401
 from quoit.base.slots import hash_tag
 from quoit.client.sql.remote import Remote, Task
+from quoit.data.table import COMMANDS, keys_of
 
 __all__ = ["Queued", "Tasks"]
 
@@ -80,10 +83,6 @@ class Queued(DataAccessCommands, PubSubCommands):
 
 
 def _keys(words: list[bytes]) -> list[bytes]:
-    # Programs that never use this need not load the command table.
-    import quoit.data.commands  # noqa: F401
-    from quoit.data.table import COMMANDS, keys_of
-
     name = _shown(words[0])
     if name in ("PUBLISH", "SPUBLISH"):
         return []

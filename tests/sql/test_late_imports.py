@@ -1,0 +1,23 @@
+"""A time limit that interrupts an import can leave Python's import lock held, which blocks other threads for
+ever. An import inside a transaction also makes all other writers wait."""
+
+import subprocess
+import sys
+from pathlib import Path
+
+_PROGRAM = """
+import sys, quoit.sql
+con = quoit.sql.connect(sys.argv[1], "shop")
+before = set(sys.modules)
+con.execute("create table t(x)")
+with con:
+    con.execute("insert into t values (?)", (1,))
+    con.redis.rpush("{shop}mails", 1)
+    con.execute("select * from t").fetchall()
+print(*sorted(set(sys.modules) - before))
+"""
+
+
+def test_the_first_transaction_with_a_task_imports_nothing(tmp_path: Path) -> None:
+    command = [sys.executable, "-c", _PROGRAM, f"file:{tmp_path}?idle_s=1&wait=120"]
+    assert subprocess.check_output(command, text=True).split() == []
