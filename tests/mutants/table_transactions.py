@@ -624,4 +624,15 @@ TRANSACTION_MUTANTS = [
         test="tests/unit/node/test_scripts_in_pipelines.py"
         "::test_a_script_does_not_overtake_a_command_that_another_shard_has_sent_back",
     ),
+    Mutant(
+        id="xRERUN1",
+        what="a script that was stopped runs again for an expired key",
+        module="quoit.shard.batch",
+        function="Runner.read",
+        old="is_time_out(reply, scripts)",
+        new="False",
+        checks="test",
+        test="tests/unit/node/test_long_reads_in_one_turn.py"
+        "::test_a_script_that_was_stopped_does_not_run_again_for_an_expired_key",
+    ),
 ]

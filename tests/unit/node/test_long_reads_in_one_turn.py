@@ -1,0 +1,50 @@
+"""A node sends no heartbeats during a turn, so its long commands must not add up there."""
+
+import pytest
+
+from tests.unit.node.harness import Client, Cluster
+from tests.unit.node.test_long_commands import slow
+
+READ = "redis.log(redis.LOG_NOTICE, 'run') redis.call('GET', 'expired') "
+ENDLESS = READ + "while true do end"
+
+
+@pytest.fixture
+def cluster():
+    """Its key `expired` is not deleted yet, and each script uses up the time of a turn."""
+    cluster = Cluster()
+    client = Client(cluster, cluster.leader())
+    library = (
+        "#!lua name=library\nredis.register_function"
+        f"{{function_name='endless', flags={{'no-writes'}}, callback=function() {ENDLESS} end}}"
+    )
+    assert client.ask("FUNCTION", "LOAD", library) == b"$7\r\nlibrary\r\n"
+    client.ask("SET", "expired", "value", "PX", "1")
+    cluster.clock.us += 2_000
+    slow(cluster, 100_000)
+    return cluster
+
+
+@pytest.fixture
+def runs(cluster):
+    """A list that gets an element whenever the leader runs a script."""
+    found = []
+    context = cluster.nodes[cluster.leader()].replicas[0].runner.context
+    context.trace = lambda event, **_: found.append(event)
+    return found
+
+
+@pytest.mark.parametrize("place", ["leader", "follower"])
+@pytest.mark.parametrize("words", [("EVAL_RO", ENDLESS), ("FCALL_RO", "endless")])
+def test_a_script_that_was_stopped_does_not_run_again_for_an_expired_key(
+    cluster, runs, place, words
+):
+    client = Client(cluster, getattr(cluster, place)())
+    assert client.ask(*words, "0").startswith(b"-ERR the script ran for too long")
+    assert len(runs) == 1
+
+
+def test_any_other_error_of_a_long_script_waits_for_the_deletion_of_its_expired_key(cluster):
+    client = Client(cluster, cluster.leader())
+    assert client.ask("EVAL_RO", READ + "return {err = 'GONE'}", "0") == b"-GONE\r\n"
+    assert not client.node.replicas[0].state.counts.get(0)
