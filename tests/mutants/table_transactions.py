@@ -635,4 +635,15 @@ TRANSACTION_MUTANTS = [
         test="tests/unit/node/test_long_reads_in_one_turn.py"
         "::test_a_script_that_was_stopped_does_not_run_again_for_an_expired_key",
     ),
+    Mutant(
+        id="xRERUN2",
+        what="long reads of an expired key all run in one turn",
+        module="quoit.shard.replica",
+        function="Replica._run_reads",
+        old="(items or joining)",
+        new="items",
+        checks="test",
+        test="tests/unit/node/test_long_reads_in_one_turn.py"
+        "::test_long_reads_of_an_expired_key_take_turns_and_keep_their_order",
+    ),
 ]

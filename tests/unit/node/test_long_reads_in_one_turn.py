@@ -48,3 +48,39 @@ def test_any_other_error_of_a_long_script_waits_for_the_deletion_of_its_expired_
     client = Client(cluster, cluster.leader())
     assert client.ask("EVAL_RO", READ + "return {err = 'GONE'}", "0") == b"-GONE\r\n"
     assert not client.node.replicas[0].state.counts.get(0)
+
+
+def most_in_one_turn(cluster, send):
+    """Call `send`, and return the most long commands that the leader then runs between two heartbeats."""
+    leader = cluster.leader()
+    log = cluster.nodes[leader].commands.slow_log
+    log.kept.clear()
+    counts = []
+    turn = cluster.turn
+
+    def counting_turn(number):
+        turn(number)
+        if number == leader:
+            counts.append(len(log.kept))
+            log.kept.clear()
+
+    cluster.turn = counting_turn
+    send()
+    cluster.run()
+    cluster.pass_ms(200)
+    assert cluster.idle()
+    return max(counts)
+
+
+@pytest.mark.parametrize("place", ["leader", "follower"])
+def test_long_reads_of_an_expired_key_take_turns_and_keep_their_order(cluster, place):
+    clients = [Client(cluster, getattr(cluster, place)()) for _ in range(10)]
+
+    def send():
+        for number, client in enumerate(clients):
+            client.send("SUNION", "expired", f"own{number}")
+            if number % 2:
+                client.send("SET", f"own{number}", "later")
+
+    assert most_in_one_turn(cluster, send) <= 3
+    assert [client.replies[1] for client in clients] == [b"*0\r\n"] * 10
