@@ -646,4 +646,15 @@ TRANSACTION_MUTANTS = [
         test="tests/unit/node/test_long_reads_in_one_turn.py"
         "::test_long_reads_of_an_expired_key_take_turns_and_keep_their_order",
     ),
+    Mutant(
+        id="xRERUN3",
+        what="a long forwarded read of an expired key runs three times",
+        module="quoit.node.dispatcher",
+        function="Dispatcher.receive",
+        old="after_write = scripts.must_pause()",
+        new="pass",
+        checks="test",
+        test="tests/unit/node/test_long_reads_in_one_turn.py"
+        "::test_a_long_read_of_an_expired_key_runs_only_twice",
+    ),
 ]

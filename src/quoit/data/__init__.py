@@ -97,7 +97,7 @@ Where it deviates from Redis 7.2, on purpose:
     variables are also set anew when they need [too much memory](limits.md#scripts-and-transactions).
   - FCALL_RO reads committed keys, but its variables already have the changes of calls that are not committed
     yet. So call a function with FCALL if its library keeps the values of keys in variables. If FCALL_RO
-    meets an expired key, the function runs again, and so changes its variables twice.
+    meets an expired key, the function runs again, and so changes its variables at least twice.
   - CLIENT ONCE exists only here. With it, a client names its connection and numbers its commands, so that
     nodes recognize the writes that it sends again.
   - MONITOR and CLIENT PAUSE concern the node to which the client is connected. A pause lasts up to 24 hours.

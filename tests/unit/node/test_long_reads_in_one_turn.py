@@ -84,3 +84,13 @@ def test_long_reads_of_an_expired_key_take_turns_and_keep_their_order(cluster, p
 
     assert most_in_one_turn(cluster, send) <= 3
     assert [client.replies[1] for client in clients] == [b"*0\r\n"] * 10
+
+
+@pytest.mark.parametrize("place", ["leader", "follower"])
+def test_a_long_read_of_an_expired_key_runs_only_twice(cluster, runs, place):
+    client = Client(cluster, getattr(cluster, place)())
+    client.send("EVAL_RO", READ + "return redis.call('EXISTS', 'expired')", "0")
+    client.ask("SET", "expired", "later")
+    cluster.pass_ms(50)
+    assert client.replies == {1: b":0\r\n", 2: b"+OK\r\n"}
+    assert len(runs) == 2
