@@ -94,3 +94,14 @@ def test_a_long_read_of_an_expired_key_runs_only_twice(cluster, runs, place):
     cluster.pass_ms(50)
     assert client.replies == {1: b":0\r\n", 2: b"+OK\r\n"}
     assert len(runs) == 2
+
+
+def test_two_long_reads_and_a_write_can_share_a_turn(cluster):
+    """The manual states this limit. Each kind of work has time of its own, so that none starves."""
+    Client(cluster, cluster.leader()).ask("DEL", "expired")
+
+    def send():
+        for command in ["EVAL_RO", "EVAL"] * 5:
+            Client(cluster, cluster.leader()).send(command, READ, "0")
+
+    assert most_in_one_turn(cluster, send) == 3
