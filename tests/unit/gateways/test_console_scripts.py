@@ -1057,3 +1057,23 @@ def test_the_dash_of_a_lost_queue_is_not_blamed_on_the_users_rights(tab):
     await draw((await import('./data.js')).QueuesView);
     """)
     assert "or that cannot be read" in text and "you may not" not in text
+
+
+def test_an_event_that_comes_while_the_list_is_on_its_way_is_fetched_too(tab):
+    script = """
+    const listeners = {};
+    EventSource.prototype.addEventListener = (name, listener) => { listeners[name] = listener; };
+    performance.now = () => 0;
+    await connect();
+    recent();
+    given.events.push(given.late);
+    listeners.event();
+    await answered();
+    recent();
+    await answered();
+    const before = asked.length;
+    say(recent().told.map((e) => e.seen));
+    say(asked.length - before);
+    """
+    given = {"frame": frame_at(100), "events": [seen(98, "unreachable")], "late": seen(99, "live")}
+    assert tab(CHRONICLE + script, given) == [["unreachable", "live"], 0]

@@ -54,10 +54,12 @@ export function ask(name, path, seconds, subject) {
   known.wanted = subject;
   if (!known.busy && (!ui.silent || name === 'demo') && (known.path !== path || known.subject !== subject || age >= (known.error ? 2 : seconds))) {
     known.busy = true;
+    // If `expire` lowers this meanwhile, the answer may be too old, and is fetched again.
+    known.when = Infinity;
     const t = ui.live?.t;
     const failed = ({ message }) => ({ error: message, data: ui.silent && known.subject === subject ? known.data : null });
     call(path).then((data) => ({ data, t, error: '' }), failed).then((result) => {
-      Object.assign(known, result, { path, subject, busy: false, when: performance.now() });
+      Object.assign(known, result, { path, subject, busy: false, when: Math.min(known.when, performance.now()) });
       change();
     });
   }
