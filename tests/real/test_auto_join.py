@@ -118,6 +118,17 @@ def test_a_machine_returns_although_no_founder_is_left(machines: Machines) -> No
     assert sure(lambda: machines.client(2).get("key")) == b"value"
 
 
+def test_a_machine_returns_although_the_election_time_out_was_raised(
+    machines: Machines, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("QUOIT_ELECTION_TIMEOUT_MS", "1000")
+    machines.lose(2)
+    machines.start(2)
+    machines.wait_whole(1, 4, 3)
+    assert "joins again by itself" in (machines.place / "m2.log").read_text()
+    assert sure(lambda: machines.client(2).get("key")) == b"value"
+
+
 def test_a_late_copy_of_a_request_does_not_remove_the_node_that_has_joined_with_it(
     machines: Machines, monkeypatch: pytest.MonkeyPatch
 ) -> None:

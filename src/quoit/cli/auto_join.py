@@ -12,8 +12,9 @@ joins. It does so only if the directory has never been a part of the cluster: wi
 must decide which data are the right ones. The node that answers removes the old number
 (gateways/admin/predecessor.py).
 
-If the other founders have been replaced as well, nobody refuses it, because nodes connect by number. So a
-founder without a record also asks the other hosts whether its number was removed.
+If the other founders have been replaced as well, nobody refuses it, because nodes connect by number. Nor does
+anybody if its settings would create another kind of cluster by now, as with a longer election time-out. So a
+founder without a record also asks the other hosts whether its number was removed, or had another directory.
 """
 
 import asyncio
@@ -33,6 +34,7 @@ from quoit.cli.credentials import known
 from quoit.cli.join import check_new
 from quoit.cli.listening import PORTS, Unusable, known_cluster
 from quoit.cli.password import without_password
+from quoit.cluster.record import WAS_REMOVED
 from quoit.cluster.state import REMOVED
 from quoit.node.config import PeerAddress
 from quoit.runtime.directory import DirectoryLock
@@ -42,13 +44,13 @@ from quoit.runtime.paths import matching
 from quoit.storage.peer_marks import read_peer_marks
 from quoit.wire.handshake import STRONG_SECRET_BYTES, secrets_in
 
-__all__ = ["placed", "removed_by", "replaces_lost_disk"]
+__all__ = ["EMPTIED", "find_refusal", "placed", "replaces_lost_disk"]
 
 _ASIDE = "refused-"
 _IDENTITY = "node.json*"
 _MARKS = "peers.json"
 _RECORD = "record.json*"
-_EMPTIED = "was emptied or replaced"
+EMPTIED = "was emptied or replaced"
 """Part of the refusal of a peer that knows another directory with this node's number."""
 _OF_A_NODE = (
     "log",
@@ -120,7 +122,7 @@ def replaces_lost_disk(config: ServeConfig) -> bool:
     # A node that has never met the lost disk may have sent entries, or the record, before the refusal came.
     if not matching(directory, _RECORD):
         return True
-    return _EMPTIED in marks.refused and not has_served(directory)
+    return EMPTIED in marks.refused and not has_served(directory)
 
 
 def _check_identity(directory: Path) -> None:
@@ -134,22 +136,35 @@ def _check_identity(directory: Path) -> None:
         )
 
 
-async def removed_by(config: ServeConfig, has_record: Callable[[], bool]) -> int:
-    """The founder at whose host somebody says that the cluster has removed this node's number. 0 as soon as
-    this node has the cluster's record, and so hears of that by itself."""
+async def find_refusal(
+    config: ServeConfig, directory: int, has_record: Callable[[], bool]
+) -> tuple[int, str] | None:
+    """The founder at whose host somebody would refuse this node, and why. `directory` is the random number of
+    this node's directory. None once this node has the cluster's record, and so hears of that by itself."""
     others = [one for one in map(parse_peer, config.peers) if one.id != config.node_id]
-    while True:
+    while others:
         await asyncio.sleep(_WATCH_S)
         for other in others:
             if has_record():
-                return 0
+                return None
             with suppress(AdminError, OSError, ValueError):
-                path = f"/v1/nodes/{config.node_id}?number"
-                found = await asyncio.to_thread(ask, _admin_of(other), path)
-                if found["record"]["state"] == REMOVED and not has_record():
-                    return other.id
-        if not others:
-            return 0
+                reason = await asyncio.to_thread(_refusal_at, _admin_of(other), config, directory)
+                if reason and not has_record():
+                    return other.id, reason
+    return None
+
+
+def _refusal_at(admin: str, config: ServeConfig, directory: int) -> str:
+    """Why the node at `admin` would refuse this one, or "". Raises AdminError if it has no record."""
+    own = config.node_id
+    if ask(admin, f"/v1/nodes/{own}?number")["record"]["state"] == REMOVED:
+        return f"node {own} {WAS_REMOVED}"
+    status = ask(admin, "/v1/status")
+    # Older releases report no directories.
+    met = next((peer.get("directory") for peer in status["peers"] if peer["id"] == own), "")
+    if status["cluster_id"] == config.cluster_id and met and met != str(directory):
+        return f"node {own}'s data directory {EMPTIED}"
+    return ""
 
 
 def _admin_of(node: PeerAddress) -> str:

@@ -17,7 +17,7 @@ from typing import Any, NoReturn
 import structlog
 
 from quoit.base.errors import DiskFault, QuoitError
-from quoit.cli.auto_join import removed_by, replaces_lost_disk
+from quoit.cli.auto_join import EMPTIED, find_refusal, replaces_lost_disk
 from quoit.cli.banner import banner
 from quoit.cli.config import WORKER, ServeConfig
 from quoit.cli.join import find_others, say_if_spare, warn_of_one_copy
@@ -150,7 +150,7 @@ class _Process:
             remove_ready_file(self.settings.ready_file)
             reason = self.driver.failed.result()
             if self.settings.auto_join and (
-                "quoit serve --join" in reason or WAS_REMOVED in reason
+                "quoit serve --join" in reason or EMPTIED in reason or WAS_REMOVED in reason
             ):
                 reason += ". But if its directory was empty, this node now joins again by itself (auto_join)"
             self._end(
@@ -257,12 +257,15 @@ class _Process:
                 await say_if_spare(self.driver)
 
     async def _fail_if_replaced(self) -> None:
-        """Stop a founder with an empty directory if its number was removed. Its next start joins."""
+        """Stop a founder with an empty directory if its number has had another one. Its next start joins."""
         member = self.driver.member
         if self.settings.auto_join and member.config.node_id in member.config.founders:
-            if peer := await removed_by(self.settings, lambda: bool(member.cluster.state.nodes)):
-                reason = f"node {member.config.node_id} {WAS_REMOVED}"
-                self.driver.connections.peer_refuses(peer, reason)
+            directory = member.directories()[member.config.node_id]
+            refusal = await find_refusal(
+                self.settings, directory, lambda: bool(member.cluster.state.nodes)
+            )
+            if refusal is not None:
+                self.driver.connections.peer_refuses(*refusal)
 
     async def _announce(self) -> None:
         """Wait until the node can serve clients, and announce it. Log which nodes a new cluster waits for."""

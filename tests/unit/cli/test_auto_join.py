@@ -310,7 +310,7 @@ def test_an_empty_listed_machine_asks_only_listed_ones_whether_it_was_removed(
     monkeypatch.setattr(auto_join, "ask", ask)
     monkeypatch.setattr(auto_join, "_WATCH_S", 0)
     config = config_at(tmp_path, "b.test", join="e.test:7400")
-    assert not asyncio.run(auto_join.removed_by(config, lambda: len(asked) == 4))
+    assert not asyncio.run(auto_join.find_refusal(config, 7, lambda: len(asked) == 4))
     assert asked == ["a.test:7400", "c.test:7400"] * 2
 
 

@@ -37,4 +37,29 @@ def test_a_removal_is_credited_to_the_entry_in_peers_whichever_node_answers_ther
     monkeypatch.setattr(auto_join, "ask", lambda admin, path: {"record": {"state": "removed"}})
     monkeypatch.setattr(auto_join, "_WATCH_S", 0)
     config = ServeConfig(node_id=2, peers=[f"{one}=m{one}:7401/7379/7400" for one in (1, 2, 3)])
-    assert asyncio.run(auto_join.removed_by(config, lambda: False)) == 1
+    assert asyncio.run(auto_join.find_refusal(config, 7, lambda: False))[0] == 1
+
+
+@pytest.mark.parametrize(
+    ("cluster_id", "known", "refusal"),
+    [
+        ("local", {"directory": "8"}, (1, "node 2's data directory was emptied or replaced")),
+        ("local", {"directory": "7"}, None),
+        ("local", {"directory": ""}, None),
+        ("local", {}, None),
+        ("other", {"directory": "8"}, None),
+    ],
+)
+def test_a_founder_gives_up_only_if_its_cluster_knows_another_directory(
+    cluster_id, known, refusal, monkeypatch
+):
+    peers = [{"id": 1, "directory": "1"}, {"id": 2, **known}]
+    answers = {
+        "/v1/nodes/2?number": {"record": {"state": "live"}},
+        "/v1/status": {"cluster_id": cluster_id, "peers": peers},
+    }
+    monkeypatch.setattr(auto_join, "ask", lambda admin, path: answers[path])
+    monkeypatch.setattr(auto_join, "_WATCH_S", 0)
+    config = ServeConfig(node_id=2, peers=[f"{one}=m{one}:7401/7379/7400" for one in (1, 2, 3)])
+    has_record = iter([False, False, True])
+    assert asyncio.run(auto_join.find_refusal(config, 7, lambda: next(has_record))) == refusal
