@@ -357,4 +357,26 @@ MEMBER_MUTANTS = [
         test="tests/unit/runtime/test_parting.py"
         "::test_a_node_that_is_removed_again_gets_the_full_time_to_finish",
     ),
+    Mutant(
+        id="xHELD1",
+        what="the level rises between the removal of its holder and the request of the successor",
+        module="quoit.cluster.levels",
+        function="Levels._members",
+        old="node.id in self.away_us",
+        new="False",
+        checks="test",
+        test="tests/unit/cluster/test_levels.py"
+        "::test_a_machine_holds_the_level_while_it_replaces_its_lost_disk",
+    ),
+    Mutant(
+        id="xHELD2",
+        what="the level rises while the successor of its holder starts",
+        module="quoit.cluster.levels",
+        function="Levels._members",
+        old="(node.host, node.peer_port) in vacated",
+        new="False",
+        checks="test",
+        test="tests/unit/cluster/test_levels.py"
+        "::test_a_machine_holds_the_level_while_it_replaces_its_lost_disk",
+    ),
 ]

@@ -3,6 +3,8 @@
 import pytest
 
 from quoit.base.slots import META_SHARD
+from quoit.cluster.changes import Join, SetState
+from quoit.cluster.state import DEAD, REMOVED, NodeRecord
 from quoit.wire.handshake import PROTOCOL
 from tests.unit.node.harness import Cluster
 
@@ -29,3 +31,44 @@ def test_no_disk_is_blamed_if_the_leader_cannot_reach_a_node():
     cluster.connect(1, 3)
     cluster.pass_s(3)
     assert second.levels.wanted == PROTOCOL
+
+
+def change(cluster, what):
+    outcomes = []
+    cluster.members[1].cluster.propose(what, outcomes.append)
+    cluster.pass_s(1)
+    assert outcomes == [""]
+
+
+@pytest.fixture
+def without_holder():
+    """The day is over. Node 3 has held the level, has lost its disk, and is removed as by `auto_join`."""
+    cluster = Cluster(
+        4, absent=(3, 4), founders=(1, 2, 3), meta_shard=True, sealed=PROTOCOL - 1, way_back_us=0
+    )
+    cluster.settings["hold_level"] = True
+    cluster.start(3)
+    cluster.pass_s(2)
+    cluster.stop(3)
+    change(cluster, SetState(3, DEAD))
+    change(cluster, SetState(3, REMOVED))
+    return cluster
+
+
+@pytest.mark.slow
+def test_a_machine_holds_the_level_while_it_replaces_its_lost_disk(without_holder):
+    cluster, first = without_holder, without_holder.members[1]
+    old = first.cluster.state.node(3)
+    change(cluster, Join(NodeRecord(id=4, name="n4", host=old.host, peer_port=old.peer_port)))
+    cluster.pass_s(32)
+    cluster.start(4)
+    cluster.pass_s(2)
+    assert first.levels.wanted == PROTOCOL - 1
+    assert first.status().upgrade.held_by == {"n4": "holds the level (hold_level)"}
+
+
+@pytest.mark.slow
+def test_the_level_rises_if_a_removed_node_has_no_successor(without_holder):
+    change(without_holder, Join(NodeRecord(id=4, name="n4", peer_port=4)))
+    without_holder.pass_s(32)
+    assert without_holder.members[1].levels.wanted == PROTOCOL
