@@ -80,6 +80,13 @@ def test_a_key_expires_when_a_clock_may_have_reached_its_deadline() -> None:
     assert "got b'$1" in judge(alive + gone + alive[1:], error_ms=2000).problem
 
 
+def test_clock_faults_that_add_up_widen_the_tolerance() -> None:
+    left = b":%d\r\n" % (864_000 - 7 * 3600)
+    story: Story = [("SET k v EX 864000", b"+OK\r\n"), ("TTL k", left)]
+    assert judge(story, error_ms=HOUR_MS).problem
+    assert not judge(story, error_ms=3 * HOUR_MS).problem
+
+
 def test_the_checker_gives_up_after_many_unknown_outcomes() -> None:
     verdict = judge([("GET n", b"$-1\r\n"), *[("INCR n", UNKNOWN)] * 3, ("GET n", b"$1\r\n9\r\n")])
     assert verdict.gave_up

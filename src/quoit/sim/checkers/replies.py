@@ -56,7 +56,9 @@ _STATES_MAX = 12
 _WAITING_MAX = 2
 """After more writes with an unknown outcome it gives up, too. Their orders would be too many."""
 _TOLERANCE_MS = 3 * 3_600_000
-"""Replies about the time that is left may differ by this much, because clocks jump by an hour."""
+"""Replies about the time that is left may differ by this much, because clocks jump by an hour. If several
+jumps add up to more, the tolerance is the greatest difference between clocks plus `_RUN_MS`."""
+_RUN_MS = 600_000
 _TIMES = (
     b"TTL", b"PTTL", b"EXPIRETIME", b"PEXPIRETIME", b"HTTL", b"HPTTL", b"HEXPIRETIME", b"HPEXPIRETIME",
 )  # fmt: skip
@@ -150,7 +152,7 @@ def check_replies(series: Series, least_ms: int, most_ms: int) -> Verdict:
                     outcomes = _outcomes(one, request, series, max(one.now_ms, low), deadlines)
                     for now_ms, effects, reply in outcomes:
                         wanted[reply] = None
-                        if _is_alike(request, reply, are_wrong):
+                        if _is_alike(request, reply, most_ms - least_ms):
                             found.append((one, effects, now_ms))
                     if len(found) > before:
                         break
@@ -275,9 +277,10 @@ def _with_time(words: list[bytes]) -> list[bytes]:
     return [b"EXPIREAT", words[1], b"%d" % (START_MS // 1000 + int(words[2])), *words[3:]]
 
 
-def _is_alike(request: Request, wanted: bytes, are_wrong: bool) -> bool:
+def _is_alike(request: Request, wanted: bytes, spread_ms: int) -> bool:
     """Whether the request's reply is the wanted one, apart from small differences of times and the order of
-    sets. `are_wrong` says whether clocks were wrong."""
+    sets. `spread_ms` is the greatest difference between clocks."""
+    are_wrong, tolerance_ms = spread_ms > SKEW_MS, max(_TOLERANCE_MS, spread_ms + _RUN_MS)
     got = request.reply
     if request.transaction:
         head, _, got = got.partition(b"\r\n")
@@ -291,7 +294,7 @@ def _is_alike(request: Request, wanted: bytes, are_wrong: bool) -> bool:
             return False
         one, at = parse(got, at)
         other, other_at = parse(wanted, other_at)
-        if one == other or (words[0] in _TIMES and _is_near(one, other)):
+        if one == other or (words[0] in _TIMES and _is_near(one, other, tolerance_ms)):
             continue
         members = _set_members(words[0], one)
         if members and members == _set_members(words[0], other):
@@ -299,7 +302,7 @@ def _is_alike(request: Request, wanted: bytes, are_wrong: bool) -> bool:
         if words[0] == _IN_PARTS and isinstance(one, int) and isinstance(other, int):
             if 0 <= one <= other and not request.transaction:
                 continue
-        if not (are_wrong and words[0] == b"DUMP" and _is_retimed(one, other)):
+        if not (are_wrong and words[0] == b"DUMP" and _is_retimed(one, other, tolerance_ms)):
             return False
     return True
 
@@ -317,22 +320,24 @@ def _set_members(name: bytes, reply: object) -> list[bytes]:
         return []
 
 
-def _is_near(one: object, other: object) -> bool:
+def _is_near(one: object, other: object, tolerance_ms: int) -> bool:
     if isinstance(one, list) and isinstance(other, list):
-        return len(one) == len(other) and all(map(_is_near, one, other))
+        return len(one) == len(other) and all(
+            _is_near(*pair, tolerance_ms) for pair in zip(one, other, strict=True)
+        )
     if not isinstance(one, int) or not isinstance(other, int):
         return one == other
-    return one == other or (min(one, other) >= 0 and abs(one - other) <= _TOLERANCE_MS)
+    return one == other or (min(one, other) >= 0 and abs(one - other) <= tolerance_ms)
 
 
-def _is_retimed(one: object, other: object) -> bool:
+def _is_retimed(one: object, other: object, tolerance_ms: int) -> bool:
     """Whether two payloads of DUMP are of one hash, but its fields expire at slightly different times."""
     fields, others = _hash_fields(one), _hash_fields(other)
     if not fields or len(fields) != len(others):
         return False
     return all(
         (name, text, bool(expire_ms)) == (other_name, other_text, bool(other_ms))
-        and _is_near(expire_ms, other_ms)
+        and _is_near(expire_ms, other_ms, tolerance_ms)
         for (name, text, expire_ms), (other_name, other_text, other_ms) in zip(
             fields, others, strict=True
         )
