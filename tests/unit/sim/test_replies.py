@@ -80,9 +80,10 @@ def test_a_key_expires_when_a_clock_may_have_reached_its_deadline() -> None:
     assert "got b'$1" in judge(alive + gone + alive[1:], error_ms=2000).problem
 
 
-def test_clock_faults_that_add_up_widen_the_tolerance() -> None:
-    left = b":%d\r\n" % (864_000 - 7 * 3600)
-    story: Story = [("SET k v EX 864000", b"+OK\r\n"), ("TTL k", left)]
+@pytest.mark.parametrize(("read", "unit_ms"), [("TTL k", 1000), ("PTTL k", 1)])
+def test_clock_faults_that_add_up_widen_the_tolerance(read: str, unit_ms: int) -> None:
+    left = b":%d\r\n" % ((864_000_000 - 7 * HOUR_MS) // unit_ms)
+    story: Story = [("SET k v EX 864000", b"+OK\r\n"), (read, left)]
     assert judge(story, error_ms=HOUR_MS).problem
     assert not judge(story, error_ms=3 * HOUR_MS).problem
 

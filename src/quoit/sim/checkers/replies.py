@@ -59,9 +59,11 @@ _TOLERANCE_MS = 3 * 3_600_000
 """Replies about the time that is left may differ by this much, because clocks jump by an hour. If several
 jumps add up to more, the tolerance is the greatest difference between clocks plus `_RUN_MS`."""
 _RUN_MS = 600_000
-_TIMES = (
-    b"TTL", b"PTTL", b"EXPIRETIME", b"PEXPIRETIME", b"HTTL", b"HPTTL", b"HEXPIRETIME", b"HPEXPIRETIME",
-)  # fmt: skip
+_UNITS_MS = {
+    b"TTL": 1000, b"EXPIRETIME": 1000, b"HTTL": 1000, b"HEXPIRETIME": 1000,
+    b"PTTL": 1, b"PEXPIRETIME": 1, b"HPTTL": 1, b"HPEXPIRETIME": 1,
+}  # fmt: skip
+"""The commands that return times, with their units."""
 _UNORDERED = (b"SMEMBERS", b"SUNION", b"SINTER", b"SDIFF")
 _IN_PARTS = b"ZREMRANGEBYSCORE"
 _SHOWN = 12
@@ -294,7 +296,8 @@ def _is_alike(request: Request, wanted: bytes, spread_ms: int) -> bool:
             return False
         one, at = parse(got, at)
         other, other_at = parse(wanted, other_at)
-        if one == other or (words[0] in _TIMES and _is_near(one, other, tolerance_ms)):
+        unit_ms = _UNITS_MS.get(words[0])
+        if one == other or (unit_ms and _is_near(one, other, tolerance_ms // unit_ms)):
             continue
         members = _set_members(words[0], one)
         if members and members == _set_members(words[0], other):
@@ -320,14 +323,14 @@ def _set_members(name: bytes, reply: object) -> list[bytes]:
         return []
 
 
-def _is_near(one: object, other: object, tolerance_ms: int) -> bool:
+def _is_near(one: object, other: object, tolerance: int) -> bool:
     if isinstance(one, list) and isinstance(other, list):
         return len(one) == len(other) and all(
-            _is_near(*pair, tolerance_ms) for pair in zip(one, other, strict=True)
+            _is_near(*pair, tolerance) for pair in zip(one, other, strict=True)
         )
     if not isinstance(one, int) or not isinstance(other, int):
         return one == other
-    return one == other or (min(one, other) >= 0 and abs(one - other) <= tolerance_ms)
+    return one == other or (min(one, other) >= 0 and abs(one - other) <= tolerance)
 
 
 def _is_retimed(one: object, other: object, tolerance_ms: int) -> bool:
