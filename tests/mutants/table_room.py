@@ -293,4 +293,14 @@ ROOM_MUTANTS = [
         test="tests/unit/runtime/test_slow_tables.py"
         "::test_snapshots_wait_for_an_engine_that_has_recovered",
     ),
+    Mutant(
+        id="xGrw4",
+        what="the pause after a failed rewrite goes on although the disk has room",
+        module="quoit.storage.compactor",
+        function="Compactor.wants_compaction",
+        old="self._is_ample(self._room.free_bytes())",
+        new="False",
+        checks="test",
+        test=_TEST_REWRITES + "test_only_a_tight_disk_lets_flushall_wait_after_a_failed_rewrite",
+    ),
 ]

@@ -62,11 +62,15 @@ class Compactor:
         another range was deleted. To find that out again would take as long as the first time."""
         self._room.hold_back(0)  # A full disk may have room again although nobody writes.
         if self._postponed:
-            return self._now_s() >= self._pause_s
+            return self._now_s() >= self._pause_s or self._is_ample(self._room.free_bytes())
         if self._lacked:
             free = self._room.free_bytes()
             return free > 2 * self._lacked or fits(self._room.step, free)
         return bool(self._dropped) or self._room.crowded or self._has_many_marks()
+
+    def _is_ample(self, free: int) -> bool:
+        """Whether `free` bytes are enough for any compaction, so that none has to wait."""
+        return free >= min(self._rocks.table_bytes() + HELD_BYTES, STEP_BYTES)
 
     def _has_many_marks(self) -> bool:
         return (
@@ -105,8 +109,7 @@ class Compactor:
         self._postponed = False
         if not (merges_all or self._dropped):
             return
-        needed = min(self._rocks.table_bytes() + HELD_BYTES, STEP_BYTES)
-        if free < needed:
+        if not self._is_ample(free):
             if fits(self._room.largest_step(), free):
                 # All data are written again, and clients may go on to delete.
                 self._postponed = not erases and self._now_s() < self._pause_s

@@ -20,7 +20,7 @@ class Machine:
     def __init__(self, path):
         self.free, self.now_s = 5 * FREE, 0.0
         self.is_failing = False
-        self.errors = 0
+        self.errors = self.takes_s = 0
         self.engine = engine = RocksEngine(str(path), lambda: self.free, lambda: self.now_s)
         self.db, engine._rocks.db = engine._rocks.db, self
         engine.write([([], {key: os.urandom(10_000) for key in KEYS})])
@@ -37,6 +37,7 @@ class Machine:
             self.errors += 1
             self.now_s += 1
         else:
+            self.now_s += self.takes_s
             self.db.compact_range(*args)
 
     def property_int_value(self, name):
@@ -91,3 +92,31 @@ def test_a_rewrite_that_never_fits_does_not_fill_the_disk_for_ever(machine):
     errors = machine.errors
     machine.idle()
     assert machine.errors == errors
+
+
+@pytest.mark.parametrize("free", [FREE, 100 << 30])
+def test_only_a_tight_disk_lets_flushall_wait_after_a_failed_rewrite(machine, free):
+    """The pause is nine times as long as the rewrite, so it can last for hours on a large disk."""
+    engine = machine.engine
+    machine.is_failing = True
+    engine.erase()
+    machine.is_failing, machine.free = False, free
+    engine.write([([(b"m", b"n")], {})])
+    assert engine.wants_compaction == (free > FREE)
+    engine.compact()
+    assert (engine._rocks.table_bytes() < 1_000_000) == (free > FREE)
+    assert not engine.wants_compaction
+
+
+def test_flushall_waits_nine_times_as_long_as_the_last_rewrite_on_a_tight_disk(machine):
+    """A documented limit."""
+    engine = machine.engine
+    machine.free, machine.takes_s = 1 << 30, 60
+    engine.erase()
+    took_s = machine.now_s
+    engine.write([([(b"m", b"n")], {})])
+    engine.compact()
+    machine.now_s += 9 * took_s - 1
+    assert not engine.wants_compaction
+    machine.now_s += 1
+    assert engine.wants_compaction
