@@ -303,4 +303,26 @@ ROOM_MUTANTS = [
         checks="test",
         test=_TEST_REWRITES + "test_only_a_tight_disk_lets_flushall_wait_after_a_failed_rewrite",
     ),
+    Mutant(
+        id="xGrw5",
+        what="a failed rewrite forgets the deleted ranges",
+        module="quoit.storage.compactor",
+        function="Compactor._compact",
+        old="self._dropped.update(dropped)",
+        new="pass",
+        checks="test",
+        test=_TEST_REWRITES
+        + "test_a_failed_rewrite_is_repeated_even_if_the_disk_has_got_much_room",
+    ),
+    Mutant(
+        id="xGrw6",
+        what="a failed rewrite forgets the deleted keys",
+        module="quoit.storage.compactor",
+        function="Compactor._compact",
+        old="max(self.deletions, deletions)",
+        new="0",
+        checks="test",
+        test=_TEST_REWRITES
+        + "test_a_failed_rewrite_is_repeated_even_if_the_disk_has_got_much_room",
+    ),
 ]

@@ -119,6 +119,7 @@ class Compactor:
                 self._lacked = max(free, 1)
                 return
         start_s, failures = self._now_s(), self._rocks.failures()
+        deletions, dropped = self.deletions, self._dropped.copy()
         options: Any = CompactOptions()
         options.set_exclusive_manual_compaction(False)  # Or writes might have to wait.
         if merges_all:
@@ -147,6 +148,10 @@ class Compactor:
         # lead to another compaction when the scan has ended.
         self._failed = self._failed + 1 if self._rocks.failures() > failures else 0
         self._postponed = 0 < self._failed <= _RETRIES
+        if self._postponed:
+            # If the disk has much room by then, the next attempt has no other reason to compact.
+            self.deletions = max(self.deletions, deletions)
+            self._dropped.update(dropped)
 
     def _end_compaction(self) -> None:
         self._limit_steps(self._rocks.step_tables)

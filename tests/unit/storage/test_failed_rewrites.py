@@ -85,7 +85,10 @@ def test_a_rewrite_that_has_found_the_disk_full_goes_on_when_there_is_room(machi
     assert not machine.engine.wants_compaction
 
 
-def test_a_rewrite_that_never_fits_does_not_fill_the_disk_for_ever(machine):
+@pytest.mark.parametrize("free", [FREE, 100 << 30])
+def test_a_rewrite_that_never_fits_does_not_fill_the_disk_for_ever(machine, free):
+    machine.free = free
+    machine.engine.write([([(KEYS[0], KEYS[9])], {})])
     machine.is_failing = True
     machine.engine.compact()
     machine.idle()
@@ -120,3 +123,18 @@ def test_flushall_waits_nine_times_as_long_as_the_last_rewrite_on_a_tight_disk(m
     assert not engine.wants_compaction
     machine.now_s += 1
     assert engine.wants_compaction
+
+
+@pytest.mark.parametrize("free", [FREE, 1 << 30])
+@pytest.mark.parametrize("is_range", [True, False])
+def test_a_failed_rewrite_is_repeated_even_if_the_disk_has_got_much_room(machine, free, is_range):
+    engine = machine.engine
+    many = dict.fromkeys(b"m%04d" % key for key in range(21_000))
+    engine.write([([(b"m", b"n")], {}) if is_range else ([], many)])
+    machine.is_failing, machine.free = True, free
+    engine.compact()
+    assert machine.errors
+    machine.is_failing, machine.free = False, 100 << 30
+    machine.idle()
+    assert engine._rocks.table_bytes() < 1_000_000
+    assert not engine.wants_compaction
