@@ -323,4 +323,15 @@ FEED_MUTANTS = [
         checks="test",
         test="tests/unit/node/test_feed.py::test_a_read_without_block_that_is_ended_in_an_outage_gets_no_nil",
     ),
+    Mutant(
+        id="xFEEDSLOW",
+        what="a node on a slow link asks for the same parts of the logs for ever",
+        module="quoit.node.services.history",
+        function="History.received",
+        old="self.slow[peer] = now_us + _SLOW_US",
+        new="pass",
+        checks="test",
+        test="tests/unit/node/test_history_on_slow_links.py"
+        "::test_a_consumer_catches_up_if_the_parts_of_all_shards_need_four_seconds",
+    ),
 ]

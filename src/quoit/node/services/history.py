@@ -15,7 +15,8 @@ GONE means that no connected node has them.
 For SEEK with 0, the other replicas may have older entries than the node that has answered. They are asked
 all at once, and the oldest start that arrives within a second is the answer.
 
-Questions may be lost, and whoever asks repeats them after TRYAGAIN.
+Questions may be lost, and whoever asks repeats them after TRYAGAIN. Once an answer has come too late, the
+next parts from that node get more time. Otherwise a slow link would carry the same parts for ever.
 """
 
 from collections.abc import Callable, Iterator
@@ -66,6 +67,10 @@ _READS_MAX = 256
 _COPY_US = 60_000_000
 """A base ends if nobody asks for its next part in this time, because it keeps old files of the engine."""
 _ANSWER_US = 3_000_000
+_EXTRA_US = 12_000_000
+"""How much longer a part of a log or base may take if it comes from a slow node."""
+_SLOW_US = 60_000_000
+"""A node counts as slow for so long after a late answer."""
 _OLDER_US = 1_000_000
 """How long SEEK with 0 waits for older starts. The node that has asked gives up after _ANSWER_US."""
 _BUFFERED_BYTES = 1024 * 1024
@@ -155,11 +160,12 @@ class Copy(msgspec.Struct):
 class History(Service):
     """See the module's docstring.
 
-    asked     number -> (until when to wait, shard, who gets the reply, asked node) for each open question
+    asked     number -> (until when to wait, question, who gets the reply, asked node) for each open question
     copies    number -> base that is being read from this node
     flushing  number -> (until when to wait, shard, who gets the reply) for bases that wait for a flush
     reading   how many questions wait for old segments
     silent    the nodes that have not answered their latest question in time. A search asks them last
+    slow      node -> until when it counts as slow
     run_aside  calls a function that reads files, and gives its result to another one. The driver replaces it,
               so that the first one runs in a thread
     """
@@ -178,8 +184,9 @@ class History(Service):
         self.run_aside: Callable[[Callable[[], bytes], Done], None] = lambda read, done: done(
             read()
         )
-        self.asked: dict[int, tuple[int, int, Done, int]] = {}
+        self.asked: dict[int, tuple[int, Question, Done, int]] = {}
         self.silent: set[int] = set()
+        self.slow: dict[int, int] = {}
         self.copies: dict[int, Copy] = {}
         self.flushing: dict[int, tuple[int, int, Done]] = {}
         self._last_number = links.guard.own.life
@@ -213,7 +220,12 @@ class History(Service):
         shard, links = question.shard, self.links
         if node == links.own or node in links.connected:
             number = self._next_number()
-            self.asked[number] = (until_us or self.clock.now_us() + _ANSWER_US, shard, done, node)
+            self.asked[number] = (
+                until_us or self.clock.now_us() + _ANSWER_US,
+                question,
+                done,
+                node,
+            )
             links.send(node, self.number, Ask(number, question))
         else:
             done((_COPY_ENDED if question.cursor else _NO_LEADER) % shard)
@@ -227,22 +239,35 @@ class History(Service):
                 self.prove_lead(question.shard, partial(self._answer, question), done)
             else:
                 self._answer(question, done)
-        elif message.number in self.asked:
+            return
+        asked = self.asked.pop(message.number, None)
+        if asked is None or now_us >= asked[0]:
+            self.slow[peer] = now_us + _SLOW_US
+        if asked is not None:
             self.silent.discard(peer)
-            self.asked.pop(message.number)[2](message.reply)
+            asked[2](message.reply)
 
     def tick(self, now_us: int) -> None:
-        for number, (until_us, shard, done, node) in list(self.asked.items()):
-            if now_us >= until_us:
+        for number, (until_us, question, done, node) in list(self.asked.items()):
+            if now_us >= until_us + self._extra_us(node, question, now_us):
                 del self.asked[number]
                 self.silent.add(node)
-                done(_NO_LEADER % shard)
+                done(_NO_LEADER % question.shard)
         for number, (until_us, _, _) in list(self.flushing.items()):
             if now_us >= until_us:
                 self._begin_copy(number, now_us)
         for number, copy in list(self.copies.items()):
             if now_us >= copy.ends_us:
                 del self.copies[number]
+
+    def _extra_us(self, node: int, question: Question, now_us: int) -> int:
+        """How much longer than usual to wait for the node. A search does not, because it can ask others."""
+        is_slow = now_us < self.slow.get(node, 0) and node in self.links.connected
+        if not is_slow or question.kind not in (LOG, BASE) or question.takes is not None:
+            return 0
+        # Heartbeats wait behind the parts, so this node may know no leader meanwhile.
+        is_replaced = self.commands.leader_of(question.shard) not in (0, node)
+        return 0 if is_replaced and question.cursor is None else _EXTRA_US
 
     def _next_number(self) -> int:
         self._last_number += 1
