@@ -110,8 +110,8 @@ def sentence(status: dict[str, Any]) -> tuple[bool, str]:
         up = {peer["id"] for peer in peers if answers(peer)}
         if any(2 * len(up.intersection(one["replicas"])) <= len(one["replicas"]) for one in shards):
             text += (
-                " If those data are lost for good, keep the remaining data directories: `quoit rescue` "
-                "builds a new store from them. Or restore a backup."
+                " Keep the remaining data directories. Only if a shard has lost its majority for good, "
+                "build a new store from them with `quoit rescue`, or restore a backup."
             )
     if observers := [peer for peer in status["peers"] if peer.get("observer")]:
         states = ", ".join(f"{peer['name']} ({state_of(peer)[2:]})" for peer in observers)

@@ -272,3 +272,9 @@ def test_a_dead_node_whose_replicas_were_rebuilt_needs_no_replacement() -> None:
     found["shards"][0]["replicas"].remove(3)
     (line,) = status._silent_nodes(found)
     assert "quoit node remove n3" in line and "rebalance" not in line
+
+
+def test_one_lost_disk_and_one_frozen_node_are_no_reason_for_a_rescue() -> None:
+    """A rescue can lose acknowledged writes, whereas the frozen node alone restores the majority."""
+    text = status.sentence(_status("live", "down", "frozen", leader=0))[1]
+    assert "Only if a shard has lost its majority for good" in text.partition("`quoit rescue`")[0]

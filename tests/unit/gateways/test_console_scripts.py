@@ -1077,3 +1077,9 @@ def test_an_event_that_comes_while_the_list_is_on_its_way_is_fetched_too(tab):
     """
     given = {"frame": frame_at(100), "events": [seen(98, "unreachable")], "late": seen(99, "live")}
     assert tab(CHRONICLE + script, given) == [["unreachable", "live"], 0]
+
+
+def test_one_lost_disk_among_three_silent_nodes_is_no_reason_for_a_rescue(tab):
+    (advice,) = tab("say(prepare(given).truth.advice);", large_frame(4, 4, down=(1, 2, 3)))
+    assert "Start n1, n2 and n3" in advice
+    assert "If a shard has lost its majority for good, see quoit rescue" in advice

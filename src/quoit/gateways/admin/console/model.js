@@ -151,7 +151,7 @@ function truth(f) {
       rest: f.all ? `${away}With write-all, a write needs every replica. Most reads go on.`
         : `${away}${keys} be read or written through ${me}.${record}`,
       advice: remedy(cut) + (alone ? ` If they are running, check the network: ${me} may be cut off.` : '')
-        + (f.all || !cut.some((s) => s.gone.length) ? '' : ' If the data are lost for good, see quoit rescue --help.'),
+        + (f.all || !cut.some((s) => s.gone.length) ? '' : ' If a shard has lost its majority for good, see quoit rescue --help.'),
     };
   }
   if (electing.length) {
