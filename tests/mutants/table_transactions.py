@@ -657,4 +657,48 @@ TRANSACTION_MUTANTS = [
         test="tests/unit/node/test_long_reads_in_one_turn.py"
         "::test_a_long_read_of_an_expired_key_runs_only_twice",
     ),
+    Mutant(
+        id="xSTARVE1",
+        what="long reads of expired keys come first in each batch",
+        module="quoit.shard.replica",
+        function="Replica._run_reads",
+        old="self._join_queue(joining)",
+        new="self.queue[:0] = joining",
+        checks="test",
+        test="tests/unit/node/test_long_reads_in_one_turn.py"
+        "::test_long_reads_that_keep_meeting_expired_keys_do_not_starve_writes",
+    ),
+    Mutant(
+        id="xSTARVE2",
+        what="a read joins the batch behind a later write of its pipeline",
+        module="quoit.shard.replica",
+        function="Replica._run_reads",
+        old="self._join_queue(joining)",
+        new="self.queue += joining",
+        checks="test",
+        test="tests/unit/node/test_long_reads_in_one_turn.py"
+        "::test_long_reads_of_an_expired_key_take_turns_and_keep_their_order",
+    ),
+    Mutant(
+        id="xSTARVE3",
+        what="a WATCH loses its place whenever another client has run a long command",
+        module="quoit.shard.replica",
+        function="Replica._count_replies",
+        old="item.origin.owner in full",
+        new="not item.origin.owner.may_run",
+        checks="test",
+        test="tests/unit/node/test_long_reads_in_one_turn.py"
+        "::test_the_long_scripts_of_others_do_not_starve_a_command_that_holds_its_pipeline",
+    ),
+    Mutant(
+        id="xUNREAD1",
+        what="after its own long script, a node takes all other leaders for silent",
+        module="quoit.node.leaders",
+        function="Leaders.reached",
+        old="self._read_us - _SILENT_US",
+        new="self._ticked_us - _SILENT_US",
+        checks="test",
+        test="tests/unit/node/test_forwarding_after_long_commands.py"
+        "::test_a_node_forwards_commands_right_after_its_own_long_script",
+    ),
 ]

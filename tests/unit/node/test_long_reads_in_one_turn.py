@@ -105,3 +105,40 @@ def test_two_long_reads_and_a_write_can_share_a_turn(cluster):
             Client(cluster, cluster.leader()).send(command, READ, "0")
 
     assert most_in_one_turn(cluster, send) == 3
+
+
+@pytest.mark.parametrize("place", ["leader", "follower"])
+@pytest.mark.parametrize("words", [("KEYS", "x*"), ("EVAL_RO", "redis.call('KEYS', 'x*')", "0")])
+def test_long_reads_that_keep_meeting_expired_keys_do_not_starve_writes(cluster, place, words):
+    steps = 80
+    writer = Client(cluster, cluster.leader())
+    for step in range(steps):
+        writer.send("SET", f"cached{step}", "value", "PX", str(1 + step))
+    cluster.run()
+    readers = [Client(cluster, getattr(cluster, place)()) for _ in range(12)]
+    for step in range(steps):
+        for reader in readers:
+            if len(reader.replies) == reader.ticket:
+                reader.send(*words)
+        if step == steps // 2:
+            writer.send("SET", "other", "value")
+        cluster.clock.us += 1_000
+        cluster.step()
+    assert writer.replies.get(writer.ticket) == b"+OK\r\n"
+    assert all(len(reader.replies) > 1 for reader in readers)
+
+
+@pytest.mark.parametrize("line", ["WATCH key", "SCAN 0", "GET expired"])
+def test_the_long_scripts_of_others_do_not_starve_a_command_that_holds_its_pipeline(cluster, line):
+    client, *readers = [Client(cluster, cluster.leader()) for _ in range(5)]
+    name, argument = line.split()
+    for step in range(30):
+        for reader in readers:
+            if len(reader.replies) == reader.ticket:
+                reader.send("EVAL_RO", "return 1", "0")
+        if step == 5 and name == "WATCH":
+            client.send_watch(argument)
+        elif step == 5:
+            client.send(name, argument)
+        cluster.step()
+    assert client.replies and not client.replies[1].startswith(b"-")
