@@ -41,14 +41,21 @@ def change(cluster, what):
 
 
 @pytest.fixture
-def without_holder():
-    """The day is over. Node 3 has held the level, has lost its disk, and is removed as by `auto_join`."""
+def with_holder():
+    """The day is over, but node 3 holds the level."""
     cluster = Cluster(
         4, absent=(3, 4), founders=(1, 2, 3), meta_shard=True, sealed=PROTOCOL - 1, way_back_us=0
     )
     cluster.settings["hold_level"] = True
     cluster.start(3)
     cluster.pass_s(2)
+    return cluster
+
+
+@pytest.fixture
+def without_holder(with_holder):
+    """Node 3 has lost its disk, and is removed as by `auto_join`."""
+    cluster = with_holder
     cluster.stop(3)
     change(cluster, SetState(3, DEAD))
     change(cluster, SetState(3, REMOVED))
@@ -72,3 +79,43 @@ def test_the_level_rises_if_a_removed_node_has_no_successor(without_holder):
     change(without_holder, Join(NodeRecord(id=4, name="n4", peer_port=4)))
     without_holder.pass_s(32)
     assert without_holder.members[1].levels.wanted == PROTOCOL
+
+
+@pytest.mark.slow
+def test_a_replaced_holder_counts_although_the_leader_still_has_its_connection(with_holder):
+    """The node that lets the successor join checks only its own connection."""
+    cluster = with_holder
+    assert cluster.leader(META_SHARD) == 1
+    cluster.cut |= {(1, 3), (3, 1)}
+    cluster.disconnect(2, 3)
+    cluster.pass_s(2)
+    change(cluster, SetState(3, DEAD))
+    change(cluster, SetState(3, REMOVED))
+    assert cluster.members[2].levels.wanted == PROTOCOL - 1
+
+
+@pytest.mark.slow
+def test_a_replaced_holder_counts_although_the_other_nodes_restart(without_holder):
+    cluster = without_holder
+    cluster.settings["hold_level"] = False
+    for number in (1, 2):
+        cluster.stop(number)
+        cluster.start(number)
+    cluster.pass_s(5)
+    assert cluster.members[2].levels.wanted == PROTOCOL - 1
+    cluster.pass_s(27)
+    assert cluster.members[2].levels.wanted == PROTOCOL
+
+
+@pytest.mark.slow
+def test_the_wait_for_a_successor_needs_no_right_clock_and_blames_nobody(without_holder):
+    cluster = without_holder
+    cluster.settings["hold_level"] = False
+    cluster.clock.wall_shift_ms = 3_600_000
+    for number in (2, 1):
+        cluster.stop(number)
+        cluster.start(number)
+        cluster.pass_s(25)
+        for member in cluster.members.values():
+            assert member.levels.wanted == PROTOCOL - 1
+            assert member.status().upgrade.held_by == {}
