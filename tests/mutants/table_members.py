@@ -379,4 +379,15 @@ MEMBER_MUTANTS = [
         test="tests/unit/cluster/test_levels.py"
         "::test_a_machine_holds_the_level_while_it_replaces_its_lost_disk",
     ),
+    Mutant(
+        id="xOTHERSECRET",
+        what="a node with another secret makes a founder give up its number",
+        module="quoit.cli.auto_join",
+        function="_refusal_at",
+        old='seen.get("rejected")',
+        new="False",
+        checks="test",
+        test="tests/unit/cli/test_replaced_disk.py"
+        "::test_a_founder_gives_up_only_if_its_cluster_knows_another_directory",
+    ),
 ]

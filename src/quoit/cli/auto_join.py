@@ -160,9 +160,12 @@ def _refusal_at(admin: str, config: ServeConfig, directory: int) -> str:
     if ask(admin, f"/v1/nodes/{own}?number")["record"]["state"] == REMOVED:
         return f"node {own} {WAS_REMOVED}"
     status = ask(admin, "/v1/status")
+    seen: dict[str, Any] = next((peer for peer in status["peers"] if peer["id"] == own), {})
+    # Without TLS, a node of an earlier cluster with another secret can answer, too.
+    if status["cluster_id"] != config.cluster_id or seen.get("rejected"):
+        return ""
     # Older releases report no directories.
-    met = next((peer.get("directory") for peer in status["peers"] if peer["id"] == own), "")
-    if status["cluster_id"] == config.cluster_id and met and met != str(directory):
+    if seen.get("directory", "") not in ("", str(directory)):
         return f"node {own}'s data directory {EMPTIED}"
     return ""
 

@@ -47,6 +47,7 @@ def test_a_removal_is_credited_to_the_entry_in_peers_whichever_node_answers_ther
         ("local", {"directory": "7"}, None),
         ("local", {"directory": ""}, None),
         ("local", {}, None),
+        ("local", {"directory": "8", "rejected": "it has another secret"}, None),
         ("other", {"directory": "8"}, None),
     ],
 )
