@@ -307,4 +307,15 @@ LOAD_MUTANTS = [
         test="tests/unit/node/test_stopping_with_one_copy.py"
         "::test_it_stays_while_another_stopping_node_serves_its_clients",
     ),
+    Mutant(
+        id="xLASTPOP3",
+        what="a worker ends while the transactions of the others still need its keys",
+        module="quoit.node.runner",
+        function="Ending._serves_peers",
+        old=" + node.commands.lock_requests",
+        new="",
+        checks="test",
+        test="tests/unit/node/test_stopping_with_one_copy.py"
+        "::test_it_stays_for_the_transactions_of_another_node",
+    ),
 ]

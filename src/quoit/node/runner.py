@@ -62,11 +62,11 @@ class Ending:
     Clients that never pause are served for half of the grace period. Then their connections are closed
     between two commands, so that each command was answered or never began.
 
-    A node keeps the shards that nobody can take over, so other nodes may go on forwarding commands. It
-    stays for these, because the workers of a machine stop together and must finish their clients' commands.
-    It refuses them in the last quarter of the period.
+    A node keeps the shards that nobody can take over, so other nodes may go on forwarding commands and
+    locking keys. It stays for them, because the workers of a machine stop together and must finish their
+    clients' commands. In the last quarter of the period, it refuses forwarded commands.
 
-    forwards    how many commands other nodes had forwarded at the last poll
+    requests    how many forwarded commands and requests for locks the node had got at the last poll
     peer_polls  for how many more polls the node waits for another one
     """
 
@@ -78,14 +78,15 @@ class Ending:
         self.end_us = now_us + grace_us
         self.quiet = 0
         self.left = False
-        self.forwards = 0
+        self.requests = 0
         self.peer_polls = 0
 
     def _serves_peers(self) -> bool:
         """Whether other nodes still use a shard that this one leads. Call this once for each poll."""
-        before, self.forwards = self.forwards, self.node.counters["forwards_received"]
-        self.peer_polls = _PEER_POLLS if self.forwards != before else self.peer_polls - 1
-        return self.peer_polls > 0 and bool(self.node.serving)
+        node, before = self.node, self.requests
+        self.requests = node.counters["forwards_received"] + node.commands.lock_requests
+        self.peer_polls = _PEER_POLLS if self.requests != before else self.peer_polls - 1
+        return self.peer_polls > 0 and bool(node.serving and node.links.connected)
 
     def is_over(self, now_us: int, *, turn_due: bool) -> bool:
         """Whether the process may end now. Call this every POLL_US. `turn_due` says that another turn will

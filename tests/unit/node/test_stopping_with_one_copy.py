@@ -60,3 +60,28 @@ def test_it_answers_every_pop_that_it_runs_although_they_never_pause(cluster):
     taken = sum(client.replies[1] == b"$3\r\njob\r\n" for client in clients)
     assert taken
     assert Client(cluster, leader).ask("LLEN", "q") == b":%d\r\n" % (JOBS - taken)
+
+
+def _transaction_on_two_shards(size):
+    """A cluster, a client of shard 1's leader, and an MSET that only locks a key of shard 0."""
+    cluster = Cluster(size=size, shards=2, replication_factor=1)
+    keys = {cluster.nodes[1].commands.router.shard(0, key): key for key in (b"a", b"b")}
+    return cluster, Client(cluster, cluster.leader(1)), ("MSET", keys[1], "1", keys[0], "1")
+
+
+def test_it_stays_for_the_transactions_of_another_node():
+    cluster, client, command = _transaction_on_two_shards(size=2)
+    ending = _ending(cluster)
+    while cluster.clock.now_us() <= ending.leave_us:
+        assert client.ask(*command) == b"+OK\r\n"
+        assert not _is_over(cluster, ending)
+        cluster.pass_ms(50, tick_ms=50)
+    assert not ending.node.counters["forwards_received"]
+    assert any(_is_over(cluster, ending) for _ in range(50))
+
+
+def test_a_lone_node_does_not_stay_for_its_own_transactions():
+    cluster, client, command = _transaction_on_two_shards(size=1)
+    assert client.ask(*command) == b"+OK\r\n"
+    ending = _ending(cluster)
+    assert [_is_over(cluster, ending) for _ in range(2)] == [False, True]
