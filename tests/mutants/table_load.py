@@ -318,4 +318,15 @@ LOAD_MUTANTS = [
         test="tests/unit/node/test_stopping_with_one_copy.py"
         "::test_it_stays_for_the_transactions_of_another_node",
     ),
+    Mutant(
+        id="xONEWAY2",
+        what="a transaction locks keys although it needs a leader whose replies do not arrive",
+        module="quoit.node.dispatcher",
+        function="Dispatcher._locks_in_vain",
+        old="if not silent or transaction.reply:",
+        new="if True:",
+        checks="test",
+        test="tests/unit/node/test_silent_leader.py"
+        "::test_a_move_that_needs_a_silent_leader_holds_up_nobody",
+    ),
 ]

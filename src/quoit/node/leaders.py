@@ -73,16 +73,26 @@ class Leaders:
         return leader == self._config.node_id or leader in self._connected
 
     def first_unreachable(self, shards: Iterable[int]) -> int | None:
-        """The first of these shards whose leader is not reachable, or None."""
-        return next((shard for shard in shards if not self.is_reachable(shard)), None)
+        """The first of these shards whose leader is not reachable or is silent, or None."""
+        silent = self.silent_peers()
+        missing = (one for one in shards if not self.is_reachable(one) or self.of(one) in silent)
+        return next(missing, None)
+
+    def silent_peers(self) -> list[int]:
+        """The connected peers that have sent nothing for too long."""
+        now_us = self._clock.now_us()
+        return [peer for peer in self._connected if self._is_silent(peer, now_us)]
+
+    def _is_silent(self, peer: int, now_us: int) -> bool:
+        since_us = now_us - _SILENT_US
+        return self._heard_us.get(peer, 0) < since_us and self._connected[peer] < since_us
 
     def reached(self, shard: int) -> int:
         """The other node that leads the shard and takes commands now, or 0."""
         leader, now_us = self.of(shard), self._clock.now_us()
         if leader not in self._connected or now_us < self.retry_us.get(shard, 0):
             return 0
-        since_us = now_us - _SILENT_US
-        is_silent = self._heard_us.get(leader, 0) < since_us and self._connected[leader] < since_us
+        is_silent = self._is_silent(leader, now_us)
         return 0 if is_silent else leader
 
     def changed(self, shard: int, leader: int, now_us: int) -> None:
