@@ -323,10 +323,10 @@ LOAD_MUTANTS = [
         what="a transaction locks keys although it needs a leader whose replies do not arrive",
         module="quoit.node.dispatcher",
         function="Dispatcher._locks_in_vain",
-        old="if not silent or transaction.reply:",
+        old="if not self.leaders.silent or transaction.reply:",
         new="if True:",
         checks="test",
-        test="tests/unit/node/test_silent_leader.py"
+        test="tests/unit/node/test_silent_leaders.py"
         "::test_a_move_that_needs_a_silent_leader_holds_up_nobody",
     ),
 ]

@@ -693,10 +693,10 @@ TRANSACTION_MUTANTS = [
     Mutant(
         id="xUNREAD1",
         what="after its own long script, a node takes all other leaders for silent",
-        module="quoit.node.leaders",
-        function="Leaders.reached",
-        old="self._read_us - _SILENT_US",
-        new="self._ticked_us - _SILENT_US",
+        module="quoit.node.links",
+        function="Links._find_silent",
+        old="self._listened_us - _SILENT_US",
+        new="now_us - _SILENT_US",
         checks="test",
         test="tests/unit/node/test_forwarding_after_long_commands.py"
         "::test_a_node_forwards_commands_right_after_its_own_long_script",

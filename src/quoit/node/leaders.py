@@ -14,9 +14,6 @@ __all__ = ["Leaders"]
 
 _HOPELESS_WAIT_US = 1_500_000
 """How long a command waits if its shard will hardly get a leader soon."""
-_SILENT_US = 3_000_000
-"""A leader that has sent nothing for so long gets no more commands. If only its connection to this node is
-broken, they would run without a reply. The failure detector pings each peer at least once per second."""
 _NO_LEADER = b"-CLUSTERDOWN %b has no leader; nothing was changed, try again\r\n"
 _NO_OWNER = (
     b"-CLUSTERDOWN a shard has no leader after a split or merge; nothing was changed, try again\r\n"
@@ -30,12 +27,13 @@ class Leaders:
     retry_us  shard -> when to send commands to its leader again after a refusal
     lost_us   shard -> since when this node's replica knows no leader. Left out before the first one
     changes  how often another node has become a leader
+    silent    the connected peers from which nothing arrives
     _given_up  shard -> why it will never serve its slots (services/unserved.py)
     """
 
     __slots__ = (
-        "_clock", "_config", "_connected", "_given_up", "_heard_us", "_replicas", "changes", "hints",
-        "lost_us", "retry_us",
+        "_clock", "_config", "_connected", "_given_up", "_replicas", "changes", "hints", "lost_us",
+        "retry_us", "silent",
     )  # fmt: skip
 
     def __init__(
@@ -49,7 +47,7 @@ class Leaders:
         self._clock = clock
         self._replicas = replicas
         self._connected = links.connected
-        self._heard_us = links.heard_us
+        self.silent = links.silent
         self.hints: dict[int, int] = {}
         self.retry_us: dict[int, int] = {}
         self.lost_us: dict[int, int] = {}
@@ -74,26 +72,20 @@ class Leaders:
 
     def first_unreachable(self, shards: Iterable[int]) -> int | None:
         """The first of these shards whose leader is not reachable or is silent, or None."""
-        silent = self.silent_peers()
-        missing = (one for one in shards if not self.is_reachable(one) or self.of(one) in silent)
+        missing = (one for one in shards if not self.is_reachable(one) or self.is_silent(one))
         return next(missing, None)
 
-    def silent_peers(self) -> list[int]:
-        """The connected peers that have sent nothing for too long."""
-        now_us = self._clock.now_us()
-        return [peer for peer in self._connected if self._is_silent(peer, now_us)]
-
-    def _is_silent(self, peer: int, now_us: int) -> bool:
-        since_us = now_us - _SILENT_US
-        return self._heard_us.get(peer, 0) < since_us and self._connected[peer] < since_us
+    def is_silent(self, shard: int) -> bool:
+        """Whether nothing arrives from the shard's leader. If only its connection to this node is broken,
+        commands would run there without a reply."""
+        return self.of(shard) in self.silent
 
     def reached(self, shard: int) -> int:
         """The other node that leads the shard and takes commands now, or 0."""
-        leader, now_us = self.of(shard), self._clock.now_us()
-        if leader not in self._connected or now_us < self.retry_us.get(shard, 0):
+        leader = self.of(shard)
+        if leader not in self._connected or self._clock.now_us() < self.retry_us.get(shard, 0):
             return 0
-        is_silent = self._is_silent(leader, now_us)
-        return 0 if is_silent else leader
+        return 0 if leader in self.silent else leader
 
     def changed(self, shard: int, leader: int, now_us: int) -> None:
         """This node's replica follows `leader` now; 0 means that it knows none."""

@@ -28,6 +28,10 @@ _TELL_US = 100_000
 """How often each near peer learns at least how far this node's log is durable."""
 _TELL_ALL_US = 1_000_000
 """The same for the other peers."""
+_SILENT_US = 3_000_000
+"""A peer is silent if no byte has come from it for so long. The failure detector pings it every second."""
+_LISTEN_US = 100_000
+"""How often the node looks for silent peers."""
 
 _encode = msgspec.msgpack.Encoder().encode
 
@@ -35,6 +39,7 @@ _encode = msgspec.msgpack.Encoder().encode
 class Links:
     """connected   peer -> when the connection was opened
     heard_us    peer -> when its last frame arrived
+    silent      the connected peers from which nothing arrives
     guard       remembers how far the peers' logs were durable
     synced      the newest durable record of this node's log; every frame contains it
     history_clock  has the latest moment that this node knows; every frame contains it, too
@@ -47,12 +52,14 @@ class Links:
     to_self     messages to this node's own services; the node delivers them in the same turn
     _kept       peer -> the replies that were sent to it lately
     _now_us     the time of the latest tick
+    _sign_us    peer -> when it last gave a sign of life
+    _listened_us  when the node last looked for silent peers
     """
 
     __slots__ = (
-        "_kept", "_listeners", "_now_us", "_tell_all_us", "_tell_us", "_told", "_told_all", "busy",
-        "connected", "frames", "guard", "heard_us", "history_clock", "near", "observers", "overtaking",
-        "own", "synced", "to_self",
+        "_kept", "_listened_us", "_listeners", "_now_us", "_sign_us", "_tell_all_us", "_tell_us", "_told",
+        "_told_all", "busy", "connected", "frames", "guard", "heard_us", "history_clock", "near",
+        "observers", "overtaking", "own", "silent", "synced", "to_self",
     )  # fmt: skip
 
     def __init__(self, guard: RollbackGuard, own: int = 0) -> None:
@@ -61,6 +68,9 @@ class Links:
         self.to_self: list[tuple[int, bytes]] = []
         self.connected: dict[int, int] = {}
         self.heard_us: dict[int, int] = {}
+        self.silent: set[int] = set()
+        self._sign_us: dict[int, int] = {}
+        self._listened_us = 0
         self.frames: dict[int, Frame] = {}
         self.overtaking: dict[int, list[tuple[int, bytes]]] = {}
         self.near: frozenset[int] = frozenset()
@@ -79,6 +89,7 @@ class Links:
         self._now_us = now_us
         if connected:
             self.connected[peer] = now_us
+            self.sign_of_life(peer, now_us)
             kept = self._kept.pop(peer, None)
             if kept is not None:
                 frame = self.outgoing(peer)
@@ -87,6 +98,7 @@ class Links:
                 frame.refused[:0] = refused
         else:
             self.connected.pop(peer, None)
+            self.silent.discard(peer)
             self.drop(peer)
 
     def drop(self, peer: int) -> None:
@@ -104,13 +116,27 @@ class Links:
     def heard(self, peer: int, synced: int, now_us: int) -> None:
         """A frame arrived from `peer`, whose log is durable up to `synced`."""
         self.heard_us[peer] = now_us
+        self.sign_of_life(peer, now_us)
         self.guard.heard(peer, synced)
         for listener in self._listeners:
             listener(peer, now_us)
 
+    def sign_of_life(self, peer: int, now_us: int) -> None:
+        """Bytes arrived from `peer`. On a slow link, a whole frame can take many seconds."""
+        self._sign_us[peer] = now_us
+        self.silent.discard(peer)
+
+    def _find_silent(self, now_us: int) -> None:
+        # What has arrived since the previous look may be unread, if this node has run a long command.
+        since_us, self._listened_us = self._listened_us - _SILENT_US, now_us
+        self.silent.update(peer for peer in self.connected if self._sign_us.get(peer, 0) < since_us)
+
     def tick(self, now_us: int) -> None:
-        """Send each peer a frame now and then, so that it learns how far this node's log is durable."""
+        """Look for silent peers. Send each peer a frame now and then, so that it learns how far this node's
+        log is durable."""
         self._now_us = now_us
+        if now_us >= self._listened_us + _LISTEN_US:
+            self._find_silent(now_us)
         if now_us >= self._tell_us and self.synced != self._told:
             self._tell_us = now_us + _TELL_US
             self._told = self.synced

@@ -94,6 +94,8 @@ class Acceptor(asyncio.Protocol):
                 self._shake(first[0])
             for payload in self.reader.feed(data):
                 self.events.peer_frame(self.peer, payload)
+            if self.reader.buffer:
+                self.events.peer_part(self.peer)
             self.events.peer_turn()
         except PeerFault as error:
             if self.transport is not None:

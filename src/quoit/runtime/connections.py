@@ -250,6 +250,10 @@ class PeerConnections:
         except Exception as error:
             self._runner.failed(error)
 
+    def peer_part(self, peer: int) -> None:
+        """Tell the node that `peer` is not silent, although its frame is incomplete."""
+        self._node.links.sign_of_life(peer, self._node.clock.now_us())
+
     def peer_turn(self) -> None:
         """Run a turn after all frames of one read."""
         self._turns.kick()

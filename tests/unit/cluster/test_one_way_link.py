@@ -34,7 +34,7 @@ def _error_of(cluster, client, *command):
 def test_a_silent_leader_gets_no_pops(has_replica, pop):
     cluster, leader, client = _clients(has_replica)
     _cut(cluster, leader, client)
-    cluster.pass_ms(3100)
+    cluster.pass_ms(3300)
     assert [_error_of(cluster, client, *pop) for _ in range(2)] == [b"-CLUSTERDOWN"] * 2
 
     cluster.connect(leader.number, client.number)

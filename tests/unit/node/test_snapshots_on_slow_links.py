@@ -35,6 +35,8 @@ class SlowLink:
         self.cluster.pass_ms(100, tick_ms=100)
         while self.queue and self.queue[0][0] <= self.cluster.clock.us:
             self.cluster.nodes[2].on_frame(1, self.queue.popleft()[1])
+        if self.queue:
+            self.cluster.nodes[2].links.sign_of_life(1, self.cluster.clock.us)
 
 
 def copy(mibs, seconds_per_mib):

@@ -1,0 +1,38 @@
+"""A node reads no frames during a long command. That says nothing about the leaders of other shards."""
+
+import pytest
+
+from tests.unit.node.harness import Client, Cluster
+from tests.unit.node.held_letters import key_in
+
+SCRIPT_US = 3_500_000
+
+
+def compute(cluster, number):
+    """Let as much time pass as a long script takes on this node."""
+    cluster.clock.us += SCRIPT_US
+    cluster.members[number].long_work.was_away(SCRIPT_US, cluster.clock.us)
+
+
+@pytest.mark.parametrize("ticks", [False, True])
+def test_a_node_forwards_commands_right_after_its_own_long_script(ticks):
+    cluster = Cluster(shards=3)
+    client = Client(cluster, cluster.follower(1))
+    compute(cluster, client.number)
+    if ticks:
+        client.node.tick()
+    client.send("INCR", key_in(cluster, 1))
+    assert client.node.commands.forwarder.sent
+    cluster.run()
+    assert client.replies == {1: b":1\r\n"}
+
+
+def test_a_silent_leader_stays_silent_after_a_long_script():
+    cluster = Cluster(size=4)
+    node = next(node for node in cluster.nodes.values() if not node.replicas)
+    cluster.pass_s(1)
+    cluster.cut.add((cluster.leader(), node.config.node_id))
+    cluster.pass_s(4)
+    compute(cluster, node.config.node_id)
+    node.tick()
+    assert node.commands.leader_of(0) and not node.commands.leaders.reached(0)
