@@ -380,6 +380,17 @@ MEMBER_MUTANTS = [
         "::test_a_machine_holds_the_level_while_it_replaces_its_lost_disk",
     ),
     Mutant(
+        id="xLASTNODE",
+        what="the last node of an earlier cluster makes a founder give up its number",
+        module="quoit.cli.auto_join",
+        function="_refusal_at",
+        old='download(admin, "/readyz")',
+        new="pass",
+        checks="test",
+        test="tests/unit/cli/test_replaced_disk.py"
+        "::test_a_founder_keeps_its_number_beside_the_last_node_of_an_earlier_cluster",
+    ),
+    Mutant(
         id="xOTHERSECRET",
         what="a node with another secret makes a founder give up its number",
         module="quoit.cli.auto_join",

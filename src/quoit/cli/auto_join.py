@@ -155,7 +155,8 @@ async def find_refusal(
 
 
 def _refusal_at(admin: str, config: ServeConfig, directory: int) -> str:
-    """Why the node at `admin` would refuse this one, or "". Raises AdminError if it has no record."""
+    """Why the node at `admin` would refuse this one, or "". Raises AdminError if it has no record, or if it
+    knows another directory but is not ready."""
     own = config.node_id
     if ask(admin, f"/v1/nodes/{own}?number")["record"]["state"] == REMOVED:
         return f"node {own} {WAS_REMOVED}"
@@ -166,6 +167,8 @@ def _refusal_at(admin: str, config: ServeConfig, directory: int) -> str:
         return ""
     # Older releases report no directories.
     if seen.get("directory", "") not in ("", str(directory)):
+        # The last node of an earlier cluster says the same, but nobody could join at it.
+        download(admin, "/readyz")
         return f"node {own}'s data directory {EMPTIED}"
     return ""
 

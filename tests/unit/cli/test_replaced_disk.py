@@ -6,6 +6,7 @@ import msgspec
 import pytest
 
 from quoit.cli import auto_join, join
+from quoit.cli.admin_client import AdminError
 from quoit.cli.banner import banner
 from quoit.cli.config import ServeConfig
 from quoit.cli.listening import known_cluster
@@ -60,7 +61,25 @@ def test_a_founder_gives_up_only_if_its_cluster_knows_another_directory(
         "/v1/status": {"cluster_id": cluster_id, "peers": peers},
     }
     monkeypatch.setattr(auto_join, "ask", lambda admin, path: answers[path])
+    monkeypatch.setattr(auto_join, "download", lambda admin, path: b"ok")
     monkeypatch.setattr(auto_join, "_WATCH_S", 0)
     config = ServeConfig(node_id=2, peers=[f"{one}=m{one}:7401/7379/7400" for one in (1, 2, 3)])
     has_record = iter([False, False, True])
     assert asyncio.run(auto_join.find_refusal(config, 7, lambda: next(has_record))) == refusal
+
+
+def test_a_founder_keeps_its_number_beside_the_last_node_of_an_earlier_cluster(monkeypatch):
+    answers = {
+        "/v1/nodes/2?number": {"record": {"state": "live"}},
+        "/v1/status": {"cluster_id": "local", "peers": [{"id": 2, "directory": "8"}]},
+    }
+
+    def not_ready(admin, path):
+        raise AdminError(503, {})
+
+    monkeypatch.setattr(auto_join, "ask", lambda admin, path: answers[path])
+    monkeypatch.setattr(auto_join, "download", not_ready)
+    monkeypatch.setattr(auto_join, "_WATCH_S", 0)
+    config = ServeConfig(node_id=2, peers=[f"{one}=m{one}:7401/7379/7400" for one in (1, 2, 3)])
+    has_record = iter([False, False, True])
+    assert asyncio.run(auto_join.find_refusal(config, 7, lambda: next(has_record))) is None
