@@ -680,6 +680,17 @@ TRANSACTION_MUTANTS = [
         "::test_long_reads_of_an_expired_key_take_turns_and_keep_their_order",
     ),
     Mutant(
+        id="xJOINED1",
+        what="a read overtakes an earlier one that has joined the queue",
+        module="quoit.shard.replica",
+        function="Replica._run_reads",
+        old="joined.add(owner)",
+        new="pass",
+        checks="test",
+        test="tests/unit/node/test_long_reads_in_one_turn.py"
+        "::test_a_read_sees_no_older_data_than_an_earlier_one_that_has_joined_the_queue",
+    ),
+    Mutant(
         id="xSTARVE3",
         what="a WATCH loses its place whenever another client has run a long command",
         module="quoit.shard.replica",

@@ -142,3 +142,47 @@ def test_the_long_scripts_of_others_do_not_starve_a_command_that_holds_its_pipel
             client.send(name, argument)
         cluster.step()
     assert client.replies and not client.replies[1].startswith(b"-")
+
+
+def long_writers(cluster):
+    """Twenty clients whose long writes wait in the leader's queue."""
+    writers = [Client(cluster, cluster.leader()) for _ in range(20)]
+    for writer in writers:
+        writer.send("EVAL", "return redis.call('INCR', KEYS[1])", "1", "count")
+    return writers
+
+
+def served_before(client, writers):
+    """How many of the writers have their replies when the client has all of its own."""
+    for _ in range(100):
+        client.cluster.step()
+        if len(client.replies) == client.ticket:
+            return sum(bool(writer.replies) for writer in writers)
+    raise AssertionError("the client gets no reply")
+
+
+def test_a_watch_does_not_wait_for_long_writes_because_of_another_clients_expired_key(cluster):
+    writers = long_writers(cluster)
+    other, client = Client(cluster, cluster.leader()), Client(cluster, cluster.leader())
+    other.send_watch("expired")
+    client.send_watch("key")
+    assert served_before(client, writers) < 5
+
+
+def test_a_read_of_an_expired_key_waits_for_the_writes_that_came_before_it(cluster):
+    """The manual states this limit."""
+    writers = long_writers(cluster)
+    client = Client(cluster, cluster.follower())
+    client.send("GET", "expired")
+    assert served_before(client, writers) == len(writers)
+    assert client.replies == {1: b"$-1\r\n"}
+
+
+def test_a_read_sees_no_older_data_than_an_earlier_one_that_has_joined_the_queue(cluster):
+    long_writers(cluster)
+    client = Client(cluster, cluster.leader())
+    client.send("EVAL_RO", "return 1", "0")  # The following reads wait for the end of the turn.
+    client.send("GET", "expired")
+    client.send("GET", "count")
+    cluster.pass_ms(500)
+    assert client.replies[3] == b"$2\r\n20\r\n"
