@@ -329,4 +329,15 @@ LOAD_MUTANTS = [
         test="tests/unit/node/test_silent_leaders.py"
         "::test_a_move_that_needs_a_silent_leader_holds_up_nobody",
     ),
+    Mutant(
+        id="xUNREADREPLY",
+        what="after long scripts, a node gives up on a pop whose reply has arrived but is unread",
+        module="quoit.node.dispatcher",
+        function="Dispatcher.tick",
+        old="before_us if was_busy else now_us",
+        new="now_us",
+        checks="test",
+        test="tests/unit/node/test_forwarding_after_long_commands.py"
+        "::test_a_reply_that_has_arrived_during_long_scripts_counts",
+    ),
 ]

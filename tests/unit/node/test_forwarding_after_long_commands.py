@@ -36,3 +36,35 @@ def test_a_silent_leader_stays_silent_after_a_long_script():
     compute(cluster, node.config.node_id)
     node.tick()
     assert node.commands.leader_of(0) and not node.commands.leaders.reached(0)
+
+
+def _pop_before_two_scripts(cluster):
+    """A client whose pop has run at the leader. Its node has ticked after the scripts, but read nothing."""
+    client = Client(cluster, 3 - cluster.leader())
+    client.ask("RPUSH", "jobs", "a")
+    cluster.slow.add((cluster.leader(), client.number))
+    client.send("LPOP", "jobs")
+    cluster.run()
+    for _ in range(2):
+        compute(cluster, client.number)
+        client.node.tick()
+    return client
+
+
+def test_a_reply_that_has_arrived_during_long_scripts_counts():
+    cluster = Cluster(size=2, replication_factor=1)
+    client = _pop_before_two_scripts(cluster)
+    cluster.slow.clear()
+    for frame in cluster.waiting:
+        cluster.deliver(*frame)
+    cluster.run()
+    assert client.replies[client.ticket] == b"$1\r\na\r\n"
+
+
+def test_a_node_that_runs_one_script_after_another_stops_waiting_for_a_reply():
+    cluster = Cluster(size=2, replication_factor=1)
+    client = _pop_before_two_scripts(cluster)
+    compute(cluster, client.number)
+    client.node.tick()
+    cluster.run()
+    assert client.replies[client.ticket].startswith(b"-UNKNOWN")
