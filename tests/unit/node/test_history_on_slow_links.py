@@ -91,3 +91,15 @@ def test_a_leader_counts_as_slow_only_for_a_minute():
     site.wait(62)
     isolate(site.cluster, FAR)
     assert site.ask(LOG, seconds=4) == b"-"
+
+
+@pytest.mark.parametrize(("count", "is_answered"), [("200", False), ("10", True)])
+def test_one_read_fetches_several_parts_even_beyond_its_time_out(count, is_answered):
+    """docs/reference/limits.md states this limit."""
+    site = FarSite(seconds=8, keys=100)
+    consumer = Consumer(site.cluster, FAR)
+    consumer.send("COUNT", count, "BLOCK", "1000")
+    site.wait(6, consumer.client.replies)
+    assert bool(consumer.client.replies) == is_answered
+    site.wait(6, consumer.client.replies)
+    assert consumer.take(0)

@@ -86,3 +86,23 @@ def test_a_pipeline_waits_only_once_for_a_silent_leader(cluster, name):
         client.send(name, _key_at(cluster, 2), _key_at(cluster, 1))
     cluster.pass_s(6)
     assert [reply.split()[0] for reply in client.replies.values()] == [b"-CLUSTERDOWN"] * 4
+
+
+@pytest.mark.parametrize("beside_read", [False, True])
+@pytest.mark.parametrize(("silent_ms", "reply"), [(4500, b"$1\r\na"), (5500, b"-UNKNOWN")])
+def test_a_pop_waits_five_seconds_for_a_leader_that_falls_silent(silent_ms, reply, beside_read):
+    """docs/explanation/what-acknowledged-means.md states this limit."""
+    cluster = Cluster(size=2, replication_factor=1)
+    client = Client(cluster, 3 - cluster.leader())
+    client.ask("RPUSH", "jobs", "a", "b")
+    cluster.slow.add((cluster.leader(), client.number))
+    if beside_read:
+        Client(cluster, client.number).send("GET", "other")
+    ticket = client.send("LPOP", "jobs")
+    cluster.pass_ms(silent_ms, tick_ms=50)
+    cluster.slow.clear()
+    for frame in cluster.waiting:
+        cluster.deliver(*frame)
+    cluster.pass_ms(100)
+    assert client.replies[ticket].startswith(reply)
+    assert client.ask("LLEN", "jobs") == b":1\r\n"

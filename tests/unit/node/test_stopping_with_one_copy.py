@@ -85,3 +85,16 @@ def test_a_lone_node_does_not_stay_for_its_own_transactions():
     assert client.ask(*command) == b"+OK\r\n"
     ending = _ending(cluster)
     assert [_is_over(cluster, ending) for _ in range(2)] == [False, True]
+
+
+def test_other_commands_wait_while_transactions_keep_it_until_the_end():
+    """docs/how-to/run-a-cluster.md states this limit."""
+    cluster, client, command = _transaction_on_two_shards(size=2)
+    ending, reader = _ending(cluster), Client(cluster, client.number)
+    while cluster.clock.now_us() < ending.end_us:
+        assert client.ask(*command) == b"+OK\r\n"
+        assert not _is_over(cluster, ending)
+        if cluster.clock.now_us() >= ending.refuse_us:
+            reader.send("GET", command[3])
+        cluster.pass_ms(50, tick_ms=50)
+    assert reader.ticket and not reader.replies
