@@ -10,6 +10,8 @@ from quoit.node.services.digests import DigestReply
 from quoit.shard.state import state_key
 from tests.unit.node.harness import Client, Cluster
 from tests.unit.node.letters import rewrite
+from tests.unit.node.test_membership import begin, finish
+from tests.unit.node.test_merging import lead
 
 INTERVAL_MS = 200
 
@@ -68,6 +70,41 @@ def test_a_leader_that_differs_from_the_majority_stops():
     corrupt(cluster, wrong)
     with pytest.raises(Diverged, match=f"remove-replica 0 {wrong}"):
         cluster.pass_ms(3 * INTERVAL_MS)
+
+
+def restarted_with_wrong_data():
+    """A leader has stopped because its data differ, and runs again. Returns the cluster and that node."""
+    cluster = Cluster(digest_interval_us=3_000_000)
+    wrong = cluster.leader()
+    Client(cluster, wrong).ask("SET", "k500", "value")
+    corrupt(cluster, wrong)
+    cluster.engines[wrong].flush()
+    with pytest.raises(Diverged):
+        cluster.pass_s(4)
+    assert counted(cluster, "digests_differ") == 0
+    cluster.power_off(wrong)
+    cluster.settle()
+    cluster.start(wrong)
+    cluster.pass_ms(500)
+    return cluster, wrong
+
+
+def test_a_node_that_differs_can_spread_its_data_after_a_restart():
+    """A limit that docs/explanation/storage-and-damage.md states."""
+    cluster, wrong = restarted_with_wrong_data()
+    lead(cluster, 0, wrong)
+    Client(cluster, wrong).ask("APPEND", "k500", "s")
+    cluster.pass_s(4)
+    assert cluster.nodes[wrong].counters["digests_compared"] == 3
+    assert Client(cluster, cluster.move_leader()).ask("GET", "k500") == b"$6\r\nvalu?s\r\n"
+
+
+def test_a_replica_that_differs_can_be_rebuilt_while_its_node_runs_again():
+    cluster, wrong = restarted_with_wrong_data()
+    for kind in ("remove-replica", "add-replica"):
+        finish(cluster, begin(cluster, kind, wrong))
+    lead(cluster, 0, wrong)
+    assert Client(cluster, wrong).ask("GET", "k500") == b"$5\r\nvalue\r\n"
 
 
 def test_observers_cannot_outvote_the_only_voter():
