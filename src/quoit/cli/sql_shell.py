@@ -195,6 +195,10 @@ class SqlShell(Shell):
     def _text(self, value: object) -> str:
         return str(self._fmt_text_col(value))  # type: ignore[no-untyped-call]
 
+    def _fmt_json_value(self, v: object) -> str:
+        # apsw breaks the Base64 of a BLOB into lines, which JSON does not allow in a string.
+        return str(super()._fmt_json_value(v)).replace("\n", "")  # type: ignore[no-untyped-call]
+
     def _print(self, names: list[str], rows: list[Any]) -> None:
         if self.output == self.output_column:
             self._fitting_widths = list(map(self._fitting_width, names, zip(*rows, strict=True)))

@@ -1,7 +1,9 @@
 """The formats in which the shell of `quoit sql` prints rows."""
 
+import base64
 import csv
 import io
+import json
 
 import pytest
 
@@ -65,3 +67,12 @@ def test_a_table_shows_dots_for_spaces_and_other_alphabets_unless_told_otherwise
 
 def test_a_list_keeps_the_separator_of_csv(printed):
     assert printed(".mode csv", ".mode list", "select 1, 2") == "1,2\n"
+
+
+@pytest.mark.parametrize("mode", ["json", "jsonl"])
+@pytest.mark.parametrize("length", [0, 57, 58, 256])
+def test_json_with_a_blob_can_be_read_back(printed, mode, length):
+    blob = bytes(range(length))
+    found = json.loads(printed(f".mode {mode}", f"select x'{blob.hex()}' b, 'a\nb' t"))
+    row = {"b": base64.b64encode(blob).decode(), "t": "a\nb"}
+    assert found == ([row] if mode == "json" else row)
