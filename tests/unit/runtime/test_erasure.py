@@ -297,26 +297,17 @@ def test_the_history_outlasts_a_round_but_not_the_promise(tmp_path, later):
         client, member = Client(driver), driver.member
         await until(lambda: member.commands.level >= HISTORY_LEVEL and 0 in member.shards.serving)
 
-        async def first_entries():
-            replies = []
-            while not replies or replies[-1].startswith(b"-TRYAGAIN"):
-                count = len(replies)
-                member.history.ask(Question(LOG, 0, 0), replies.append)
-                driver.kick()
-                await until(lambda count=count: len(replies) > count)
-            return replies[-1]
-
-        await first_entries()
+        await log_after(driver, 0)
         assert await client.ask("SET", "key", word) == b"+OK\r\n"
         assert await client.ask("DEL", "key") == b":1\r\n"
         before_ms = driver.clock.wall_ms()
         later(3.5)
         await erased(driver, before_ms)
         assert {name.rpartition(".")[2] for name in files_with(tmp_path, word)} == {"old"}
-        assert word.encode() in await first_entries()
+        assert word.encode() in await log_after(driver, 0)
         later(3.4)
         await until(lambda: not files_with(tmp_path, word))
-        assert (await first_entries()).startswith(b"-GONE")
+        assert (await log_after(driver, 0)).startswith(b"-GONE")
         await driver.stop()
 
     asyncio.run(main())
@@ -445,5 +436,46 @@ def test_a_round_names_what_a_salvage_has_left_behind(tmp_path, name):
         await driver.stop()
         assert str(left).removesuffix("/000012.sst") in problem
         assert not driver.erasure.problem
+
+    asyncio.run(main())
+
+
+async def log_after(driver, index):
+    """The reply to HISTORY LOG for shard 0."""
+    replies = []
+    while not replies or replies[-1].startswith(b"-TRYAGAIN"):
+        count = len(replies)
+        driver.member.history.ask(Question(LOG, 0, index), replies.append)
+        driver.kick()
+        await until(lambda count=count: len(replies) > count)
+        await asyncio.sleep(0.01)
+    return replies[-1]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("cause", ["none", "failed rounds", "a lower setting"])
+def test_an_overdue_round_costs_even_the_newest_history(tmp_path, later, monkeypatch, cause):
+    """The manual states this limit. A segment counts as old as the last complete round."""
+    monkeypatch.setattr(erasure, "_LOOK_S", 1e9)  # The test runs the rounds itself.
+
+    async def main():
+        driver = Driver(options(tmp_path, 1, free_ports(1), "rocks"))
+        await driver.start()
+        if cause == "failed rounds":
+            monkeypatch.setattr(erasure, "_CATCH_UP_S", 0)
+            monkeypatch.setattr(Expiry, "has_expired", lambda self, before_ms: True)
+        for days in (3, 2, 2):
+            await log_after(driver, 0)
+            await driver.erasure._try(driver.clock.wall_ms())
+            later(days)
+        if cause == "a lower setting":
+            driver.member.retention.settings = lambda: (1 << 30, 2)
+        index = driver.node.replicas[0].state.applied_index
+        assert await Client(driver).ask("SET", "a", "just written") == b"+OK\r\n"
+        await driver.erasure._try(driver.clock.wall_ms())
+        driver.member.retention.tick(driver.clock.now_us())
+        reply = await log_after(driver, index)
+        await driver.stop()
+        assert (b"just written" if cause == "none" else b"-GONE") in reply
 
     asyncio.run(main())
