@@ -7,6 +7,7 @@ import socket
 import subprocess
 import sys
 import tempfile
+import time
 from contextlib import closing, suppress
 from datetime import timedelta
 from pathlib import Path
@@ -142,6 +143,36 @@ def test_a_write_to_a_bucket_outlasts_errors_that_pass(s3, fault, monkeypatch):
     s3.faults.append(fault)
     with pytest.raises(Unreachable):
         place.create("third", b"3")
+
+
+def test_an_object_that_keeps_arriving_has_a_time_limit(s3, monkeypatch):
+    """The manual states this limit."""
+    open_place("s3://backups").create("name", bytes(100))
+    send = socket.socket.sendall
+
+    def trickle(connection, data):
+        if data != bytes(100):
+            send(connection, data)
+            return
+        with suppress(OSError):
+            for _ in data:
+                send(connection, b"\0")
+                time.sleep(0.05)
+
+    monkeypatch.setattr(socket.socket, "sendall", trickle)
+    monkeypatch.setitem(bucket._TIMEOUTS, "timeout", timedelta(seconds=0.3))
+    monkeypatch.setitem(bucket._RETRIES, "max_retries", 0)
+    with pytest.raises(Unreachable):
+        open_place("s3://backups").read("name")
+
+
+@pytest.mark.parametrize(("variable", "counts"), [("HTTP_PROXY", True), ("AWS_PROXY_URL", False)])
+def test_only_the_usual_variables_name_a_proxy(s3, monkeypatch, variable, counts):
+    """The manual states this limit."""
+    with s3_server.serving() as proxy:
+        monkeypatch.setenv(variable, f"http://127.0.0.1:{proxy.server_port}")
+        open_place("s3://backups").create("name", b"")
+    assert "name" in (proxy if counts else s3).objects
 
 
 def test_a_place_has_one_key_or_none(tmp_path, backup):
