@@ -263,4 +263,14 @@ USER_MUTANTS = [
         test="tests/users/test_changes_of_other_databases.py"
         "::test_rules_for_select_keep_a_user_from_the_changes_of_other_databases",
     ),
+    Mutant(
+        id="xAUDITEND",
+        what="a node writes its audit log after it has let go of its directory",
+        module="quoit.runtime.audit",
+        function="Audit._append",
+        old="if self.is_closed:",
+        new="if False:",
+        checks="test",
+        test="tests/unit/runtime/test_audit.py::test_a_closed_log_leaves_the_files_to_the_next_process",
+    ),
 ]  # fmt: skip

@@ -98,6 +98,7 @@ class Audit:
 
     head       the newest durable line that is not a witness. Peers do not repeat witnesses, or two idle nodes
                would answer each other for ever
+    is_closed  whether `close` has run. From then on, `place` may no longer lead to the node's files
     _last      the newest durable line; None until the files have been read
     _name, _size  the file that has this line, and its size up to there. A failed write may have left more
     _sums      what `count` has seen since `_since_ms` -> how often
@@ -117,6 +118,7 @@ class Audit:
         """`directory` is the node's data directory. This also succeeds on a full or damaged disk."""
         self.place = directory / "audit"
         self.head = START
+        self.is_closed = False
         self._node = node
         self._wall_ms = wall_ms
         self._file_bytes = file_bytes
@@ -172,10 +174,13 @@ class Audit:
             executor.submit(self._write_waiting)
 
     def close(self) -> None:
-        """Write what still waits. Call it after the last tick, when `tick`'s executor has finished."""
+        """Write what still waits, and refuse further lines. Call it after the last tick, when `tick`'s
+        executor has finished."""
         self._waiting += self._take(sums=True)
         if self._waiting:
             self._write_waiting()
+        with self._lock:
+            self.is_closed = True
 
     def files(self) -> list[str]:
         """The names of the files in `place`, oldest first. Raises OSError."""
@@ -230,6 +235,11 @@ class Audit:
 
     def _append(self, events: list[Event]) -> None:
         with self._lock:
+            if self.is_closed:
+                raise NotAudited(
+                    f"AUDIT cannot be written, because node {self._node} is stopping, so nothing was "
+                    "changed; send the change to another node"
+                )
             try:
                 self._write(events)
             except (OSError, DiskFault) as error:
@@ -300,7 +310,8 @@ class OptionalAudit:
         try:
             self._audit.record(what, by, **facts)
         except NotAudited as error:
-            logger.warning("audit_not_written", reason=str(error.__cause__ or "it is too long"))
+            refusal = "the server is stopping" if self._audit.is_closed else "it is too long"
+            logger.warning("audit_not_written", reason=str(error.__cause__ or refusal))
 
     def count(self, what: str, by: str, **facts: object) -> None:
         """See `Audit.count`."""

@@ -205,3 +205,12 @@ def test_facts_can_neither_carry_a_password_nor_fake_a_line(tmp_path):
     assert (event["n"], event["node"], event["node_"]) == (1, "n1", "n9")
     assert "hunter2" not in str(event)
     assert not problems(log)
+
+
+def test_a_closed_log_leaves_the_files_to_the_next_process(tmp_path):
+    old = Log(tmp_path).fill(1)
+    old.close()
+    new = Log(tmp_path).fill(2)
+    with pytest.raises(NotAudited, match="is stopping"):
+        old.fill(1)
+    assert len(new.lines()) == 3

@@ -60,12 +60,26 @@ class AuditFiles(msgspec.Struct):
 def audit_routes(host: Host) -> list[Route]:
     """The routes that read this node's audit log."""
 
+    def unless_closed(read: Handler) -> Handler:
+        """The admin port outlives the node's hold on its directory. The log would then seem to be empty."""
+
+        @functools.wraps(read)
+        async def handle(request: web.Request) -> web.StreamResponse:
+            response = await read(request)
+            if host.audit.is_closed:
+                return error(503, "NOT_YET", "this node is stopping; try again when it is back")
+            return response
+
+        return handle
+
+    @unless_closed
     async def audit_files(request: web.Request) -> web.Response:
         try:
             return as_json(AuditFiles(await asyncio.to_thread(host.audit.files)))
         except OSError as reason:
             return _unreadable(reason)
 
+    @unless_closed
     async def audit_file(request: web.Request) -> web.Response:
         try:
             data = await asyncio.to_thread(host.audit.read, request.match_info["file"])

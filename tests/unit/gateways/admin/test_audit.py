@@ -204,3 +204,32 @@ def test_a_change_that_waits_for_its_line_ends_with_its_right(tmp_path):
 
     asyncio.run(main())
     assert [one.get("status") for one in events(tmp_path)] == [None, 403]
+
+
+def test_a_stopping_node_is_not_accused_of_having_lost_its_log(tmp_path, capsys):
+    """The admin port closes only after the node has let go of its directory."""
+    ((_, port, _),) = choose(1, 0)
+    admin = f"127.0.0.1:{port}"
+
+    async def main():
+        driver = Driver(options(tmp_path))
+        await driver.start()
+        server = await serve_admin(driver, "127.0.0.1", port, audit=driver.audit)
+        try:
+            async with aiohttp.ClientSession(f"http://{admin}") as session:
+                driver.audit.record("acl.setuser", "ada")
+                async with session.get("/v1/audit") as response:
+                    (name,) = (await response.json())["files"]
+                await driver.stop()
+                for path in ("/v1/audit", f"/v1/audit/{name}"):
+                    async with session.get(path) as response:
+                        assert "is stopping" in await response.text()
+                        assert response.status == 503
+                async with session.post("/v1/tokens", json={}) as response:
+                    assert "is stopping" in await response.text()
+            assert await asyncio.to_thread(dispatch, ["audit", "verify", "--admin", admin]) == 6
+        finally:
+            await server.cleanup()
+
+    asyncio.run(main())
+    assert "n1: not checked" in capsys.readouterr().out
