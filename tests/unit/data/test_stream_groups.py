@@ -95,3 +95,34 @@ def test_the_counts_of_added_and_read_entries_stay_integers_that_clients_can_rea
     _reply(shard, "XREADGROUP GROUP g c STREAMS s >")
     assert b"entries-added\r\n:%d\r\n" % most in shard.run("XINFO", "STREAM", "s")
     assert b"entries-read\r\n:%d\r\n" % most in shard.run("XINFO", "GROUPS", "s")
+
+
+@pytest.mark.parametrize(
+    ("options", "numbers", "passes_others"),
+    [
+        ("2 2 10", [2], False),
+        ("- 3 10", [1, 2], False),
+        ("- + 2", [1, 2], False),
+        ("3 + 0", [], False),
+        ("IDLE 100000 - 2 1", [], False),
+        ("- + 3", [1, 2, 200], True),  # The manual states this limit.
+    ],
+)
+def test_xpending_looks_no_further_than_its_range_and_count_for_a_consumer(
+    shard: Shard,
+    monkeypatch: pytest.MonkeyPatch,
+    options: str,
+    numbers: list[int],
+    passes_others: bool,
+) -> None:
+    shard.batch(*[[b"XADD", b"s", b"%d" % number, b"f", b"v"] for number in range(1, 201)])
+    _reply(shard, "XGROUP CREATE s g 0")
+    for name, count in (("own", 2), ("other", 197), ("own", 1)):
+        _reply(shard, f"XREADGROUP GROUP g {name} COUNT {count} STREAMS s >")
+    looks = []
+    decode = stream.decode_pending
+    monkeypatch.setattr(stream, "decode_pending", lambda raw: looks.append(raw) or decode(raw))
+    rows = _reply(shard, f"XPENDING s g {options} own")
+    assert isinstance(rows, list)
+    assert [row[0] for row in rows] == [b"%d-0" % number for number in numbers]
+    assert (len(looks) > 3) == passes_others

@@ -25,10 +25,11 @@ from quoit.data.errors import BatchFull
 from quoit.data.record import STREAM
 from quoit.data.view import View
 
-__all__ = ["ID_BYTES", "UNKNOWN", "ZERO_ID", "Group", "Stream", "shifted_page"]
+__all__ = ["ID_BYTES", "MAX_ID", "UNKNOWN", "ZERO_ID", "Group", "Stream", "shifted_page"]
 
 ID_BYTES = 16
 ZERO_ID = bytes(ID_BYTES)
+MAX_ID = b"\xff" * ID_BYTES
 UNKNOWN = -1
 """Replaces a number of entries that cannot be computed, because entries in between were deleted."""
 
@@ -350,16 +351,20 @@ class Group:
 
     # Pending entries
 
-    def walk(self, first: bytes) -> Iterator[tuple[bytes, Pending]]:
-        """The pending entries, starting at an ID."""
+    def walk(self, first: bytes, last: bytes = MAX_ID) -> Iterator[tuple[bytes, Pending]]:
+        """The pending entries between two IDs, both included."""
         for entry in self.pending.walk(self.pending.rank(first)):
-            yield entry[:ID_BYTES], decode_pending(entry[ID_BYTES:])
+            if (id_ := entry[:ID_BYTES]) > last:
+                return
+            yield id_, decode_pending(entry[ID_BYTES:])
 
-    def walk_own(self, name: bytes, first: bytes = ZERO_ID) -> Iterator[tuple[bytes, Pending]]:
-        """The pending entries of a consumer, starting at an ID. Ends after its last one, because others may
+    def walk_own(
+        self, name: bytes, first: bytes = ZERO_ID, last: bytes = MAX_ID
+    ) -> Iterator[tuple[bytes, Pending]]:
+        """The pending entries of a consumer between two IDs. Ends after its last one, because others may
         have many more. Most consumers that ask have none."""
         consumer = self.consumer(name)
-        own = (pair for pair in self.walk(first) if pair[1].consumer == name)
+        own = (pair for pair in self.walk(first, last) if pair[1].consumer == name)
         return islice(own, 0 if consumer is None else consumer.pending)
 
     def first_of_each(

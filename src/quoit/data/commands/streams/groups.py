@@ -230,13 +230,13 @@ def xpending(view: View, args: list[bytes], context: Context) -> bytes:
     if not options:
         return _pending_summary(group, context.proto)
     consumer = options[3] if len(options) > 3 else None
+    pairs = group.walk(first, last) if consumer is None else group.walk_own(consumer, first, last)
+    if idle_ms:
+        pairs = (pair for pair in pairs if view.now_ms - pair[1].delivered_ms >= idle_ms)
     found: list[bytes] = []
-    for id_, pending in group.walk(first) if consumer is None else group.walk_own(consumer, first):
-        if id_ > last or len(found) == count:
-            break
+    # Take no entry beyond the count, because the consumer's next one may come after all those of the others.
+    for id_, pending in islice(pairs, count):
         passed_ms = view.now_ms - pending.delivered_ms
-        if idle_ms and passed_ms < idle_ms:
-            continue
         facts = [id_reply(id_), resp.bulk(pending.consumer)]
         numbers = [resp.integer(max(passed_ms, 0)), resp.integer(pending.deliveries)]
         found.append(resp.array(facts + numbers))

@@ -2,7 +2,7 @@
 
 from collections.abc import Iterable
 
-from quoit.data.collections.stream import ID_BYTES, ZERO_ID
+from quoit.data.collections.stream import ID_BYTES, MAX_ID, ZERO_ID
 from quoit.data.errors import CommandError
 from quoit.wire import resp
 
@@ -22,7 +22,6 @@ __all__ = [
 
 
 _UINT64_MAX = (1 << 64) - 1
-MAX_ID = b"\xff" * ID_BYTES
 _ID_TEXT_BYTES_MAX = 127
 
 _INVALID_ID = "ERR Invalid stream ID specified as stream command argument"
