@@ -302,6 +302,9 @@ class _Gather(_FanOut):
 
     def deliver(self, ticket: int, reply: bytes) -> None:
         self._received(ticket)
+        if self.kind == "all-alike" and len(reply) > limits.REPLY_BYTES_SMALL:
+            # Keep equal replies only once. Each of hundreds of shards may send the sources of all libraries.
+            reply = next((part for part in self.parts if part == reply), reply)
         self.parts[ticket] = reply
         self.missing -= 1
         if self.missing:

@@ -1,5 +1,7 @@
 """All shards have the same function libraries, whatever happens while these change."""
 
+import tracemalloc
+
 import pytest
 
 from tests.unit.node.harness import Client, Cluster
@@ -152,3 +154,18 @@ def test_an_unknown_option_is_refused_even_if_the_library_is_loaded():
     client.ask("FUNCTION", "LOAD", library("a"))
     reply = client.ask("FUNCTION", "LOAD", "BOGUS", library("a"))
     assert reply == b"-ERR Unknown option given: BOGUS\r\n"
+
+
+@pytest.mark.parametrize("words", [("DUMP",), ("LIST", "WITHCODE")])
+def test_a_node_does_not_collect_a_copy_of_the_sources_from_each_shard(words):
+    client = Client(Cluster(size=1, shards=24), 1)
+    source = library("x" * 100_000).encode()
+    client.ask("FUNCTION", "LOAD", source)
+    tracemalloc.start()
+    try:
+        reply = client.ask("FUNCTION", *words)
+        _, peak = tracemalloc.get_traced_memory()
+    finally:
+        tracemalloc.stop()
+    assert source in reply
+    assert peak < 12 * len(source)
