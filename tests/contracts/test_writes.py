@@ -260,3 +260,15 @@ def test_the_command_skips_a_key_that_takes_too_long_to_copy(
     assert dispatch(["contract", "test", str(tmp_path / "shop.lua"), url]) == 0
     said = capsys.readouterr()
     assert "0 of 1 key " in said.out and "'scores' is too large" in said.err
+
+
+@pytest.mark.parametrize(
+    "poll", ["XREADGROUP GROUP g c STREAMS k >", "XCLAIM k g c 0 1", "XAUTOCLAIM k g c 0 0"]
+)
+def test_a_consumer_that_finds_nothing_runs_the_contract_of_its_stream(db, poll):
+    """The manual states this."""
+    db.xgroup_create("k", "g", mkstream=True)
+    db.xgroup_createconsumer("k", "g", "c")
+    db.function_load(SEEN)
+    db.execute_command(*poll.split())
+    assert seen(db) == ["k true true"]
