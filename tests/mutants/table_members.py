@@ -391,6 +391,28 @@ MEMBER_MUTANTS = [
         "::test_a_founder_keeps_its_number_beside_the_last_node_of_an_earlier_cluster",
     ),
     Mutant(
+        id="xOTHERREMOVAL",
+        what="a founder gives up a number that another cluster has removed",
+        module="quoit.cli.auto_join",
+        function="_refusal_at",
+        old='status["cluster_id"] != config.cluster_id',
+        new="False",
+        checks="test",
+        test="tests/unit/cli/test_replaced_disk.py"
+        "::test_a_founder_keeps_a_number_that_another_cluster_has_removed",
+    ),
+    Mutant(
+        id="xLASTOFALL",
+        what="the last node of an earlier write-all cluster makes a founder give up its number",
+        module="quoit.cli.auto_join",
+        function="_refusal_at",
+        old='status.get("consensus", "").endswith("/all")',
+        new="False",
+        checks="test",
+        test="tests/unit/cli/test_replaced_disk.py"
+        "::test_a_founder_keeps_its_number_although_the_last_write_all_node_elects_itself",
+    ),
+    Mutant(
         id="xOTHERSECRET",
         what="a node with another secret makes a founder give up its number",
         module="quoit.cli.auto_join",

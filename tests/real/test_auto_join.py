@@ -266,6 +266,22 @@ def test_a_new_cluster_id_keeps_a_disk_of_an_earlier_cluster_out(
 _NEW_HOSTS = (11, 12, 13)
 
 
+def test_a_new_cluster_begins_although_an_earlier_one_has_removed_a_founder(
+    machines: Machines, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    machines.lose(2)
+    machines.start(2)
+    machines.wait_whole(1, 4, 3)
+    monkeypatch.setenv("QUOIT_CLUSTER_ID", "new")
+    for one in (2, 3):
+        machines.lose(one)
+        machines.start(one)
+    machines.wait_for(3, "waits_for_nodes")
+    machines.lose(1)
+    machines.start(1)
+    machines.wait_whole(1, 2, 3)
+
+
 @pytest.mark.parametrize("replaced", [1, 2])
 def test_a_replaced_machine_needs_join_after_the_whole_cluster_has_moved(
     machines: Machines, monkeypatch: pytest.MonkeyPatch, replaced: int

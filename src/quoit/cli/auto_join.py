@@ -158,17 +158,23 @@ def _refusal_at(admin: str, config: ServeConfig, directory: int) -> str:
     """Why the node at `admin` would refuse this one, or "". Raises AdminError if it has no record, or if it
     knows another directory but is not ready."""
     own = config.node_id
-    if ask(admin, f"/v1/nodes/{own}?number")["record"]["state"] == REMOVED:
-        return f"node {own} {WAS_REMOVED}"
+    state = ask(admin, f"/v1/nodes/{own}?number")["record"]["state"]
     status = ask(admin, "/v1/status")
+    if status["cluster_id"] != config.cluster_id:
+        return ""
+    if state == REMOVED:
+        return f"node {own} {WAS_REMOVED}"
     seen: dict[str, Any] = next((peer for peer in status["peers"] if peer["id"] == own), {})
     # Without TLS, a node of an earlier cluster with another secret can answer, too.
-    if status["cluster_id"] != config.cluster_id or seen.get("rejected"):
+    if seen.get("rejected"):
         return ""
     # Older releases report no directories.
     if seen.get("directory", "") not in ("", str(directory)):
         # The last node of an earlier cluster says the same, but nobody could join at it.
         download(admin, "/readyz")
+        if status.get("consensus", "").endswith("/all"):
+            # With write-all, that node elects itself, and is ready for a moment each time.
+            download(admin, "/healthz/cluster")
         return f"node {own}'s data directory {EMPTIED}"
     return ""
 

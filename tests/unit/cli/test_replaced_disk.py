@@ -10,8 +10,10 @@ from quoit.cli.admin_client import AdminError
 from quoit.cli.banner import banner
 from quoit.cli.config import ServeConfig
 from quoit.cli.listening import known_cluster
+from quoit.gateways.admin.health import losses, readiness
 from quoit.node.config import NodeConfig, PeerAddress
 from quoit.runtime.nodes_file import view_of
+from tests.unit.node.harness import Cluster
 
 
 @pytest.mark.parametrize(("host", "numbers"), [("m2", [1, 3, 4]), ("m4", [1, 2, 3, 4])])
@@ -35,7 +37,8 @@ def test_a_node_does_not_keep_its_predecessor_as_a_peer(host, numbers, tmp_path,
 
 def test_a_removal_is_credited_to_the_entry_in_peers_whichever_node_answers_there(monkeypatch):
     """All founders were replaced, so the node at m1 says that node 1 is removed, too."""
-    monkeypatch.setattr(auto_join, "ask", lambda admin, path: {"record": {"state": "removed"}})
+    answer = {"record": {"state": "removed"}, "cluster_id": "local"}
+    monkeypatch.setattr(auto_join, "ask", lambda admin, path: answer)
     monkeypatch.setattr(auto_join, "_WATCH_S", 0)
     config = ServeConfig(node_id=2, peers=[f"{one}=m{one}:7401/7379/7400" for one in (1, 2, 3)])
     assert asyncio.run(auto_join.find_refusal(config, 7, lambda: False))[0] == 1
@@ -79,6 +82,47 @@ def test_a_founder_keeps_its_number_beside_the_last_node_of_an_earlier_cluster(m
 
     monkeypatch.setattr(auto_join, "ask", lambda admin, path: answers[path])
     monkeypatch.setattr(auto_join, "download", not_ready)
+    monkeypatch.setattr(auto_join, "_WATCH_S", 0)
+    config = ServeConfig(node_id=2, peers=[f"{one}=m{one}:7401/7379/7400" for one in (1, 2, 3)])
+    has_record = iter([False, False, True])
+    assert asyncio.run(auto_join.find_refusal(config, 7, lambda: next(has_record))) is None
+
+
+def test_a_founder_keeps_a_number_that_another_cluster_has_removed(monkeypatch):
+    answers = {
+        "/v1/nodes/2?number": {"record": {"state": "removed"}},
+        "/v1/status": {"cluster_id": "earlier", "peers": []},
+    }
+    monkeypatch.setattr(auto_join, "ask", lambda admin, path: answers[path])
+    monkeypatch.setattr(auto_join, "_WATCH_S", 0)
+    config = ServeConfig(node_id=2, peers=[f"{one}=m{one}:7401/7379/7400" for one in (1, 2, 3)])
+    has_record = iter([False, False, True])
+    assert asyncio.run(auto_join.find_refusal(config, 7, lambda: next(has_record))) is None
+
+
+def test_a_founder_keeps_its_number_although_the_last_write_all_node_elects_itself(monkeypatch):
+    cluster = Cluster(consensus="paxos", quorum="all", meta_shard=True)
+    cluster.stop(2)
+    cluster.stop(3)
+    cluster.pass_s(2)
+    for _ in range(200):
+        cluster.pass_ms(50)
+        status = cluster.members[1].status()
+        if is_ready := all(readiness(status, stopping=False).values()):
+            break
+    assert is_ready
+    peers = [{"id": 2, "directory": "8"}]
+    answers = {
+        "/v1/nodes/2?number": {"record": {"state": "live"}},
+        "/v1/status": {"cluster_id": "local", "consensus": status.consensus, "peers": peers},
+    }
+
+    def probe(admin, path):
+        if path == "/healthz/cluster" and losses(status):
+            raise AdminError(503, {})
+
+    monkeypatch.setattr(auto_join, "ask", lambda admin, path: answers[path])
+    monkeypatch.setattr(auto_join, "download", probe)
     monkeypatch.setattr(auto_join, "_WATCH_S", 0)
     config = ServeConfig(node_id=2, peers=[f"{one}=m{one}:7401/7379/7400" for one in (1, 2, 3)])
     has_record = iter([False, False, True])
