@@ -413,6 +413,17 @@ MEMBER_MUTANTS = [
         "::test_a_founder_keeps_its_number_although_the_last_write_all_node_elects_itself",
     ),
     Mutant(
+        id="xALLAWAY",
+        what="an operation begins on a write-all shard while a voter is away",
+        module="quoit.cluster.membership",
+        function="Membership._check",
+        old='self.config.quorum == "all"',
+        new="False",
+        checks="test",
+        test="tests/unit/cluster/test_write_all.py"
+        "::test_no_operation_stops_the_reads_while_a_voter_is_away",
+    ),
+    Mutant(
         id="xOTHERSECRET",
         what="a node with another secret makes a founder give up its number",
         module="quoit.cli.auto_join",

@@ -266,6 +266,13 @@ class Membership(Service):
         needed = dict.fromkeys(node for step, node in plan.steps if step != "leave")
         against += [f"node {node} is not connected" for node in needed if node not in up]
         self._check_quorum(plan, up)
+        if self.config.quorum == "all" and plan.steps and not against:
+            # A change would stay open, and a new leader could not serve. Either can stop the reads.
+            against += [
+                f"write-all needs every voter, but node {voter} {absence}"
+                for voter in members.voters
+                if voter != self.config.node_id and (absence := self._absence(voter))
+            ]
         if replica.core.damaged:
             against.append("the leader's replica is damaged")
 

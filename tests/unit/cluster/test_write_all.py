@@ -2,6 +2,7 @@
 
 import pytest
 
+from quoit.cluster.membership import Request
 from quoit.cluster.state import ClusterState
 from tests.unit.node.harness import Client, Cluster
 
@@ -46,6 +47,28 @@ def test_all_nodes_read_without_the_leader_if_each_has_a_replica():
     cluster = Cluster(size=4, consensus="paxos", quorum="all", replication_factor=4)
     stop_leader_after_a_write(cluster)
     assert {read(cluster, number) for number in cluster.nodes} == {ONE}
+
+
+@pytest.mark.parametrize("fault", ["dies", "freezes"])
+@pytest.mark.parametrize("kind", ["remove-replica", "leader"])
+def test_no_operation_stops_the_reads_while_a_voter_is_away(kind, fault):
+    cluster = Cluster(consensus="paxos", quorum="all")
+    leader, (other, away) = cluster.leader(), cluster.followers()
+    assert Client(cluster, leader).ask("SET", "a", "1") == b"+OK\r\n"
+    cluster.pass_s(1)
+    cluster.cut = {link for one in (leader, other) for link in ((one, away), (away, one))}
+    if fault == "dies":
+        cluster.stop(away)
+    cluster.pass_s(4)
+    membership = cluster.members[leader].membership
+    if kind == "leader":
+        Client(cluster, leader).ask("SET", "a", "2")
+    membership.attempt(Request(kind=kind, shard=0, node=other if kind == "leader" else away))
+    cluster.pass_s(1)
+    if kind == "remove-replica":
+        cluster.stop(leader)
+    assert read(cluster, other) == ONE
+    assert f"write-all needs every voter, but node {away}" in membership.operations[0].reason
 
 
 def stop_leader_after_a_write(cluster):
