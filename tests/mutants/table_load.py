@@ -154,6 +154,17 @@ LOAD_MUTANTS = [
         "::test_transactions_behind_blocking_commands_leave_room_for_the_push_that_ends_them",
     ),
     Mutant(
+        id="xUNREADSENDER",
+        what="after a long script, a client whose input is unread counts as idle and is disconnected",
+        module="quoit.gateways.resp.room",
+        function="Room._look_later",
+        old="partial(self.later, _POLL_S, self._look)",
+        new="self._look",
+        checks="test",
+        test="tests/unit/gateways/test_room.py"
+        "::test_a_client_that_has_sent_during_a_long_script_is_not_idle",
+    ),
+    Mutant(
         id="xH71",
         what="a busy worker or subscriber is disconnected as idle, because it always holds the same",
         module="quoit.gateways.resp.room",

@@ -20,18 +20,17 @@ class Node(Place):
         self.later: list[tuple[float, Callable[[], None]]] = []
         self.gateway.room.later = lambda seconds, function: self.later.append((seconds, function))
 
-    def go_on(self) -> None:
-        """Call what was to be called at once."""
-        now = [function for seconds, function in self.later if not seconds]
-        self.later = [one for one in self.later if one[0]]
+    def go_on(self, within_s: float = 0) -> None:
+        """Call what was to be called at once, or within this time."""
+        now = [function for seconds, function in self.later if seconds <= within_s]
+        self.later = [one for one in self.later if one[0] > within_s]
         for function in now:
             function()
 
     def wait(self) -> None:
         """Some seconds pass."""
-        later, self.later = self.later, []
-        for _, function in later:
-            function()
+        self.go_on(5)
+        self.go_on(0.1)
         self.go_on()
 
     @property
@@ -92,6 +91,20 @@ def test_clients_that_hold_memory_without_using_it_give_way(node: Node) -> None:
     aborted = [client.transport.aborted for client in (silent, small, busy, waits)]
     assert aborted == [True, False, False, False] and node.evicted == 1
     assert waits.transport.reading and waits.raw(rest) == OK
+
+
+def test_a_client_that_has_sent_during_a_long_script_is_not_idle(node: Node) -> None:
+    sender, waits = node.client(), node.client()
+    rest = _begin(sender, 14 * MB, left=MB)
+    _begin(waits, MB)
+    assert not waits.transport.reading
+    # After the script, uvloop runs the timers and what they want at once, before it reads any socket.
+    node.go_on(5)
+    node.go_on()
+    assert not node.evicted
+    sender.send(rest[: MB // 2])
+    node.wait()
+    assert sender.raw(rest[MB // 2 :]) == OK and not node.evicted
 
 
 def test_unread_replies_beyond_the_limit_cost_the_largest_client_its_connection(node: Node) -> None:

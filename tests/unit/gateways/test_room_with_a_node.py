@@ -11,7 +11,10 @@ KB = 1024
 def _host(limit: int) -> Host:
     host = Host()
     host.gateway.room.limit = limit
-    host.gateway.room.later = lambda seconds, call: host.timers.append(call)
+    # The short wait for the sockets belongs to the timer before it.
+    host.gateway.room.later = lambda seconds, call: (
+        call() if 0 < seconds < 0.1 else host.timers.append(call)
+    )
     return host
 
 

@@ -16,6 +16,7 @@ the limit are in use. Then:
 import os
 from collections.abc import Callable
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 from typing import Protocol
 
@@ -28,6 +29,8 @@ COUNTED_BYTES_MIN = 16 * 1024
 _LARGE_BYTES = 256 * 1024
 """Only clients that hold more than this have to wait."""
 _LOOK_S = 2.0
+_POLL_S = 0.01
+"""The event loop serves its sockets before a new timer with this delay fires. Without a delay, it may not."""
 _SLOW_BYTES = 256 * 1024
 """A client that sends less than this between two looks loses its turn."""
 
@@ -189,7 +192,8 @@ class Room:
         self._seen = dict(self._sizes)
         self._seen_progress = {client: client.progress for client in self._sizes}
         self._seen_sender = self._sender
-        self.later(_LOOK_S, self._look)
+        # A long command may take all of this time, and the timer then fires before any socket is served.
+        self.later(_LOOK_S, partial(self.later, _POLL_S, self._look))
 
     def _sends_slowly(self, seen: dict[Holder, int]) -> bool:
         """Whether the client that has the turn has hardly used it since the last look."""
