@@ -893,3 +893,13 @@ def test_another_clients_time_out_does_not_continue_a_pipeline_that_was_given_up
     monkeypatch.setattr(RealClock, "now_us", lambda clock: now_us(clock) + 3601 * 10**6)
     assert other.read_response() is None
     assert db.llen("jobs") == 1
+
+
+def test_a_subscriber_in_memory_keeps_more_unread_messages_than_a_node_allows() -> None:
+    """This pins a limit (docs/reference/limits.md)."""
+    text = b"x" * 2**20
+    with quoit.connect("memory:unread-messages") as db, db.pubsub() as subscriber:
+        subscriber.subscribe("news")
+        assert subscriber.get_message()["type"] == "subscribe"
+        assert all(db.publish("news", text) == 1 for _ in range(40))
+        assert all(subscriber.get_message()["data"] == text for _ in range(40))

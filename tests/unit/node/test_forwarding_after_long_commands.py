@@ -68,3 +68,22 @@ def test_a_node_that_runs_one_script_after_another_stops_waiting_for_a_reply():
     client.node.tick()
     cluster.run()
     assert client.replies[client.ticket].startswith(b"-UNKNOWN")
+
+
+def test_a_leader_gives_up_on_a_write_although_its_acknowledgements_came_during_long_scripts():
+    """This pins a limit (docs/reference/limits.md)."""
+    cluster = Cluster()
+    client = Client(cluster, cluster.leader())
+    client.ask("RPUSH", "jobs", "a")
+    cluster.slow.update((number, client.number) for number in cluster.nodes)
+    pop = client.send("LPOP", "jobs")
+    for _ in range(2):
+        cluster.run()
+        compute(cluster, client.number)
+        client.node.tick()
+    cluster.slow.clear()
+    for frame in cluster.waiting:
+        cluster.deliver(*frame)
+    cluster.run()
+    assert client.replies[pop].startswith(b"-UNKNOWN")
+    assert client.ask("LLEN", "jobs") == b":0\r\n"
