@@ -154,6 +154,17 @@ LOAD_MUTANTS = [
         "::test_transactions_behind_blocking_commands_leave_room_for_the_push_that_ends_them",
     ),
     Mutant(
+        id="xLATEDIAL",
+        what="a node writes to a connection that has timed out during a long script, and stops",
+        module="quoit.runtime.dialer",
+        function="Dialer._connect",
+        old="for protocol in made:",
+        new="for protocol in ():",
+        checks="test",
+        test="tests/unit/runtime/test_dialing_during_long_commands.py"
+        "::test_a_connection_that_times_out_after_its_welcome_is_not_used",
+    ),
+    Mutant(
         id="xUNREADSENDER",
         what="after a long script, a client whose input is unread counts as idle and is disconnected",
         module="quoit.gateways.resp.room",

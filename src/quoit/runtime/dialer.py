@@ -315,6 +315,13 @@ class Dialer:
                         local_addr=_source(self.events.options.host),
                     )
             except (OSError, TimeoutError):
+                # After a long command, even the handshake may be complete. uvloop has closed the transport
+                # without telling its protocol, and would raise RuntimeError at the next write.
+                for protocol in made:
+                    protocol.connection_lost(None)
+                    if self.current is protocol:
+                        self._reset()
+                        self.events.peer_connected(peer.id, False)
                 continue
             self.names.worked(address)
             return transport, made[0]
