@@ -86,7 +86,7 @@ class Room:
         self.limit = limit
         self.percent = 0
         self.total = 0
-        self.later: Callable[[float, Callable[[], None]], object] = _in_event_loop
+        self.later: Callable[[float, Callable[[], object]], object] = _in_event_loop
         self._sizes: dict[Holder, int] = {}
         self._sender: Holder | None = None
         self._waiting: dict[Holder, None] = {}
@@ -217,7 +217,7 @@ class Room:
                 self.forget(client)
 
 
-def _in_event_loop(seconds: float, function: Callable[[], None]) -> None:
+def _in_event_loop(seconds: float, function: Callable[[], object]) -> None:
     import asyncio  # Stores in memory do not need it.
 
     asyncio.get_running_loop().call_later(seconds, function)
