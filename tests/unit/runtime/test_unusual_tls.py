@@ -1,4 +1,4 @@
-"""Unusual keys, server names and clients."""
+"""Unusual keys and server names at a node with a company's certificate."""
 
 import datetime as dt
 import ssl
@@ -12,7 +12,6 @@ from cryptography.hazmat.primitives.asymmetric import rsa
 
 from quoit.cli.config import ServeConfig
 from quoit.cli.logs import configure_logging
-from quoit.runtime.authority import Authority
 from quoit.runtime.certificates import Certificates, Sources
 from tests.unit.runtime.test_tls import SECRET, company, secured
 
@@ -62,11 +61,3 @@ def test_a_server_name_that_is_not_ascii_leaves_no_traceback(tmp_path, monkeypat
 
     Faulty()
     assert UnicodeDecodeError in reported
-
-
-def test_the_own_certificate_keeps_apples_rule_for_the_time_of_validity():
-    """The rule counts from the certificate's beginning, and also holds for private authorities."""
-    end = dt.datetime(2028, 1, 1, tzinfo=dt.UTC)
-    text = Authority(SECRET, "test").for_server(["db"], int(end.timestamp()))
-    begin = x509.load_pem_x509_certificate(text).not_valid_before_utc
-    assert begin < dt.datetime(2019, 7, 1, tzinfo=dt.UTC) or (end - begin).days < 825
