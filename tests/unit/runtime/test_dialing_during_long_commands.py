@@ -12,22 +12,23 @@ from tests.unit.runtime.test_transport import Events, accepting, address, in_loo
 @in_loop
 async def test_a_connection_that_times_out_after_its_welcome_is_not_used(monkeypatch):
     """uvloop raises RuntimeError at a write to it, which would stop the node."""
-    monkeypatch.setattr("quoit.runtime.dialer.HANDSHAKE_S", 0.1)
+    # The limit begins only with the long command, so that a busy machine cannot use it up earlier.
+    timeout, limit = asyncio.timeout, asyncio.timeout(None)
+    monkeypatch.setattr(asyncio, "timeout", lambda seconds: limit)
     events, sockets = Events(2), []
     connection_made = _Outgoing.connection_made
 
     def connect_and_compute(outgoing, transport):
         connection_made(outgoing, transport)
         monkeypatch.setattr(_Outgoing, "connection_made", connection_made)
-        hello = b""
-        while not hello:  # On a busy machine, earlier attempts may have timed out.
-            sockets.append(listener.accept()[0])
-            hello = sockets[-1].recv(4096)
+        monkeypatch.setattr(asyncio, "timeout", timeout)
+        sockets.append(listener.accept()[0])
         _, acceptor, pipe = accepting()
-        acceptor.data_received(hello)
+        acceptor.data_received(sockets[-1].recv(4096))
         sockets[-1].sendall(pipe.written)
         select.select([outgoing.copy], [], [], 10)
-        time.sleep(0.15)
+        limit.reschedule(asyncio.get_running_loop().time() + 0.01)
+        time.sleep(0.05)
 
     monkeypatch.setattr(_Outgoing, "connection_made", connect_and_compute)
     with socket.create_server(("127.0.0.1", 0)) as listener:
