@@ -549,6 +549,16 @@ DISK_MUTANTS = [
         test=_TEST_DIGESTS + "test_a_follower_that_differs_stops_and_says_what_to_do",
     ),
     Mutant(
+        id="xE16m",
+        what="a node forgets at its next start that its data differ",
+        module="quoit.node.services.digests",
+        function="Digests._stop",
+        old="replica.state.incomplete = True",
+        new="pass",
+        checks="test",
+        test=_TEST_DIGESTS + "test_a_node_that_differs_gets_the_right_data_after_a_restart",
+    ),
+    Mutant(
         id="xE16b",
         what="a wrong leader and its learner stop the majority of the voters",
         module="quoit.node.services.digests",

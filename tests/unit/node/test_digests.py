@@ -60,7 +60,7 @@ def test_a_follower_that_differs_stops_and_says_what_to_do():
     cluster = a_cluster()
     wrong = cluster.follower()
     corrupt(cluster, wrong)
-    with pytest.raises(Diverged, match=f"remove-replica 0 {wrong}"):
+    with pytest.raises(Diverged, match=f"node {wrong} replaces"):
         cluster.pass_ms(3 * INTERVAL_MS)
 
 
@@ -68,39 +68,51 @@ def test_a_leader_that_differs_from_the_majority_stops():
     cluster = a_cluster()
     wrong = cluster.leader()
     corrupt(cluster, wrong)
-    with pytest.raises(Diverged, match=f"remove-replica 0 {wrong}"):
+    with pytest.raises(Diverged, match=f"node {wrong} replaces"):
         cluster.pass_ms(3 * INTERVAL_MS)
 
 
-def restarted_with_wrong_data():
-    """A leader has stopped because its data differ, and runs again. Returns the cluster and that node."""
-    cluster = Cluster(digest_interval_us=3_000_000)
-    wrong = cluster.leader()
+def stopped_with_wrong_data(size=3, role="leader", **settings):
+    """Returns the cluster, and the node that has stopped because its data differ."""
+    cluster = Cluster(size, replication_factor=size, digest_interval_us=3_000_000, **settings)
+    wrong = getattr(cluster, role)()
     Client(cluster, wrong).ask("SET", "k500", "value")
+    cluster.pass_ms(200)
     corrupt(cluster, wrong)
-    cluster.engines[wrong].flush()
     with pytest.raises(Diverged):
         cluster.pass_s(4)
-    assert counted(cluster, "digests_differ") == 0
+    cluster.engines[wrong].flush()
     cluster.power_off(wrong)
-    cluster.settle()
-    cluster.start(wrong)
-    cluster.pass_ms(500)
     return cluster, wrong
 
 
-def test_a_node_that_differs_can_spread_its_data_after_a_restart():
-    """A limit that docs/explanation/storage-and-damage.md states."""
-    cluster, wrong = restarted_with_wrong_data()
+@pytest.mark.parametrize("role", ["leader", "follower"])
+@pytest.mark.parametrize("consensus", ["raft", "paxos"])
+@pytest.mark.parametrize("quorum", ["majority", "all"])
+def test_a_node_that_differs_gets_the_right_data_after_a_restart(role, consensus, quorum):
+    cluster, wrong = stopped_with_wrong_data(role=role, consensus=consensus, quorum=quorum)
+    cluster.start(wrong)
+    cluster.settle()
+    cluster.pass_ms(500)
     lead(cluster, 0, wrong)
     Client(cluster, wrong).ask("APPEND", "k500", "s")
-    cluster.pass_s(4)
-    assert cluster.nodes[wrong].counters["digests_compared"] == 3
-    assert Client(cluster, cluster.move_leader()).ask("GET", "k500") == b"$6\r\nvalu?s\r\n"
+    assert Client(cluster, cluster.move_leader()).ask("GET", "k500") == b"$6\r\nvalues\r\n"
 
 
-def test_a_replica_that_differs_can_be_rebuilt_while_its_node_runs_again():
-    cluster, wrong = restarted_with_wrong_data()
+def test_one_of_two_keeps_its_data_and_can_lead_with_them():
+    """A limit that docs/explanation/storage-and-damage.md states."""
+    cluster, wrong = stopped_with_wrong_data(2, "follower")
+    cluster.start(wrong)
+    cluster.pass_ms(500)
+    lead(cluster, 0, wrong)
+    assert Client(cluster, wrong).ask("GET", "k500") == b"$5\r\nvalu?\r\n"
+
+
+@pytest.mark.parametrize("size", [2, 3])
+def test_a_replica_that_differs_can_be_rebuilt_while_its_node_runs_again(size):
+    cluster, wrong = stopped_with_wrong_data(size, "follower")
+    cluster.start(wrong)
+    cluster.pass_ms(500)
     for kind in ("remove-replica", "add-replica"):
         finish(cluster, begin(cluster, kind, wrong))
     lead(cluster, 0, wrong)
@@ -153,7 +165,7 @@ def test_nobody_stops_before_a_majority_of_all_replicas_agrees(size):
     assert counted(cluster, "digests_differ") == 0
     if size == 5:
         cluster.edit = None
-        with pytest.raises(Diverged, match=f"remove-replica 0 {cluster.leader()}"):
+        with pytest.raises(Diverged, match=f"node {cluster.leader()} replaces"):
             cluster.pass_ms(2 * INTERVAL_MS)
 
 
@@ -168,7 +180,7 @@ def test_a_learner_with_the_wrong_data_of_the_leader_does_not_outvote_the_others
     cluster.run()
     digests = cluster.members[leader].digests
     others = [voter for voter in core.members.voters if voter != leader]
-    with pytest.raises(Diverged, match=f"remove-replica 0 {leader}"):
+    with pytest.raises(Diverged, match=f"node {leader} replaces"):
         for node in (leader, learner, *others):
             digests._compare(0, 1, node, b"right" if node in others else b"wrong")
     assert counted(cluster, "digests_differ") == 0
@@ -217,7 +229,7 @@ def test_a_digest_may_take_longer_than_the_interval(monkeypatch):
     cluster = a_cluster()
     wrong = cluster.follower()
     corrupt(cluster, wrong)
-    with pytest.raises(Diverged, match=f"remove-replica 0 {wrong}"):
+    with pytest.raises(Diverged, match=f"node {wrong} replaces"):
         cluster.pass_ms(4 * INTERVAL_MS)
 
 
@@ -247,5 +259,5 @@ def test_a_follower_that_cannot_finish_before_the_next_digest_is_not_compared(mo
         cluster.pass_ms(6 * INTERVAL_MS)
     assert counted(cluster, "digests_compared") >= 8
     assert counted(cluster, "digests_differ") == 0
-    with pytest.raises(Diverged, match=f"remove-replica 0 {wrong}"):
+    with pytest.raises(Diverged, match=f"node {wrong} replaces"):
         cluster.pass_ms(3 * INTERVAL_MS)

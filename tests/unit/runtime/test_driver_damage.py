@@ -66,3 +66,18 @@ def test_damage_stops_the_node_and_the_next_start_heals_it(
         await again.stop()
 
     run(main)
+
+
+def test_the_engine_is_flushed_before_a_node_ends_whose_data_differ(tmp_path):
+    async def main():
+        driver = Driver(options(tmp_path, ports=(0,) * 3))
+        await driver.start()
+        await alone(driver)
+        engine, flushes = driver.directory.engine, []
+        engine.flush = lambda flush=engine.flush: flushes.append(flush())
+        driver.crash(Diverged("digest"))
+        count = len(flushes)
+        await driver.stop()
+        assert count
+
+    run(main)

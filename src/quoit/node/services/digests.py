@@ -6,8 +6,9 @@ the leader proposes a DIGEST entry. Each replica that applies it computes a dige
 index, a few records per tick, and the leader compares the digests.
 
 A replica that differs from the majority stops its node, because its data must neither be served nor copied.
-If there are only two replicas, nobody knows which is right. Then the follower stops, because clients have
-seen the leader's data. A missing digest means nothing: the replica may be down, or may have received a
+It first marks them as incomplete, so that it waits for a snapshot after the next start. If there are only
+two replicas, nobody knows which is right. Then the follower stops, because clients have seen the leader's
+data, but it keeps its own. A missing digest means nothing: the replica may be down, or may have received a
 snapshot instead.
 
 A replica computes a digest only if the leader asked it since its process started. When it applies the entry
@@ -17,6 +18,7 @@ again after a crash, its engine may already contain newer records (storage/buffe
 from collections.abc import Iterator
 from hashlib import blake2b
 from itertools import islice
+from typing import NoReturn
 
 import msgspec
 
@@ -30,6 +32,8 @@ from quoit.node.service import Service, reader
 from quoit.node.shards import Shards
 from quoit.quorum.agreement import DIGEST
 from quoit.quorum.majority import quorum_size
+from quoit.shard.replica import Replica
+from quoit.shard.state import encode_state
 
 __all__ = ["Digests"]
 
@@ -203,9 +207,7 @@ class Digests(Service):
         elif isinstance(message, DigestReply):
             self._compare(message.shard, message.index, peer, message.digest)
         elif replica.core.leader == peer:
-            own = self.config.node_id
-            is_observer = own in replica.core.members.observers
-            raise _diverged(message.shard, message.index, own, is_observer=is_observer)
+            self._stop(replica, message.index)
 
     def _compare(self, shard: int, index: int, node: int, digest: bytes) -> None:
         replica = self.shards.replicas.get(shard)
@@ -236,19 +238,33 @@ class Digests(Service):
                 return  # The missing digests, or the next comparison, may tell which ones are right.
             is_wrong = 2 * len(against) > len(heard)
         if is_wrong:
-            raise _diverged(shard, index, own)
+            self._stop(replica, index)
         for peer in different:
             self.counters["digests_differ"] += 1
             self.trace("digest_differs", shard=shard, index=index, node=peer)
             self.links.send(peer, self.number, DigestVerdict(shard, index))
 
+    def _stop(self, replica: Replica, index: int) -> NoReturn:
+        """Raise Diverged. The runtime then flushes the engine, so that the mark of the data survives."""
+        shard, own, members = replica.id, self.config.node_id, replica.core.members
+        text = _OF_TWO
+        if own in members.observers:
+            text = _OF_OBSERVER
+        elif len(members.voters) > 2:
+            text = _OF_MANY
+            replica.state.incomplete = True
+            self.shards.disk.engine.write([([], {replica.state_key: encode_state(replica.state)})])
+        if shard == META_SHARD and own not in members.observers:
+            text = _OF_RECORD
+        raise Diverged(text.format(shard=shard, name=shard_text(shard), index=index, node=own))
 
-def _diverged(shard: int, index: int, node: int, *, is_observer: bool = False) -> Diverged:
-    text = _OF_OBSERVER if is_observer else _OF_RECORD if shard == META_SHARD else _MESSAGE
-    return Diverged(text.format(shard=shard, name=shard_text(shard), index=index, node=node))
 
-
-_MESSAGE = (
+_OF_MANY = (
+    "this node's data of shard {shard} differ from those of its peers after the same log entries (up to "
+    "index {index}), so the node stops. Check this machine's memory. After its next start, node {node} "
+    "replaces these data with those of its peers"
+)
+_OF_TWO = (
     "this node's data of shard {shard} differ from those of its peers after the same log entries (up to "
     "index {index}), so the node stops. Rebuild the replica: run `quoit shard remove-replica {shard} "
     "{node}`, start this node, and run `quoit shard add-replica {shard} {node}`"
