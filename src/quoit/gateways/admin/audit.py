@@ -89,10 +89,12 @@ def audit_routes(host: Host) -> list[Route]:
             return _unreadable(reason)
         return web.Response(body=data, content_type="application/x-ndjson")
 
+    failures = {500: "the log cannot be read", 503: "the node is stopping"}
     return [
-        Route("GET", "/v1/audit", audit_files, "The files of this node's audit log", answer=AuditFiles),
+        Route("GET", "/v1/audit", audit_files, "The files of this node's audit log",
+              answer=AuditFiles, errors=failures),
         Route("GET", "/v1/audit/{file}", audit_file, "One file of this node's audit log",
-              answer="application/x-ndjson", errors=errors(404)),
+              answer="application/x-ndjson", errors=errors(404) | failures),
     ]  # fmt: skip
 
 
