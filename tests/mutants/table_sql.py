@@ -367,4 +367,15 @@ SQL_MUTANTS = [
         test="tests/sql/test_interrupted_rollbacks.py"
         "::test_a_rollback_ends_the_transaction_even_if_its_wait_is_interrupted",
     ),
+    Mutant(
+        id="xADAPT1",
+        what="a statement that starts again adapts its named parameters again",
+        module="quoit.client.sql.values",
+        function="_Named.__getitem__",
+        old="name not in self._values",
+        new="True",
+        checks="test",
+        test="tests/sql/test_named_parameters.py"
+        "::test_a_statement_whose_commit_is_refused_keeps_its_adapted_values",
+    ),
 ]

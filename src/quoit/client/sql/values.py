@@ -85,12 +85,19 @@ def _adapted(value: Any, place: int | str) -> Any:
 
 
 class _Named(Mapping[str, Any]):
-    """Adapts only the parameters that a statement uses."""
+    """Adapts only the parameters that a statement uses, and each of them only once. A statement may start
+    again, and an adapter that reads a file or an iterator would then find it empty."""
 
     def __init__(self, given: Mapping[str, Any]) -> None:
         self._given = given
+        self._values: dict[str, Any] = {}
 
     def __getitem__(self, name: str) -> Any:
+        if name not in self._values:
+            self._values[name] = self._adapt(name)
+        return self._values[name]
+
+    def _adapt(self, name: str) -> Any:
         try:
             value = self._given[name]
         except LookupError:
