@@ -334,4 +334,37 @@ FEED_MUTANTS = [
         test="tests/unit/node/test_history_on_slow_links.py"
         "::test_a_consumer_catches_up_if_the_parts_of_all_shards_need_four_seconds",
     ),
+    Mutant(
+        id="xGRANT1",
+        what="a waiting consumer skips the keys that its user has just got",
+        module="quoit.node.services.feed",
+        function="Feed._go_on",
+        old="_follow_grants(read)",
+        new="pass",
+        checks="test",
+        test="tests/users/test_changes_and_grants.py"
+        "::test_a_waiting_consumer_gets_a_key_that_is_written_after_its_grant",
+    ),
+    Mutant(
+        id="xGRANT2",
+        what="a kept reader has rights that were taken back",
+        module="quoit.node.services.feed",
+        function="Feed._end",
+        old="keeps and not read.granted",
+        new="keeps",
+        checks="test",
+        test="tests/users/test_changes_and_grants.py"
+        "::test_a_grant_that_is_taken_back_does_not_last_into_the_next_read",
+    ),
+    Mutant(
+        id="xGRANT3",
+        what="a waiting consumer keeps a grant that was taken back",
+        module="quoit.node.services.feed",
+        function="_reply",
+        old="read.granted or ",
+        new="",
+        checks="test",
+        test="tests/users/test_changes_and_grants.py"
+        "::test_a_grant_can_be_taken_back_within_the_same_wait",
+    ),
 ]

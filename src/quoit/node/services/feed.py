@@ -151,6 +151,8 @@ class _Read(msgspec.Struct, eq=False):
     is_first  whether the first look is still under way. A time-out does not end that one
     again_us  when to look again, or earlier if `_applied` is no longer `applied`
     stalled_us  since when a shard does not answer, or 0
+    granted   the rights that its user has got since the command was sent, if the reader has used them. Such
+              a reader is not kept, because it fits neither the old rights nor the new ones
     """
 
     attempt: Item
@@ -162,6 +164,7 @@ class _Read(msgspec.Struct, eq=False):
     again_us: int = 0
     applied: int | None = None
     stalled_us: int = 0
+    granted: bytes = b""
 
 
 class _Fetching:
@@ -317,7 +320,7 @@ class Feed(Service):
             place = _place(text)
         kept = self._unkeep((name, request.rights, place))
         if kept is None:
-            wants = partial(_is_wanted, Glob(found[2]), request.rights)
+            wants = _filter(name, request.rights)
             kept = FeedReader(self._all_shards, int(found[1]), wants, place, is_ours=is_new)
         return _Read(item, kept, 0 if text == b"+" else count)
 
@@ -342,6 +345,7 @@ class Feed(Service):
         """Give the reader its replies, and ask its next questions."""
         if read.work is None:
             return
+        _follow_grants(read)
         try:
             questions = self._step(read.reader, read.work, replies)
         except StopIteration as end:
@@ -387,7 +391,7 @@ class Feed(Service):
         )
         if changes:
             self.commands.old_reads.changed(_keys_to_read(read, changes))
-            self._end(read, _reply(item, changes))
+            self._end(read, _reply(read, changes))
         elif is_late and self.commands.level < HISTORY_LEVEL:
             self._end(read, resp.error(_NO_LEVEL))
         elif not item.args.blocks and (is_late or not read.stalled_us):
@@ -402,6 +406,7 @@ class Feed(Service):
         del self.reads[read]
         read.work = None
         request: _Request = read.attempt.args
+        keeps = keeps and not read.granted
         # Only the second look that misses entries says GONE, and a short wait may end before it.
         if keeps and (read.reader.cursors or read.reader.missed) and read.reader.told[0]:
             self._keep((request.names[0], request.rights, read.reader.told), read.reader)
@@ -530,8 +535,23 @@ def _keys_to_read(read: _Read, changes: list[Change]) -> list[bytes] | None:
     return [change.key for change in changes if change.key is not None]
 
 
-def _is_wanted(glob: Glob, rights: bytes, key: bytes) -> bool:
-    return glob.matches(key) and _may_follow(rights, key)
+def _follow_grants(read: _Read) -> None:
+    """Let the reader also collect the keys that its user has got meanwhile, or the next ID would pass their
+    changes. A later AUTH or RESET must add nothing. Unlimited rights name no user, so they cannot count."""
+    request: _Request = read.attempt.args
+    first, present = request.rights, _session(read.attempt).rights
+    if not (first and present) or present in (first, read.granted):
+        return
+    if decode_rights(present).user == decode_rights(first).user:
+        read.granted = present
+        old, new = (_filter(request.names[0], rights) for rights in (first, present))
+        read.reader.wants = lambda key: old(key) or new(key)
+
+
+def _filter(name: bytes, rights: bytes) -> Callable[[bytes], bool]:
+    """Tells whether a key belongs in the stream with this name, for a client with these rights."""
+    glob = Glob(name.partition(b":")[2])
+    return lambda key: glob.matches(key) and _may_follow(rights, key)
 
 
 def _may_follow(rights: bytes, key: bytes) -> bool:
@@ -562,9 +582,10 @@ def _place(text: bytes) -> Place:
     return min(ms * 1000 + (rest >> 40), 1 << 62), rest & LAST if found[2] else FIRST
 
 
-def _reply(attempt: Item, changes: list[Change]) -> bytes:
+def _reply(read: _Read, changes: list[Change]) -> bytes:
+    attempt = read.attempt
     rights = _session(attempt).rights
-    if rights != attempt.args.rights:
+    if read.granted or rights != attempt.args.rights:
         # They have changed while the client waited.
         allowed = [one for one in changes if one.key is None or _may_follow(rights, one.key)]
         changes = allowed or [progress(changes[-1].place)]
