@@ -115,16 +115,23 @@ class Hash(Map):
         if self._large is None or self._large.about_bytes() <= bytes_max:
             # All pages fit, and to measure them would take longer than to remove the fields.
             together = list(names)
-            super()._erase(together)
+            self._erase_expired(together)
             return len(together)
         removed = changed_bytes = 0
         for name in names:
-            super()._erase([name])
+            self._erase_expired([name])
             removed += 1
             changed_bytes += len(name) + self._large.page_bytes(name)
             if changed_bytes > bytes_max:
                 break
         return removed
+
+    def _erase_expired(self, names: list[bytes]) -> None:
+        """Remove those of the fields that have expired. Usually all have. But after an accepted loss, the
+        tree can lack entries that it counts, or have the old time of a lost field that was written again."""
+        for name, value in super()._erase(names).items():
+            if self._live(value) is not None:
+                super()._write(name, value)
 
     def about_bytes(self) -> int:
         """See Collection."""

@@ -235,8 +235,15 @@ class Tree:
         appended = len(entries) == 1 and rank == len(self)
         while True:
             path, page, at = self._seek(rank, inserting=not gone)
+            if gone and path and not page.entries:
+                # The page was lost. Its entries count as removed, or later ones would go in their place.
+                parent, child = path[-1]
+                gone = max(gone - (parent.counts[child] - at), 0)
+                rank -= at
+                self._store(path, page)
+                continue
             here = min(gone, len(page.entries) - at)
-            if gone and here <= 0 and (page.entries or not path):
+            if gone and here <= 0:
                 raise CommandError(_INCOMPLETE)
             gone -= here
             page.entries[at : at + here] = [] if gone else entries
