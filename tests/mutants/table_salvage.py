@@ -151,6 +151,26 @@ SALVAGE_MUTANTS = [
         _SPARE, "test_an_engine_is_salvaged_if_the_spare_copy_lacks_its_only_shard_without_peers",
     ),
     _mutant(
+        61, "expiry removes living fields after a loss", "data.collections.hash:Hash._erase_within",
+        "self._erase_expired(together)", "Map._erase(self, together)",
+        "data/test_accepted_loss.py", "test_a_lost_field_that_is_written_again_outlives_its_old_time",
+    ),
+    _mutant(
+        62, "intact elements are removed in place of lost ones", "data.collections.tree:Tree.splice",
+        "(parent.counts[child] - at)", "0",
+        "data/test_accepted_loss.py", "test_the_removal_of_a_range_takes_no_elements_in_place_of_lost_ones",
+    ),
+    _mutant(
+        63, "lost pages pass for empty ones in the slots of an incomplete replica", "runtime.lost:Loss.load",
+        "not state.incomplete", "True",
+        "runtime/test_lost_pages.py", "test_the_old_record_of_a_giver_hides_no_lost_pages_of_the_taker",
+    ),
+    _mutant(
+        64, "a page that has become empty is lost again", "runtime.lost:Loss.needs_mark",
+        "len(self.marks) < _PAGE_MARKS_MAX", "False",
+        "runtime/test_lost_pages.py", "test_a_lost_page_that_has_become_empty_is_not_lost_any_more",
+    ),
+    _mutant(
         27, "a power cut empties the files from before a repair", "cli.repair:_keep",
         '*kept.rglob("*"), ', "",
         "cli/test_repair.py", "test_the_old_files_are_durable_before_a_repair_changes_the_log",

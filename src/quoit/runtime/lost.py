@@ -8,7 +8,7 @@ one percent of the keys that never existed, so these seem to be lost, too.
 A lost key can be written and deleted like any other one. A deletion leaves a mark in the engine:
 
     "#" N(u8) engine key -> empty
-        the key has been deleted since
+        the key or page has been deleted since
     "#" N(u8) first key of a range -> end of the range
         the range has been deleted since
     "#" N(u8) key of a shard's state record -> that record at the time of the loss
@@ -51,6 +51,9 @@ _KEPT = "data.damaged-"
 _MOST = 255
 _MAIN_BYTE, _PAGE_BYTE = MAIN[0], PAGE[0]
 _SHOWN = 5
+_PAGE_MARKS_MAX = 100_000
+"""Pages get no more marks once a loss has this many. A busy queue in a gap deletes new pages without end, and
+some of them seem to be lost."""
 
 logger = structlog.get_logger("quoit")
 
@@ -116,6 +119,13 @@ class Loss:
             return True
         return False
 
+    def needs_mark(self, key: bytes) -> bool:
+        """Whether the deletion of a record or page has to leave a mark. Hash tables and strings delete their
+        empty pages, and read them again later."""
+        if key[0] == _PAGE_BYTE:
+            return len(self.marks) < _PAGE_MARKS_MAX and self.has(key)
+        return key[0] == _MAIN_BYTE and self.has(key)
+
     def _is_newer(self, page: bytes) -> bool:
         """Whether a page belongs to a collection that did not exist at the time of the loss."""
         slot = int.from_bytes(page[2:4], "big")
@@ -151,8 +161,8 @@ class Loss:
             key = mark[len(self.prefix) :]
             if key[:1] == b"!":
                 state = decode_state(end)
-                # The record of a removed replica counts no writes, and another shard may have its slots.
-                if not state.removed:
+                # A removed or incomplete replica counts no writes, and another shard may have its slots.
+                if not state.removed and not state.incomplete:
                     self.newest.append((state.slot_low, state.slot_high, state.seq))
             elif end:
                 self.cut(key, end)
@@ -218,7 +228,7 @@ class LossyEngine(BufferedEngine):
                     if loss.cut(low, high):
                         marks[loss.prefix + low] = high
                 for key, value in items.items():
-                    if value is None and key[0] == _MAIN_BYTE and loss.has(key):
+                    if value is None and loss.needs_mark(key):
                         loss.marks.add(key)
                         marks[loss.prefix + key] = b""
         super().write([*groups, ([], marks)] if marks else groups)

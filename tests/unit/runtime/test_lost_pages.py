@@ -1,0 +1,74 @@
+"""Which missing pages of large values count as lost after a salvage."""
+
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+
+from quoit.data.errors import CommandError
+from quoit.data.keys import generation_prefix, physical_key
+from quoit.quorum.members import Members
+from quoit.runtime import lost
+from quoit.runtime.lost import Loss, LossyEngine, kept_at, marks_of, note_loss, open_engine
+from quoit.runtime.salvage import salvage
+from quoit.runtime.spares import SparedEngine
+from quoit.shard.state import ShardState, encode_state, state_key
+from quoit.storage.memory import MemoryEngine
+
+KEY = physical_key(0, b"a")
+PAGES = [generation_prefix(KEY, 10) + number.to_bytes(5, "big") for number in range(3)]
+
+
+def add_table(path: Path, shard: int, state: ShardState, pages: list[bytes]) -> Path:
+    with closing(SparedEngine(str(path / "data"))) as engine:
+        engine.write([([], {state_key(shard): encode_state(state), **dict.fromkeys(pages, b"p")})])
+        engine.flush()
+    return max((path / "data").glob("*.sst"))
+
+
+def lose_first_block(path: Path, table: Path) -> None:
+    table.write_bytes(bytes(8) + table.read_bytes()[8:])
+    gaps, _ = salvage(path / "data", path / "new", 1, marks_of(1))
+    note_loss(path / "data", "block 0", gaps)
+    (path / "data").rename(kept_at(path, 1))
+    (path / "new").rename(path / "data")
+
+
+def opened(path: Path):
+    return closing(open_engine(str(path / "data"), 0, 1 << 20)[0])
+
+
+def test_a_lost_page_that_has_become_empty_is_not_lost_any_more(tmp_path: Path) -> None:
+    """The log can bring a page back, and HDEL deletes it with its last field. Later commands read it."""
+    lose_first_block(tmp_path, add_table(tmp_path, 0, ShardState(seq=11, slot_high=16383), PAGES))
+    with opened(tmp_path) as engine:
+        engine.write([([], {PAGES[0]: b"replayed"})])
+        engine.write([([], {PAGES[0]: None})])
+        assert engine.read(PAGES[0]) is None
+        assert engine.settle(1000)
+        engine.flush()
+    with opened(tmp_path) as engine:
+        assert engine.read(PAGES[0]) is None
+        with pytest.raises(CommandError, match="LOST"):
+            engine.read(PAGES[1])
+
+
+def test_deleted_pages_leave_a_limited_number_of_marks(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(lost, "_PAGE_MARKS_MAX", 2)
+    loss = Loss(1, [(b"m", b"t")], None)
+    LossyEngine(MemoryEngine(), 0, 1 << 20, [loss]).write([([], dict.fromkeys([*PAGES, KEY]))])
+    assert loss.marks == {*PAGES[:2], KEY}
+
+
+def test_the_old_record_of_a_giver_hides_no_lost_pages_of_the_taker(tmp_path: Path) -> None:
+    """The spare copy is older than a merge, and the taker has lost its other voters since."""
+    three, own = Members((1, 2, 3)), tmp_path / "data" / "spare" / "own"
+    add_table(tmp_path, 1, ShardState(seq=5, members=three, slot_low=8192, slot_high=16383), [])
+    outdated = own.read_bytes()
+    giver = ShardState(seq=11, members=three, given=(0, 8192, 16383), epoch=1)
+    table = add_table(tmp_path, 1, giver, PAGES)
+    add_table(tmp_path, 0, ShardState(seq=11, members=Members((1,)), slot_high=16383, epoch=2), [])
+    own.write_bytes(outdated)
+    lose_first_block(tmp_path, table)
+    with opened(tmp_path) as engine, pytest.raises(CommandError, match="LOST"):
+        engine.read(PAGES[0])
