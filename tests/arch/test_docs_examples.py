@@ -67,7 +67,9 @@ def test_every_comment_for_the_runner_is_understood() -> None:
 
 def test_a_false_example_is_found_and_its_processes_are_stopped(tmp_path: Path) -> None:
     path = tmp_path / "page.md"
-    path.write_text("```console\n$ sleep 600 &\n$ echo hello world\nhello there\n```\n")
+    # A built-in command, because a process shows no environment while it loads another program.
+    waiting = "mkfifo pipe; read -t 600 <>pipe &"
+    path.write_text(f"```console\n$ {waiting}\n$ echo hello world\nhello there\n```\n")
     place = tmp_path / "place"
     place.mkdir()
     page = docs_test.Page(path, place)
