@@ -508,4 +508,26 @@ MESSAGE_MUTANTS = [
         test="tests/unit/gateways/test_caching.py::"
         "test_a_key_stays_tracked_if_it_is_named_before_the_reply_to_a_script",
     ),
+    Mutant(
+        id="xWdrained",
+        what="messages that a full connection has taken long ago still count as waiting",
+        module=_CHANNELS,
+        function="Channels.drained",
+        old="known.late = 0",
+        new="pass",
+        checks="test",
+        test="tests/unit/node/test_channels.py::"
+        "test_a_connection_that_is_often_full_but_keeps_up_drops_no_messages",
+    ),
+    Mutant(
+        id="xWundrained",
+        what="a cache stays stale while each tick finds the connection to its node full",
+        module="quoit.node.node",
+        function="Node.on_busy",
+        old="service.drained(peer)",
+        new="pass",
+        checks="test",
+        test="tests/unit/node/test_tracking.py::"
+        "test_a_cache_hears_of_changes_although_each_tick_finds_the_connection_full",
+    ),
 ]

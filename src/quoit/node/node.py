@@ -189,6 +189,8 @@ class Node:
             self.links.busy.add(peer)
         else:
             self.links.busy.discard(peer)
+            for service in self._services:
+                service.drained(peer)
 
     def on_frame(self, peer: int, payload: bytes) -> None:
         """A frame from `peer`. PeerFault when it cannot be read."""

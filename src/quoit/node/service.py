@@ -48,6 +48,10 @@ class Service:
     def connection(self, peer: int, connected: bool, now_us: int) -> None:
         """The connection on which this node sends to `peer` was opened or lost."""
 
+    def drained(self, peer: int) -> None:
+        """The connection to `peer` was full, and has taken all that waited for it. Replies may fill it again
+        at once, so that no tick ever finds it free."""
+
     def replica_changed(self, shard: int, now_us: int) -> None:
         """This node's replica of the shard was created or removed, started or stopped serving, has another
         leader or other members, or has a follower that needs a snapshot."""

@@ -568,3 +568,30 @@ def test_a_node_does_not_count_the_subscribers_of_nodes_that_it_cannot_reach(clu
     cluster.connect(1, 2)
     cluster.run()
     assert channels.subscribers(b"cnews") == subscriber.missed == 1
+
+
+def test_a_connection_that_is_often_full_but_keeps_up_drops_no_messages(cluster, monkeypatch):
+    """Large replies fill it again as soon as it has room, so neither a tick nor a message finds it free."""
+    monkeypatch.setattr("quoit.node.services.channels._LATE_BYTES_MAX", 250)
+    client = Subscriber(cluster, 2, b"cnews")
+    cluster.run()
+    for _ in range(20):
+        cluster.nodes[1].on_busy(2, True)
+        publish(cluster, 1, b"cnews")
+        cluster.nodes[1].on_busy(2, False)
+    cluster.pass_ms(50)
+    assert (len(client.got), client.missed) == (20, 0)
+
+
+def test_subscribers_learn_of_dropped_messages_although_each_tick_finds_the_connection_full(
+    cluster, monkeypatch
+):
+    monkeypatch.setattr("quoit.node.services.channels._LATE_BYTES_MAX", 10)
+    client = Subscriber(cluster, 2, b"cnews")
+    cluster.run()
+    cluster.nodes[1].on_busy(2, True)
+    publish(cluster, 1, b"cnews")
+    cluster.nodes[1].on_busy(2, False)
+    cluster.nodes[1].on_busy(2, True)
+    cluster.pass_ms(50)
+    assert (client.got, client.missed) == ([], 1)

@@ -378,3 +378,22 @@ def test_a_read_of_many_keys_does_not_empty_all_caches_at_the_limit(cluster, cac
     for _ in range(21):
         cache.tracking.note(Cache(cluster, cache.client.number), keys)
     assert 0 < sum(map(len, cache.news())) < 10
+
+
+@pytest.mark.parametrize("keeps_up", [True, False])
+def test_a_cache_hears_of_changes_although_each_tick_finds_the_connection_full(
+    cluster, cache, monkeypatch, keeps_up
+):
+    monkeypatch.setattr(tracking, "_LATE_BYTES_MAX", 10)
+    here = cache.tracking.links.own
+    leader = cluster.nodes[cluster.leader()]
+    writer = Client(cluster, cluster.leader())
+    cache.read("a")
+    leader.on_busy(here, True)
+    for key in ("first key", "second key", "third key", "a"):
+        writer.ask("SET", key, "1")
+        if keeps_up or key == "a":
+            leader.on_busy(here, False)
+            leader.on_busy(here, True)
+    cluster.pass_ms(200)
+    assert cache.news() == [[b"a"] if keeps_up else None]

@@ -317,7 +317,7 @@ class Channels(Service):
         """Tell a peer that has just been connected everything."""
         if connected:
             known = self._peer(peer)
-            known.heard = 0
+            known.heard = known.late = 0
             known.lacks = False  # The first message says how many there were.
             mark = self.links.guard.known.get(peer)
             if mark is not None and mark.life != known.life:
@@ -386,10 +386,19 @@ class Channels(Service):
         if self._waiting:
             self._confirm(now_us)
         for number, peer in self._peers.items():
-            if peer.lacks and number in self.links.connected and number not in self.links.busy:
-                peer.lacks = False
-                peer.sent += 1
-                self.links.send(number, self.number, Published(peer.sent, b"", b""))
+            if peer.lacks and number not in self.links.busy:
+                self.drained(number)
+
+    def drained(self, peer: int) -> None:
+        """No messages wait for the peer any more. Tell it if the last ones were left out."""
+        if peer not in self.links.connected:
+            return
+        known = self._peer(peer)
+        known.late = 0
+        if known.lacks:
+            known.lacks = False
+            known.sent += 1
+            self.links.send(peer, self.number, Published(known.sent, b"", b""))
 
     @property
     def in_a_hurry(self) -> bool:

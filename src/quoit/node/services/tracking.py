@@ -394,11 +394,14 @@ class Tracking(Service):
         again, self._again = self._again, []
         for cache, keys in again:
             cache.forget(keys)
-        for peer, late in list(self._late.items()):
+        for peer in list(self._late):
             if peer not in self.links.busy:
-                del self._late[peer]
-                if late > _LATE_BYTES_MAX:
-                    self.links.send(peer, self.number, Changed(None))
+                self.drained(peer)
+
+    def drained(self, peer: int) -> None:
+        """No names wait for the peer any more. If some may have been left out, it forgets everything."""
+        if self._late.pop(peer, 0) > _LATE_BYTES_MAX:
+            self.links.send(peer, self.number, Changed(None))
 
     def _has_silent_peers(self, now_us: int) -> bool:
         """Whether it is time to empty the caches because some peers have not answered, or say nothing any
