@@ -19,13 +19,15 @@ class Names:
     """How many subscribers a node has for each name.
 
     _prefixes  the names in `patterns`, each under its text before the first wildcard
+    _globs     those that a message was compared with. Compiling all patterns of a peer could take seconds
     """
 
-    __slots__ = ("_prefixes", "channels", "patterns")
+    __slots__ = ("_globs", "_prefixes", "channels", "patterns")
 
     def __init__(self) -> None:
         self.channels: dict[bytes, int] = {}
-        self.patterns: dict[bytes, tuple[Glob, int]] = {}
+        self.patterns: dict[bytes, int] = {}
+        self._globs: dict[bytes, Glob] = {}
         self._prefixes: Prefixes[bytes] = Prefixes()
 
     def set(self, name: bytes, count: int) -> None:
@@ -38,10 +40,11 @@ class Names:
             return
         prefix = _WILDCARD.split(name[1:], maxsplit=1)[0]
         if count:
-            self.patterns[name] = Glob(name[1:]), count
+            self.patterns[name] = count
             self._prefixes.add(prefix, name)
         else:
             self.patterns.pop(name, None)
+            self._globs.pop(name, None)
             self._prefixes.discard(prefix, name)
 
     def matching(self, name: bytes) -> list[bytes]:
@@ -50,15 +53,20 @@ class Names:
             return []
         word = name[1:]
         candidates = self._prefixes.candidates(word)
-        return [pattern for pattern in candidates if self.patterns[pattern][0].matches(word)]
+        compiled = self._globs.get
+        return [one for one in candidates if (compiled(one) or self._compile(one)).matches(word)]
+
+    def _compile(self, pattern: bytes) -> Glob:
+        glob = self._globs[pattern] = Glob(pattern[1:])
+        return glob
 
     def receivers(self, name: bytes) -> int:
         """How many subscriptions include the channel `name`."""
         found = self.channels.get(name, 0)
         for pattern in self.matching(name):
-            found += self.patterns[pattern][1]
+            found += self.patterns[pattern]
         return found
 
     def all(self) -> dict[bytes, int]:
         """Name -> number of subscribers."""
-        return {**self.channels, **{name: count for name, (_, count) in self.patterns.items()}}
+        return self.channels | self.patterns

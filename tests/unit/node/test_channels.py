@@ -595,3 +595,20 @@ def test_subscribers_learn_of_dropped_messages_although_each_tick_finds_the_conn
     cluster.nodes[1].on_busy(2, True)
     cluster.pass_ms(50)
     assert (client.got, client.missed) == ([], 1)
+
+
+def test_a_node_compiles_only_the_patterns_that_a_message_may_match(cluster, monkeypatch):
+    """It gets all patterns of a peer again with each connection, and other clients wait meanwhile."""
+    compiled = []
+    monkeypatch.setattr(
+        "quoit.node.channel_names.Glob", lambda text: compiled.append(text) or Glob(text)
+    )
+    client = Subscriber(cluster, 2, *[b"puser:%d:*" % number for number in range(100)])
+    cluster.run()
+    cluster.disconnect(1, 2)
+    cluster.connect(1, 2)
+    cluster.run()
+    for _ in range(3):
+        assert publish(cluster, 1, b"cuser:7:mail") == 1
+    assert len(client.got) == 3
+    assert compiled == [b"user:7:*"] * 2

@@ -62,8 +62,7 @@ def subscribe(connection: "RespConnection", args: list[bytes], ticket: int) -> b
         return b"-ERR the name of a channel is too long\r\n"
     verb = args[0].lower()
     if verb == b"psubscribe":
-        for pattern in args[1:]:
-            Glob(pattern)  # This raises CommandError if it is too long.
+        Glob(max(args[1:], key=len))  # This raises CommandError if it is too long.
     if connection.subscriptions is None:
         connection.subscriptions = found
         connection.refresh()
