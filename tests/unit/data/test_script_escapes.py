@@ -14,6 +14,7 @@ from quoit.base import limits
 from quoit.data.commands import functions
 from quoit.data.commands.dump import LIBRARIES, seal
 from quoit.data.scripts.cache import ScriptCache
+from quoit.data.scripts.interpreter import is_tangled
 from quoit.data.scripts.varargs import rewritten
 
 
@@ -524,3 +525,22 @@ def test_looking_for_varargs_takes_little_memory() -> None:
     finally:
         tracemalloc.stop()
     assert peak < 64 * len(source)
+
+
+@pytest.mark.parametrize("source", ["(' or'):rep(3e4)", "'return 1'"])
+def test_a_script_whose_time_is_over_loads_no_further_source(
+    source: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Python reads each source, which takes far longer than the hook expects of an instruction."""
+    read: list[int] = []
+
+    def slow(text: bytes) -> bool:
+        read.append(len(text))
+        return is_tangled(text)
+
+    monkeypatch.setattr("quoit.data.scripts.interpreter.is_tangled", slow)
+    shard = Shard()
+    shard.scripts.now_us = lambda: len(read) * shard.scripts.run_us_max
+    script = f"local source = {source} while true do loadstring(source) end"
+    assert b"ran for too long" in shard.run("EVAL", script, 0)
+    assert len(read) == 3  # The first one is the script itself.

@@ -242,6 +242,7 @@ end
 
 function base.loadstring(source, name)
   source = take.string(source, 1, 'loadstring')
+  check() -- Python reads the source, which is slow even if it is refused.
   if #source > python.source_max then
     return nil, 'the source is too long'
   elseif python.tangled(source) then
