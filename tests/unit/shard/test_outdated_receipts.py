@@ -58,3 +58,11 @@ def test_a_pipeline_displaces_no_reply_of_a_single_command(monkeypatch):
         kept.apply(kept.outdated(0, 0, []) | kept.note([(once, job, None)], 0))
     replies = [kept.answer(once, [], None)[0] for once in commands]
     assert replies[:2] == [job, job] and replies[3].startswith(b"-UNKNOWN this was applied")
+
+
+def test_only_their_age_limits_the_small_replies_of_many_connections(monkeypatch):
+    """This is a documented limit."""
+    monkeypatch.setattr(receipts, "LARGE_BYTES_MAX", 10_000)
+    kept = filled(bytes(1000))
+    assert not any(dropped_in_flight(kept, FORGET_MS - 1000))
+    assert all(dropped_in_flight(kept, FORGET_MS))
