@@ -559,6 +559,39 @@ DISK_MUTANTS = [
         test=_TEST_DIGESTS + "test_a_node_that_differs_gets_the_right_data_after_a_restart",
     ),
     Mutant(
+        id="xE16n",
+        what="a leader gives its data up although no majority agrees",
+        module="quoit.node.services.digests",
+        function="Digests._compare",
+        old="has_majority=has_majority",
+        new="has_majority=True",
+        checks="test",
+        test="tests/unit/node/test_differing_replicas.py::"
+        "test_a_leader_keeps_its_data_if_no_majority_agrees",
+    ),
+    Mutant(
+        id="xE16o",
+        what="a learner decides which half of the voters gives its data up",
+        module="quoit.node.services.digests",
+        function="Digests._compare",
+        old="len(voters) > 2 and not has_majority",
+        new="False",
+        checks="test",
+        test="tests/unit/node/test_differing_replicas.py::"
+        "test_a_learner_does_not_decide_a_tie_among_four_voters",
+    ),
+    Mutant(
+        id="xE16p",
+        what="a leader gives its data up before the third voter is committed",
+        module="quoit.node.services.digests",
+        function="Digests._stop",
+        old="voters = min(",
+        new="voters = max(",
+        checks="test",
+        test="tests/unit/node/test_differing_replicas.py::"
+        "test_a_leader_that_differs_while_it_adds_the_third_voter_can_lead_again",
+    ),
+    Mutant(
         id="xE16b",
         what="a wrong leader and its learner stop the majority of the voters",
         module="quoit.node.services.digests",

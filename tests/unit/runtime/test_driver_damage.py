@@ -68,16 +68,18 @@ def test_damage_stops_the_node_and_the_next_start_heals_it(
     run(main)
 
 
-def test_the_engine_is_flushed_before_a_node_ends_whose_data_differ(tmp_path):
+@pytest.mark.parametrize("is_marked", [False, True])
+def test_differing_data_are_flushed_only_with_their_mark(tmp_path, is_marked):
     async def main():
         driver = Driver(options(tmp_path, ports=(0,) * 3))
         await driver.start()
         await alone(driver)
         engine, flushes = driver.directory.engine, []
         engine.flush = lambda flush=engine.flush: flushes.append(flush())
+        driver.node.replicas[0].state.incomplete = is_marked
         driver.crash(Diverged("digest"))
         count = len(flushes)
         await driver.stop()
-        assert count
+        assert bool(count) == is_marked
 
     run(main)

@@ -8,8 +8,8 @@ index, a few records per tick, and the leader compares the digests.
 A replica that differs from the majority stops its node, because its data must neither be served nor copied.
 It first marks them as incomplete, so that it waits for a snapshot after the next start. If there are only
 two replicas, nobody knows which is right. Then the follower stops, because clients have seen the leader's
-data, but it keeps its own. A missing digest means nothing: the replica may be down, or may have received a
-snapshot instead.
+data, but it keeps its own. So does a leader that stops although no majority of the voters agrees. A missing
+digest means nothing: the replica may be down, or may have received a snapshot instead.
 
 A replica computes a digest only if the leader asked it since its process started. When it applies the entry
 again after a crash, its engine may already contain newer records (storage/buffered.py).
@@ -229,7 +229,8 @@ class Digests(Service):
         against = [node for node in different if node not in observers]
         votes = [found[voter] for voter in voters if voter in found]
         most = max(map(votes.count, votes), default=0)
-        if most >= quorum_size(len(voters)):
+        has_majority = most >= quorum_size(len(voters))
+        if has_majority:
             # Learners do not count against a majority of the voters, because they copy the leader's data.
             is_wrong = votes.count(found[own]) < most
         else:
@@ -238,19 +239,27 @@ class Digests(Service):
                 return  # The missing digests, or the next comparison, may tell which ones are right.
             is_wrong = 2 * len(against) > len(heard)
         if is_wrong:
-            self._stop(replica, index)
+            self._stop(replica, index, has_majority=has_majority)
+        if len(voters) > 2 and not has_majority:
+            return  # After a verdict, the followers would give up data that may be the right ones.
         for peer in different:
+            if has_majority:
+                del found[peer]  # A second verdict could arrive after its data were replaced.
             self.counters["digests_differ"] += 1
             self.trace("digest_differs", shard=shard, index=index, node=peer)
             self.links.send(peer, self.number, DigestVerdict(shard, index))
 
-    def _stop(self, replica: Replica, index: int) -> NoReturn:
+    def _stop(self, replica: Replica, index: int, *, has_majority: bool = True) -> NoReturn:
         """Raise Diverged. The runtime then flushes the engine, so that the mark of the data survives."""
         shard, own, members = replica.id, self.config.node_id, replica.core.members
+        # Until the third voter is committed, the second one may be unable to win without this replica.
+        voters = min(len(members.voters), len((replica.state.members or members).voters))
         text = _OF_TWO
         if own in members.observers:
             text = _OF_OBSERVER
-        elif len(members.voters) > 2:
+        elif voters > 2 and not has_majority:
+            text = _OF_NO_MAJORITY
+        elif voters > 2:
             text = _OF_MANY
             replica.state.incomplete = True
             self.shards.disk.engine.write([([], {replica.state_key: encode_state(replica.state)})])
@@ -263,6 +272,12 @@ _OF_MANY = (
     "this node's data of shard {shard} differ from those of its peers after the same log entries (up to "
     "index {index}), so the node stops. Check this machine's memory. After its next start, node {node} "
     "replaces these data with those of its peers"
+)
+_OF_NO_MAJORITY = (
+    "the replicas of shard {shard} differ after the same log entries (up to index {index}), and no majority "
+    "agrees, so this node stops. It keeps its data, which may be the right ones. Let a node that you trust "
+    "lead the shard, and rebuild each other replica with `quoit shard remove-replica {shard} NODE` and "
+    "`quoit shard add-replica {shard} NODE`"
 )
 _OF_TWO = (
     "this node's data of shard {shard} differ from those of its peers after the same log entries (up to "

@@ -1,0 +1,161 @@
+"""When a replica whose digest differs gives its data up, and what that costs."""
+
+import pytest
+
+from quoit.backup.survivors import Remains
+from quoit.base.errors import Diverged
+from tests.unit.node.harness import Client, Cluster
+from tests.unit.node.test_digests import corrupt, counted, stopped_with_wrong_data
+from tests.unit.node.test_membership import begin, finish
+from tests.unit.node.test_merging import lead
+from tests.unit.node.test_splitting import HALF
+from tests.unit.node.test_survivors import survivor
+
+VALUE = b"$5\r\nvalue\r\n"
+
+
+def with_a_key(size=3, voters=3, **settings):
+    """Returns the cluster and its leader."""
+    cluster = Cluster(size, replication_factor=voters, **settings)
+    Client(cluster, cluster.leader()).ask("SET", "k500", "value")
+    cluster.pass_ms(200)
+    return cluster, cluster.leader()
+
+
+def with_a_learner(voters):
+    """Returns the cluster, its leader, and the leader's core."""
+    cluster, leader = with_a_key(voters + 1, voters)
+    core = cluster.nodes[leader].replicas[0].core
+    (learner,) = set(cluster.nodes).difference(core.members.voters)
+    core.change(core.members.with_learner(learner), cluster.clock.us)
+    cluster.pass_ms(600)
+    return cluster, leader, core
+
+
+def hear(cluster, leader, digests):
+    for node, digest in digests.items():
+        cluster.members[leader].digests._compare(0, 1, node, digest)
+
+
+def outvote(cluster, leader):
+    with pytest.raises(Diverged):
+        hear(cluster, leader, dict.fromkeys(cluster.nodes, b"right") | {leader: b"wrong"})
+
+
+def restart(cluster, node):
+    cluster.engines[node].flush()
+    cluster.power_off(node)
+    cluster.start(node)
+
+
+def test_a_leader_keeps_its_data_if_no_majority_agrees():
+    """It may have the only right ones."""
+    cluster, leader = with_a_key(digest_interval_us=3_000_000)
+    for node in cluster.followers():
+        engine = cluster.engines[node]
+        key, value = next(engine.scan(b"m", b"n"))
+        engine.write([([], {key: value[:-1] + b"%d" % node})])
+    with pytest.raises(Diverged) as stop:
+        cluster.pass_s(4)
+    restart(cluster, leader)
+    cluster.settle()
+    cluster.pass_ms(500)
+    lead(cluster, 0, leader)
+    assert Client(cluster, leader).ask("GET", "k500") == VALUE
+    assert "no majority" in str(stop.value)
+
+
+def test_a_learner_does_not_decide_a_tie_among_four_voters():
+    """A move has four voters for a while. The learner only repeats the leader's data."""
+    cluster, leader, core = with_a_learner(4)
+    right = [node for node in core.members.voters if node != leader][:2]
+    hear(cluster, leader, dict.fromkeys(cluster.nodes, b"wrong") | dict.fromkeys(right, b"right"))
+    cluster.run()
+    assert not counted(cluster, "digests_differ")
+
+
+def test_a_leader_that_differs_while_it_adds_the_third_voter_can_lead_again():
+    """The other voter needs its vote, and lacks its last entry."""
+    cluster, leader, core = with_a_learner(2)
+    cluster.cut |= {(leader, node) for node in cluster.followers()}
+    core.change(core.members.with_voter(*core.members.learners), cluster.clock.us)
+    cluster.run()
+    outvote(cluster, leader)
+    restart(cluster, leader)
+    cluster.settle()
+
+
+def test_a_late_digest_does_not_stop_a_repaired_replica_again():
+    cluster, leader = with_a_key(5, 5)
+    wrong, slow, *others = cluster.followers()
+    hear(cluster, leader, dict.fromkeys([leader, *others], b"right") | {wrong: b"wrong"})
+    with pytest.raises(Diverged):
+        cluster.run()
+    restart(cluster, wrong)
+    cluster.pass_ms(600)
+    assert cluster.nodes[wrong].counters["snapshots_installed"] == 1
+    hear(cluster, leader, {slow: b"right"})
+    cluster.run()
+    assert counted(cluster, "digests_differ") == 1
+
+
+@pytest.mark.parametrize("quorum", ["majority", "all"])
+def test_a_leader_that_differs_may_be_the_only_one_to_have_applied_a_split(quorum):
+    cluster, leader = with_a_key(quorum=quorum)
+    cluster.members[leader].splitting.begin(0, HALF, 1, 0)
+    for _ in range(100):
+        cluster.clock.us += 10_000
+        cluster.nodes[leader].tick()
+        cluster.turn(leader)
+        if cluster.nodes[leader].replicas[0].state.epoch:
+            break
+        for node in cluster.followers():
+            cluster.turn(node)
+        frames, cluster.frames = cluster.frames, []
+        for frame in frames:
+            cluster.deliver(*frame)
+        for node in list(cluster.writes):
+            cluster.persist(node)
+        for node in list(cluster.flushes):
+            cluster.flush(node)
+    assert sum(node.replicas[0].state.epoch for node in cluster.nodes.values()) == 1
+    outvote(cluster, leader)
+    restart(cluster, leader)
+    cluster.pass_s(3)
+    lead(cluster, 0, leader)
+    assert Client(cluster, leader).ask("GET", "k500") == VALUE
+
+
+# Limits that docs/explanation/storage-and-damage.md states
+
+
+def test_a_wrong_leader_and_its_copy_replace_the_right_data():
+    cluster, leader = with_a_key(3, 2, digest_interval_us=3_000_000)
+    voters = cluster.nodes[leader].replicas[0].core.members.voters
+    (right,) = set(voters) - {leader}
+    corrupt(cluster, leader)
+    finish(cluster, begin(cluster, "add-replica", *set(cluster.nodes).difference(voters)))
+    with pytest.raises(Diverged, match=f"node {right} replaces"):
+        cluster.pass_s(4)
+
+
+def test_a_rescue_leaves_out_a_replica_that_differs():
+    cluster, wrong = stopped_with_wrong_data()
+    cluster.start(wrong)
+    assert Remains([survivor(cluster, wrong)]).missing
+
+
+@pytest.mark.only("raft")
+def test_a_leader_that_differs_does_not_vote_for_a_shorter_log():
+    cluster, leader = with_a_key()
+    away, behind = cluster.followers()
+    cluster.cut.add((leader, behind))
+    Client(cluster, leader).ask("SET", "last", "value")
+    outvote(cluster, leader)
+    cluster.stop(away)
+    restart(cluster, leader)
+    cluster.pass_s(3)
+    assert not any(node.serving for node in cluster.nodes.values())
+    cluster.start(away)
+    cluster.settle()
+    assert Client(cluster, cluster.leader()).ask("GET", "last") == VALUE
