@@ -27,7 +27,7 @@ async function fetch(path) {
   return { ok: !answer.status, status: answer.status, json: async () => structuredClone(answer) };
 }
 Object.assign(globalThis, {
-  document: { addEventListener() {} }, requestAnimationFrame() {}, setInterval() {}, setTimeout() {},
+  document: new EventTarget(), requestAnimationFrame() {}, setInterval() {}, setTimeout() {},
   EventSource: class { addEventListener() {} close() {} }, location: { protocol: 'http:' }, fetch,
 });
 globalThis.navigator ??= {};
@@ -1083,3 +1083,30 @@ def test_one_lost_disk_among_three_silent_nodes_is_no_reason_for_a_rescue(tab):
     (advice,) = tab("say(prepare(given).truth.advice);", large_frame(4, 4, down=(1, 2, 3)))
     assert "Start n1, n2 and n3" in advice
     assert "If a shard has lost its majority for good, see quoit rescue" in advice
+
+
+HIDING = """
+let streams = 0;
+globalThis.EventSource = class extends EventSource { number = ++streams; };
+async function hide(hidden) {
+  document.hidden = hidden;
+  document.dispatchEvent(new Event('visibilitychange'));
+  await answered();
+}
+"""
+
+
+@pytest.mark.parametrize("opening", ["await hide(true); connect();", "connect(); hide(true);"])
+def test_a_tab_in_the_background_takes_no_connection_until_it_is_shown(tab, opening):
+    script = "await answered(); say(streams); await hide(false); say(streams);"
+    assert tab(HIDING + opening + script) == [0, 1]
+
+
+def test_the_title_of_a_hidden_tab_does_not_go_on_saying_that_all_is_well(tab):
+    script = """
+    await connect();
+    document.title = 'All 3 shards have a leader. · quoit';
+    await hide(true);
+    say(document.title);
+    """
+    assert tab(HIDING + script) == ["quoit"]

@@ -100,7 +100,8 @@ export async function connect() {
     const session = await call('/v1/session');
     if (ui.session && ui.session.user !== session.user) leave(); // All tabs share the cookie.
     else if (!session.may.read) {
-      const note = ui.session && ui.note; // It may tell of a failed log-out.
+      // The note may tell of a failed log-out.
+      const note = ui.session && ui.note;
       leave();
       change({ note });
     }
@@ -110,8 +111,9 @@ export async function connect() {
     return;
   }
   hangUp();
-  if (!ui.session.may.read) return;
-  if (!ui.past) loadPast(); // A link to the past may have needed a log-in first.
+  if (document.hidden || !ui.session.may.read) return;
+  // A link to the past may have needed a log-in first.
+  if (!ui.past) loadPast();
   stream = new EventSource('/v1/stream');
   // A node that has no stream to spare still answers single requests.
   stream.onerror = () => {
@@ -133,7 +135,12 @@ export async function connect() {
     change({ live: prepare(JSON.parse(data)), silent: false });
   });
 }
-document.addEventListener('visibilitychange', () => { heard = 0; if (ui.session) connect(); });
+document.addEventListener('visibilitychange', () => {
+  // A hidden tab would keep its last sentence during an outage.
+  document.title = 'quoit';
+  heard = 0;
+  if (ui.session) connect();
+});
 
 export async function logIn(proof) {
   try {
