@@ -1110,3 +1110,21 @@ def test_the_title_of_a_hidden_tab_does_not_go_on_saying_that_all_is_well(tab):
     say(document.title);
     """
     assert tab(HIDING + script) == ["quoit"]
+
+
+@pytest.mark.parametrize("is_asked", [False, True])
+def test_the_last_answers_of_a_silent_node_do_not_pass_for_other_ones(tab, is_asked):
+    script = """
+    answers[`/v1/keys/${idOf('k')}`] = { key: 'k', type: 'string', hex: 'ff', ttl: -1, shard: 1 };
+    await visit(`#/data/0.${idOf('k')}`);
+    ui.form = { parts: [16], search: { match: 'nobody:' } };
+    await draw(DataView);
+    globalThis.fetch = () => Promise.reject();
+    ui.form = { parts: [16, 32], search: { match: 'user:' } };
+    if (given) DataView();
+    ui.silent = true;
+    await draw(DataView);
+    """
+    before, after = tab(script, is_asked)
+    assert ("00000010  ff" in before, "No such key" in before) == (True, True)
+    assert ("00000010  ff" in after, "No such key" in after) == (True, False)

@@ -41,12 +41,12 @@ const CONTROL = /\p{Cc}/u;
 const COLUMNS = { hash: ['field', 'value'], zset: ['member', 'score'], list: ['index', 'value'], set: ['member'], stream: ['id', 'fields'] };
 function Value(db, id) {
   const { parts = [], raw } = ui.form, path = `/v1/keys/${encodeURIComponent(id)}?${query({ db, offset: parts.at(-1) })}`;
-  const { data: k, error, t, path: shown } = ask('value', path, Infinity, ui.id);
+  const { data: k, error, t, shown } = ask('value', path, Infinity, ui.id);
   if (!k) return Problem(error);
   const columns = COLUMNS[k.type] ?? ['name', 'value'], typed = k.type === 'string' && !+db && idOf(k.key) === id.replaceAll('=', '');
   return html`<h2 class="key"><bdi>${k.key}</bdi></h2>${Facts({ type: k.type, size: k.type === 'string' ? bytes(k.size) : count(k.count, 'element'),
     expires: k.ttl < 0 ? 'never' : k.ttl ? `in ${span(k.ttl)}` : '–', database: db, 'lives in': Shard(k.shard), 'read at': t && dated(t) }, 'line')}
-    ${k.type === 'string' ? html`<pre tabindex="0" role="group" aria-label="Value" class=${k.hex ? null : 'text'}>${k.hex ? dump(k.hex, +parts.at(-1) || 0) : raw ? k.text : pretty(k.text ?? '')}</pre>`
+    ${k.type === 'string' ? html`<pre tabindex="0" role="group" aria-label="Value" class=${k.hex ? null : 'text'}>${k.hex ? dump(k.hex, +shown.split('offset=')[1] || 0) : raw ? k.text : pretty(k.text ?? '')}</pre>`
     : Table('Elements', columns.map((title) => `${title}|mono text`), (k.rows ?? []).map((row) => ({ cells: columns.map((_, i) => html`<bdi>${row[i]}</bdi>`) })))}
     ${Pager(parts, k.next, shown === path, (places) => edit({ parts: places }))}
     <p class="pager">${Button('Read again', () => { expire('value', 'keys'); change(); })}
@@ -60,7 +60,7 @@ export function DataView() {
   const look = (changes) => edit({ search: { ...search, cursors: [], ...changes } });
   const pattern = match && (/[*?[]/.test(match) ? match : `${match.replaceAll('\\', '\\\\')}*`);
   const wanted = `/v1/keys?${query({ match: pattern, db, cursor: cursors.at(-1), count: 50 })}`;
-  const { data, error, path } = ask('keys', wanted, 30, db);
+  const { data, error, shown } = ask('keys', wanted, 30, db);
   const move = (e) => {
     const way = { ArrowDown: 'nextSibling', ArrowUp: 'previousSibling' }[e.key];
     if (!way) return;
@@ -72,8 +72,8 @@ export function DataView() {
       <div class="fields">${Field('Keys like', match, (text) => look({ match: text }), 'user:*')}${Database(db, (text) => look({ db: text }))}</div>${Problem(error)}
       <ul onkeydown=${move}>${data?.keys.map((k) => html`<li key=${k.id}><a class=${ui.id === `${+db}.${k.id}` ? 'on' : null} href=${k.id && link('data', `${+db}.${k.id}`)}>
         <bdi>${k.key}</bdi><small>${k.type}${k.ttl > 0 && `, ${span(k.ttl)}`}</small></a></li>`)}</ul>
-      ${data?.keys.length === 0 && html`<p class="soft">${data.cursor ? 'None so far. Next looks further.' : `No ${cursors.length ? 'further' : 'such'} key that you may read.`}</p>`}
-      ${Pager(cursors, data?.cursor, path === wanted, (places) => look({ cursors: places }))}</div>
+      ${shown === wanted && data?.keys.length === 0 && html`<p class="soft">${data.cursor ? 'None so far. Next looks further.' : `No ${cursors.length ? 'further' : 'such'} key that you may read.`}</p>`}
+      ${Pager(cursors, data?.cursor, shown === wanted, (places) => look({ cursors: places }))}</div>
     <div class="value">${id === undefined ? html`<p class="soft wide">Choose a key to see its value, type and time to live.</p>`
     : html`<a class="back" href=${link('data')} onclick=${() => edit({ search })}>All keys</a>${Value(chosenDb, id)}`}</div></div>`;
 }

@@ -48,6 +48,7 @@ export async function call(path, method = 'GET', body = undefined) {
 const answers = new Map();
 // The last {data, error} under `name`. It is fetched again when it is `seconds` old, or has another
 // path, but never twice at once. An answer about another `subject` is never shown.
+// `shown` is the path that gave `data`, which can be an earlier one while the node is slow or silent.
 export function ask(name, path, seconds, subject) {
   if (!answers.has(name)) answers.set(name, {});
   const known = answers.get(name), age = (performance.now() - known.when) / 1000;
@@ -58,7 +59,7 @@ export function ask(name, path, seconds, subject) {
     known.when = Infinity;
     const t = ui.live?.t;
     const failed = ({ message }) => ({ error: message, data: ui.silent && known.subject === subject ? known.data : null });
-    call(path).then((data) => ({ data, t, error: '' }), failed).then((result) => {
+    call(path).then((data) => ({ data, t, shown: path, error: '' }), failed).then((result) => {
       Object.assign(known, result, { path, subject, busy: false, when: Math.min(known.when, performance.now()) });
       change();
     });
