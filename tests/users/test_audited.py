@@ -61,3 +61,11 @@ def test_a_denial_is_printed_with_a_command_only_if_that_was_the_reason(admin, a
     assert [
         one for one in words if one.startswith(("reason", "command"))
     ] == f"reason={end}".split()
+
+
+def test_a_log_in_with_an_empty_name_is_not_blamed_on_another_user(admin, audit):
+    assert admin("AUTH", "", "any").startswith("WRONGPASS")
+    (entry,) = admin("ACL", "LOG")
+    assert entry[entry.index(b"username") + 1] == b""
+    audit.close()
+    assert json.loads(audit.read(audit.files()[0]))["by"] == "unknown"

@@ -204,12 +204,13 @@ class Access:
         connection: "RespConnection",
         denial: Denial,
         context: str = "toplevel",
-        user: str = "",
+        user: str | None = None,
     ) -> None:
         """Add a denial to the node's list."""
         now_ms = connection.host.commands.wall_ms
         client = (_host(connection), describe(connection))
-        self.logins.refused(denial, context, user or connection.user, client, now_ms)
+        name = connection.user if user is None else user
+        self.logins.refused(denial, context, name, client, now_ms)
 
     def note_flush(self, session: Session, command: str) -> None:
         """Write to the audit log that a client has sent FLUSHALL or FLUSHDB."""
