@@ -362,4 +362,15 @@ LOAD_MUTANTS = [
         test="tests/unit/node/test_forwarding_after_long_commands.py"
         "::test_a_reply_that_has_arrived_during_long_scripts_counts",
     ),
+    Mutant(
+        id="xMANYARGUMENTS",
+        what="a node resets the connection of a command with too many arguments, so its client repeats it",
+        module="quoit.wire.requests",
+        function="RequestParser._array",
+        old="self._fail_oversize(",
+        new="self._fail(",
+        checks="test",
+        test="tests/unit/gateways/test_connection.py"
+        "::test_a_client_can_finish_sending_a_command_that_exceeds_a_limit",
+    ),
 ]

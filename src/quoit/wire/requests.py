@@ -202,6 +202,11 @@ class RequestParser:
         self._missing = 0
         return False
 
+    def _fail_oversize(self, text: str) -> bool:
+        """Refuse a request that exceeds a limit. A guest does not get to send the rest of it."""
+        self.oversize = not self._guest
+        return self._fail(text)
+
     def _header(self, overlong: str) -> bytes | None:
         """The header line without its first byte and line end, or None if it is incomplete or too long."""
         start = self._position
@@ -218,8 +223,10 @@ class RequestParser:
         if line is None:
             return False
         count = _number(line)
-        if count is None or count > ARRAY_ITEMS_MAX:
+        if count is None:
             return self._fail("invalid multibulk length")
+        if count > ARRAY_ITEMS_MAX:
+            return self._fail_oversize("invalid multibulk length")
         if self._guest and count > _GUEST_ITEMS_MAX:
             return self._fail("unauthenticated multibulk length")
         self._missing = max(count, 0)
@@ -242,8 +249,7 @@ class RequestParser:
             if length is None or not 0 <= length <= self.bulk_bytes_max:
                 if length is None or length < 0 or self._guest:
                     return self._fail("invalid bulk length")
-                self.oversize = True
-                return self._fail(
+                return self._fail_oversize(
                     f"invalid bulk length: an argument has {length} bytes, "
                     f"and the limit is {self.bulk_bytes_max}"
                 )
@@ -251,8 +257,7 @@ class RequestParser:
                 return self._fail("unauthenticated bulk length")
             self._size += length
             if self._size > self.request_bytes_max:
-                self.oversize = True
-                return self._fail(
+                return self._fail_oversize(
                     f"too big request: a command may have {self.request_bytes_max} bytes in all"
                 )
             self._length = length
@@ -277,13 +282,13 @@ class RequestParser:
         end = buffer.find(b"\n", max(start, self._size))
         if end < 0:
             if len(buffer) - start > self.inline_bytes_max:
-                return self._fail("too big inline request")
+                return self._fail_oversize("too big inline request")
             # The caller removes everything before the position from the buffer.
             self._size = len(buffer) - start
             return False
         self._size = 0
         if end - start > self.inline_bytes_max:
-            return self._fail("too big inline request")
+            return self._fail_oversize("too big inline request")
         line = bytes(buffer[start:end])
         self._position = end + 1
         if line[:5].upper() == b"POST " or line[:5].upper() == b"HOST:":

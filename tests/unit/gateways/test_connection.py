@@ -328,6 +328,21 @@ def test_oversize_value_is_told_and_its_bytes_ignored() -> None:
     assert client.transport.aborted, "nobody may send for ever"
 
 
+@pytest.mark.parametrize(
+    "start",
+    [b"*1048577\r\n", b"SET a " + b"x" * 70_000, b"SET a " + b"x" * 70_000 + b"\r\n"],
+    ids=["arguments", "part of a line", "line"],
+)
+def test_a_client_can_finish_sending_a_command_that_exceeds_a_limit(start: bytes) -> None:
+    """After a reset, it would get no error, and send the same transaction again for ever."""
+    client, guest = Place().client(), Place(password=b"secret").client()
+    assert client.raw(start).startswith(b"-ERR Protocol error")
+    assert client.raw(encode("SET", "a", "1")) == b""
+    assert client.transport.eof_written and not client.transport.aborted
+    assert guest.raw(start).startswith(b"-ERR Protocol error")
+    assert guest.transport.closed and not guest.transport.eof_written
+
+
 def test_too_many_clients() -> None:
     place = Place(clients_max=1)
     place.client()
