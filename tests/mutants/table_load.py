@@ -373,4 +373,14 @@ LOAD_MUTANTS = [
         test="tests/unit/gateways/test_connection.py"
         "::test_a_client_can_finish_sending_a_command_that_exceeds_a_limit",
     ),
+    Mutant(
+        id="xINLINEWORDS",
+        what="an inline DEL of a key with a form feed deletes two other keys",
+        module="quoit.wire.requests",
+        function="split_inline",
+        old="not in _WORD_ENDS",
+        new="not in _SPACE",
+        checks="test",
+        test="tests/unit/gateways/test_requests.py::test_inline_words",
+    ),
 ]

@@ -30,7 +30,9 @@ _HEADS = [b"$%d" % size for size in range(4096)]
 _ARRAYS = {b"*%d" % count: count for count in range(1, 257)}
 _ESCAPES = {0x6E: 0x0A, 0x72: 0x0D, 0x74: 0x09, 0x62: 0x08, 0x61: 0x07}
 _HEX = b"0123456789abcdefABCDEF"
-_SPACE = b" \t\n\r\x0b\x0c\0"
+_WORD_ENDS = b" \t\n\r"
+_SPACE = _WORD_ENDS + b"\x0b\x0c"
+"""As in Redis, a vertical tab or form feed is skipped between words, but does not end one."""
 
 
 class RequestParser:
@@ -325,7 +327,7 @@ def split_inline(line: bytes) -> list[bytes] | None:
         if at >= end:
             return words
         word = bytearray()
-        while at < end and line[at] not in _SPACE:
+        while at < end and line[at] not in _WORD_ENDS:
             byte = line[at]
             at += 1
             if byte == 0x22 or byte == 0x27:
