@@ -57,6 +57,20 @@ def test_commands_wait_until_the_pause_is_over(place: Place, clock: Clock) -> No
     assert client.taken() == b"+OK\r\n$1\r\n1\r\n:2\r\n"
 
 
+@pytest.mark.parametrize("first", ["PING", "RESET"])
+def test_a_pause_does_not_apply_the_limits_of_guests_behind_a_login(first: str) -> None:
+    place = Place(password=b"secret")
+    clock, client = Clock(place), place.client()
+    place.client(trusted=True).run("CLIENT", "PAUSE", "1000")
+    replies = client.raw(
+        encode(first) + encode("AUTH", "secret") + encode("RPUSH", "a", *range(12))
+    )
+    assert b":12" not in replies
+    clock.wait(2)
+    place.host.turn()
+    assert (replies + client.taken()).endswith(b"+OK\r\n:12\r\n")
+
+
 def test_only_writes_wait(place: Place, clock: Clock) -> None:
     admin, client = place.client(), place.client()
     admin.run("CLIENT", "PAUSE", "1000", "WRITE")

@@ -883,6 +883,9 @@ class RespConnection(Outlet):
     def _is_held(self, spec: Spec) -> bool:
         """Whether this command has to wait for the end of a CLIENT PAUSE, or for the client's messages. When
         the node stops, the client has to learn at once that its commands do not run."""
+        if self.guest:
+            # Its AUTH would wait as well, and the commands after that would be parsed with a guest's limits.
+            return False
         return self._phase == OPEN and (
             self.gateway.pause.holds(spec, self.multi)
             or (self.subscriptions is not None and self.subscriptions.holds(spec.name))
