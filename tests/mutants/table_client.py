@@ -1083,4 +1083,15 @@ CLIENT_MUTANTS = [
         test="tests/client/test_closed_while_sending.py"
         "::test_a_pop_returns_the_element_that_it_has_read",
     ),
+    Mutant(
+        id="xTLSREFUSAL",
+        what="with asyncio and TLS, a transaction with too large a value raises WatchError every time",
+        module="quoit.client.careful_async",
+        function="AsyncCareful.send_packed_command",
+        old="unread_refusal(reader)",
+        new="None",
+        checks="test",
+        test="tests/client/test_refusals_with_tls.py"
+        "::test_a_refused_transaction_does_not_ask_to_be_repeated",
+    ),
 ]

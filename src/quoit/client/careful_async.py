@@ -12,7 +12,7 @@ import redis
 import redis.asyncio.retry
 
 from quoit.client.clock import real_s
-from quoit.client.duplex import send_in_parts
+from quoit.client.duplex import send_in_parts, unread_refusal
 from quoit.client.frozen import Check
 from quoit.client.interrupts import is_own, raise_own
 from quoit.client.kinds import Sent, effective_name, kind_of, name_of, state_words
@@ -308,6 +308,7 @@ class AsyncCareful(Rule, AsyncConnectionBase):
         if check_health and self._may_check_health(sending):
             await self.check_health()
             self.numbers.sends = 0
+        reader: Any = self._reader
         writer: Any = self._writer
         if writer is None:
             # Another task has closed the connection after the last reply of the login had arrived.
@@ -329,6 +330,9 @@ class AsyncCareful(Rule, AsyncConnectionBase):
             if not isinstance(error, BROKEN):
                 raise
             raise_own(error)
+            if replies > 1 and not complete and (refusal := unread_refusal(reader)):
+                self._sent = sending
+                raise self._refused(refusal) from None
             self.avoid(is_stall=self._is_stall(error))
             raise self._unsent(sending, error, complete=complete) from None
         finally:

@@ -11,6 +11,7 @@ reply.
 import asyncio
 import errno
 import os
+import re
 import select
 import socket
 import ssl
@@ -23,7 +24,7 @@ import redis
 from quoit.client.interrupts import raise_own
 from quoit.client.packing import PackedPipeline
 
-__all__ = ["send_in_parts", "while_reading"]
+__all__ = ["send_in_parts", "unread_refusal", "while_reading"]
 
 _CHUNKS = 8
 """redis-py packs commands into chunks of about 6 kB, but does not divide a large value."""
@@ -34,6 +35,8 @@ _UNLIMITED = 1 << 60
 _RECORD_BYTES = 16 * 1024
 _POLL_MS_MAX = 2**31 - 1
 """poll() refuses a longer time-out. This is almost 25 days."""
+_REFUSAL = re.compile(rb"^-ERR (Protocol error: .*)\r\n\Z", re.MULTILINE)
+_REFUSAL_BYTES_MAX = 256
 
 
 class _Received:
@@ -175,6 +178,13 @@ async def send_in_parts(connection: Any, chunks: Any) -> None:
             await _write(connection, chunks[start : start + _CHUNKS])
     finally:
         reader._limit = limit
+
+
+def unread_refusal(reader: object) -> redis.ResponseError | None:
+    """The protocol error with which the unread replies of a stream end, or None. The node reads on after
+    that error, but with TLS, asyncio stops sending as soon as the node has ended its side."""
+    found = _REFUSAL.search(getattr(reader, "_buffer", b"")[-_REFUSAL_BYTES_MAX:])
+    return redis.ResponseError(found[1].decode(errors="replace")) if found else None
 
 
 async def _write(connection: Any, chunks: Iterable[bytes]) -> None:
