@@ -434,4 +434,15 @@ MEMBER_MUTANTS = [
         test="tests/unit/cli/test_replaced_disk.py"
         "::test_a_founder_gives_up_only_if_its_cluster_knows_another_directory",
     ),
+    Mutant(
+        id="xDRAINLOOP",
+        what="a drained node offers its shard to a slow one every second",
+        module="quoit.cluster.leadership",
+        function="Leadership._give_away",
+        old="now_us < self.retries.get(replica.id, (0, 0))[0]",
+        new="False",
+        checks="test",
+        test="tests/unit/cluster/test_slow_successors.py"
+        "::test_a_drained_node_offers_its_shard_less_and_less_often",
+    ),
 ]

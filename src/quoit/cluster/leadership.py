@@ -36,9 +36,9 @@ _LOST_FACTOR = 60
 _FASTER = 3
 """A node whose log write hangs hands over only to nodes that are so many times as fast."""
 _RETRY_US_MAX = 60_000_000
-"""The longest wait between two offers to a node in `lead_zones`."""
+"""The longest wait between two offers to `Leadership.heirs`."""
 _STEADY_US = 3_000_000
-"""An offer to `lead_zones` has succeeded when a node there has led for so long."""
+"""An offer to these heirs has succeeded when one of them has led for so long."""
 
 
 class Leadership(Service):
@@ -50,7 +50,9 @@ class Leadership(Service):
                at the first check
     retries    shard -> when this node may offer it to its preferred leader again, and how long it waited. A
                node that fetches its data cannot take over, and each offer delays the shard's writes
-    unproven   shard that was offered to `lead_zones` -> its term, and since when a node there may have led it
+    heirs      the nodes that should soon take over: all live ones if this node must not lead, otherwise those
+               in `lead_zones`
+    unproven   shard that was offered to an heir -> its term, and since when an heir may have led it
     """
 
     def __init__(
@@ -79,6 +81,7 @@ class Leadership(Service):
         self.suspended = bool(founding.missing)
         self.wanted: dict[int, tuple[int, int]] = {}
         self.retries: dict[int, tuple[int, int]] = {}
+        self.heirs: frozenset[int] = frozenset()
         self.unproven: dict[int, tuple[int, int]] = {}
         self.next_check_us = 0
 
@@ -148,8 +151,14 @@ class Leadership(Service):
         if now_us < self.next_check_us:
             return
         self.next_check_us = now_us + _CHECK_US
-        if self.shards.favoured != self.cluster.state.in_lead_zones:
-            self.shards.favoured = self.cluster.state.in_lead_zones
+        state = self.cluster.state
+        own = state.node(self.config.node_id)
+        leaves = own is not None and own.state != LIVE
+        heirs = self.shards.favoured = state.in_lead_zones
+        if leaves:
+            heirs = frozenset(node.id for node in state.nodes if node.state == LIVE)
+        if heirs != self.heirs:
+            self.heirs = heirs
             self.retries, self.unproven = {}, {}
         if self.hangs:
             # Nodes with equally slow disks would pass leaderships around. But what a quiet shard knows of its
@@ -162,8 +171,6 @@ class Leadership(Service):
         elif not self.commands.has_room:
             # Two full nodes would pass leaderships to each other for ever.
             self.shards.hand_over(now_us, needs_room=True)
-        own = self.cluster.state.node(self.config.node_id)
-        leaves = own is not None and own.state != LIVE
         self._forget_offers(now_us)
         self._follow_preferences(now_us)
         for replica in self.shards.serving.values():
@@ -200,14 +207,14 @@ class Leadership(Service):
                     core.transfer(core.most_advanced(able), now_us)
 
     def _forget_offers(self, now_us: int) -> None:
-        """Forget the offers of shards that this node no longer leads. An offer to `lead_zones` counts until a
-        node there leads steadily, because a far or slow one may depose this node and then fail."""
+        """Forget the offers of shards that this node no longer leads. An offer to an heir counts until one
+        of them leads steadily, because a far or slow one may depose this node and then fail."""
         shards = self.shards
         for shard, (term, since_us) in list(self.unproven.items()):
             replica = shards.replicas.get(shard)
             if replica is None:
                 del self.unproven[shard]
-            elif replica.core.leader not in shards.favoured or replica.core.term != term:
+            elif replica.core.leader not in self.heirs or replica.core.term != term:
                 self.unproven[shard] = (replica.core.term, now_us)
             elif now_us - since_us >= _STEADY_US:
                 del self.unproven[shard]
@@ -217,16 +224,18 @@ class Leadership(Service):
             if shard in shards.serving or shard in self.unproven
         }
 
-    def _offer(self, replica: Replica, to: int, first_wait_us: int, now_us: int) -> None:
+    def _offer(
+        self, replica: Replica, to: int, first_wait_us: int, now_us: int, event: str = "give_back"
+    ) -> None:
         """Transfer the leadership. If that fails, each further offer waits twice as long."""
         wait_us = 2 * self.retries.get(replica.id, (0, first_wait_us))[1]
-        if to in self.shards.favoured:
+        if to in self.heirs:
             wait_us = min(wait_us, _RETRY_US_MAX)
             self.unproven[replica.id] = (replica.core.term, now_us)
         else:
             self.unproven.pop(replica.id, None)
         self.retries[replica.id] = (now_us + wait_us, wait_us)
-        self.trace("give_back", shard=replica.id, to=to)
+        self.trace(event, shard=replica.id, to=to)
         replica.core.transfer(to, now_us)
 
     def _heir_in_lead_zones(self, replica: Replica, now_us: int) -> int:
@@ -260,17 +269,19 @@ class Leadership(Service):
         core, record = replica.core, self.cluster.state
         if not core.is_leader or core.transfer_to:
             return
+        if now_us < self.retries.get(replica.id, (0, 0))[0]:
+            return
         has_extra = len(core.members.voters) > record.settings.replication_factor
         if has_extra and now_us < self.shards.since.get(replica.id, 0) + _CHECK_US:
             return  # The request for the last step of a move may be on its way.
-        live = {node.id for node in record.nodes if node.state == LIVE}
         # A full node would pass the shard back to one that has room.
-        able = self.shards.successors(replica, now_us, live, needs_room=self.commands.has_room)
+        able = self.shards.successors(
+            replica, now_us, self.heirs, needs_room=self.commands.has_room
+        )
         if not able:
             return
         successor = preferred_leader(record, replica.id, core.members, set(able))
-        self.trace("give_away", shard=replica.id, to=successor)
-        core.transfer(successor, now_us)
+        self._offer(replica, successor, _CHECK_US // 2, now_us, "give_away")
 
     def _belongs_elsewhere(self, replica: Replica, preferred: int, now_us: int) -> bool:
         """Whether the preferred leader should take over now."""
