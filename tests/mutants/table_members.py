@@ -445,4 +445,15 @@ MEMBER_MUTANTS = [
         test="tests/unit/cluster/test_slow_successors.py"
         "::test_a_drained_node_offers_its_shard_less_and_less_often",
     ),
+    Mutant(
+        id="xSLOWFULL",
+        what="a slow leader and a full node pass a shard to each other",
+        module="quoit.cluster.leadership",
+        function="Leadership._give_back",
+        old="needs_room=needs_room",
+        new="needs_room=False",
+        checks="test",
+        test="tests/unit/cluster/test_slow_successors.py"
+        "::test_a_slow_leader_keeps_its_shard_if_the_others_are_full",
+    ),
 ]

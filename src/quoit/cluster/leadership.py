@@ -165,7 +165,9 @@ class Leadership(Service):
             # followers may be outdated, so in the end any of them will do.
             writing_us = self.disk.writing_us(now_us)
             within_us = writing_us // _FASTER if writing_us < limits.LONG_WORK_US else 0
-            self.shards.hand_over(now_us, within_us=within_us)
+            # A full node would refuse writes, and pass the shard back as soon as this disk has answered.
+            needs_room = bool(within_us and self.room.full) and self.commands.has_room
+            self.shards.hand_over(now_us, needs_room=needs_room, within_us=within_us)
             if writing_us >= limits.LONG_WORK_US:
                 self._give_up_new_leaderships(now_us)
         elif not self.commands.has_room:

@@ -55,3 +55,24 @@ def test_failed_offers_do_not_delay_the_one_to_a_recommissioned_node(site):
     (other,) = {2, 3} - {site.cluster.leader()}
     site.command("recommission", f"n{other}")
     site.until(lambda: 0 in site.cluster.nodes[other].serving, 5)
+
+
+def fill_the_others(site):
+    for number in (2, 3):
+        site.cluster.disks[number].free_bytes = lambda: 2 << 20
+    site.until(lambda: 0 in site.cluster.nodes[1].serving)
+    site.wait(2)
+
+
+def test_a_slow_leader_keeps_its_shard_if_the_others_are_full(site):
+    fill_the_others(site)
+    replies, transfers = write_while_n1_is_slow(site.cluster, 8, 500)
+    assert {reply[:1] for reply in replies} == {b":"}
+    assert not transfers
+
+
+def test_a_leader_whose_disk_hangs_for_good_hands_over_to_a_full_node(site):
+    fill_the_others(site)
+    site.cluster.held.add(1)
+    site.wait(13)
+    assert site.cluster.leader() != 1
