@@ -24,6 +24,9 @@ REST_US = 90_000_000
 """How long a cluster with a life of its own (options.LIFE) may then take to move all replicas."""
 _CALM_US = 15_000_000
 """How long copies may take without the slowest frames, if those have kept them from ending in time."""
+_READS_MIN = 100
+"""So many of the final reads must end in each LIVE_US, or half of them if that is less. With room for two
+commands and a slow network, a cluster answers only about 250."""
 
 
 def settle(world: World) -> None:
@@ -182,7 +185,7 @@ def _read_everything(world: World) -> None:
     # A node that has room for only two commands takes long to answer all of them.
     while not world.run_until(world.now_us + LIVE_US, lambda: all(probe.done for probe in probes)):
         waiting = [f"{probe.key.decode()}@{probe.node}" for probe in probes if not probe.done]
-        if world.failure is not None or 2 * len(waiting) > left:
+        if world.failure is not None or left - len(waiting) < min(left / 2, _READS_MIN):
             _fail_liveness(world, f"reads at the end got no answer: {' '.join(waiting[:10])}")
             return
         left = len(waiting)
