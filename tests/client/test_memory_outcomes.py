@@ -6,6 +6,7 @@ import signal
 import threading
 from collections.abc import Callable
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 import redis
@@ -82,6 +83,18 @@ def test_a_transaction_with_a_value_that_is_too_large_is_not_to_be_repeated(
     with pytest.raises(redis.DataError, match="the limit is"):
         pipeline.incr("n").set("k", bytes(17 << 20)).execute()
     assert db.get("n") is None
+
+
+def test_redis_py_does_not_describe_the_refused_command_of_a_transaction(
+    connect: Connect, name: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """It would split the whole value into words, which stops all threads for seconds."""
+    described = Mock()
+    for kind in (redis.client.Pipeline, redis.asyncio.client.Pipeline):
+        monkeypatch.setattr(kind, "annotate_exception", described)
+    with pytest.raises(redis.DataError, match="the limit is"):
+        connect(f"memory:{name}").pipeline().set("k", bytes(17 << 20)).execute()
+    assert not described.called
 
 
 @pytest.mark.parametrize("before", ["WATCH n", "MULTI"])

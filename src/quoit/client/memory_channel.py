@@ -162,6 +162,11 @@ class Channel:
         if isinstance(reply, redis.ResponseError):
             if self.pipe.closed:
                 self.reason = f" after this error: {reply}"
+                is_last = not (replies or reader.has_data())
+                if is_last and self.owes and str(reply).startswith("Protocol error"):
+                    # The next read would fail like this. Before that, redis-py would shorten the refused
+                    # command for an error text, which stops all threads for seconds.
+                    raise self._no_reply()
             raise reply
         if reply is NOT_ENOUGH_DATA:
             raise self._no_reply()
