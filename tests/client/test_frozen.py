@@ -13,6 +13,8 @@ from quoit.client import frozen
 from tests.client.fake import SILENCE, FakeNode
 from tests.client.test_listeners import SUBSCRIBED
 from tests.real.nodes import PATIENCE_S
+from tests.unit.gateways.harness import Place, encode
+from tests.unit.gateways.test_pause import Clock
 
 
 @asynccontextmanager
@@ -88,6 +90,18 @@ def test_a_node_that_asks_for_a_password_is_not_frozen(monkeypatch: pytest.Monke
 
     monkeypatch.setattr(frozen, "_STEP_S", PATIENCE_S)
     asyncio.run(main())
+
+
+@pytest.mark.parametrize("password", [b"", b"secret"])
+def test_a_node_that_has_paused_its_clients_is_not_frozen(password: bytes) -> None:
+    """It still delivers messages, which a subscriber would miss while it moves."""
+    with closing(FakeNode()) as node:
+        assert asyncio.run(frozen._answers(("127.0.0.1", node.port), None))
+    (probe,) = node.asked
+    place = Place(password=password)
+    Clock(place)
+    assert place.client(trusted=True).raw(encode("CLIENT", "PAUSE", "60000")) == b"+OK\r\n"
+    assert place.client().raw(encode(*probe))
 
 
 def test_closing_the_last_subscriber_ends_the_check() -> None:

@@ -871,6 +871,16 @@ CLIENT_MUTANTS = [
         test="tests/client/test_frozen.py::test_a_subscriber_leaves_only_a_silent_node",
     ),
     Mutant(
+        id="xCpausedprobe",
+        what="a subscriber leaves a node that has only paused its clients, and misses messages",
+        module="quoit.client.frozen",
+        function="_answers",
+        old="nQUIT",
+        new="nPING",
+        checks="test",
+        test="tests/client/test_frozen.py::test_a_node_that_has_paused_its_clients_is_not_frozen",
+    ),
+    Mutant(
         id="xCauthority",
         what="a command trusts the system's authorities besides the given one",
         module="quoit.cli.clients",

@@ -107,12 +107,12 @@ class Check:
 
 
 async def _answers(host: tuple[str, int], tls: Any) -> bool:
-    """Whether `host` answers a PING. It needs no login, because NOAUTH is an answer, too."""
+    """Whether `host` answers a QUIT, which needs no login. A CLIENT PAUSE would hold a PING."""
     loop = asyncio.get_running_loop()
     try:
         reader, writer = await asyncio.open_connection(*host, ssl=tls)
         try:
-            writer.write(b"*1\r\n$4\r\nPING\r\n")
+            writer.write(b"*1\r\n$4\r\nQUIT\r\n")
             answer = await reader.read(1)
             # uvloop may log an error if a TLS connection is aborted directly after a read.
             writer.close()
