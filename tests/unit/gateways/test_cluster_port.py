@@ -124,6 +124,19 @@ def test_the_masters_together_have_each_key_once_whoever_leads(shards: int) -> N
     assert cluster.idle()
 
 
+def test_the_master_that_a_client_knows_for_a_tag_may_list_none_of_its_keys() -> None:
+    """A documented limit. Otherwise clients that ask all masters would get these keys twice."""
+    cluster = Cluster(shards=2)
+    client = ClusterClient(cluster)
+    node = cluster.leader(0)
+    client.ask(node, "SET", "{b}1", "v")
+    assert client.ask(node, "KEYS", "{b}*") == ["{b}1"]
+    cluster.move_leader()
+    assert client.ask(node, "KEYS", "{b}*") == []
+    assert client.ask(node, "SCAN", 0, "MATCH", "{b}*") == ["0", []]
+    assert sorted(client.ask_all("KEYS", "{b}*")) == [[], [], ["{b}1"]]
+
+
 def test_scans_that_began_together_return_each_key_once_although_a_leader_changes() -> None:
     cluster = Cluster(shards=3)
     client = ClusterClient(cluster)
