@@ -273,4 +273,15 @@ USER_MUTANTS = [
         checks="test",
         test="tests/unit/runtime/test_audit.py::test_a_closed_log_leaves_the_files_to_the_next_process",
     ),
+    Mutant(
+        id="xQUEUESCAN",
+        what="the console's search for queues reads a thousand strings at once, and holds up other clients",
+        module="quoit.gateways.admin.queues",
+        function="_Survey.scan",
+        old="_SCAN_KEYS",
+        new="1000",
+        checks="test",
+        test="tests/users/test_far_console.py"
+        "::test_the_search_for_queues_takes_small_steps_and_leaves_time_to_count",
+    ),
 ]  # fmt: skip

@@ -1,4 +1,4 @@
-"""Values at the admin port of a node that is far from their leader, such as an observer."""
+"""Values and queues at the admin port of a node that is far from their leader, such as an observer."""
 
 import asyncio
 from types import SimpleNamespace
@@ -6,7 +6,7 @@ from types import SimpleNamespace
 import pytest
 from aiohttp.test_utils import make_mocked_request
 
-from quoit.gateways.admin import data
+from quoit.gateways.admin import data, queues
 from quoit.gateways.admin.data_client import DataClient, _args
 
 CONSOLE_WAITS_S = 10
@@ -15,18 +15,21 @@ PAIRS = [word for name in WORDS for word in (name, "v")]
 
 
 class FarClient(DataClient):
-    """Counts 200 ms for each round trip."""
+    """Counts `trip_s` for each round trip, and keeps the replies to SCAN in `pages`."""
 
     received = 0
 
-    def __init__(self, line):
+    def __init__(self, line, trip_s=0.2):
         super().__init__(line.connection, None, 0)
-        self.line, self.now_s = line, 0.0
+        self.line, self.now_s, self.trip_s, self.pages = line, 0.0, trip_s, []
 
     async def _exchange(self, commands):
-        self.now_s += 0.2 * bool(commands)
+        self.now_s += self.trip_s * bool(commands)
         self.line.send(*map(_args, commands))
-        return [self.line.take() for _ in commands]
+        replies = [self.line.take() for _ in commands]
+        if commands and commands[0][0] == "SCAN":
+            self.pages.append(replies[0][1])
+        return replies
 
 
 @pytest.mark.parametrize(
@@ -50,3 +53,35 @@ def test_each_part_comes_before_the_console_gives_up(cluster, monkeypatch, write
         assert client.now_s < CONSOLE_WAITS_S / 2
         rows, offset = rows + part.rows, part.next
     assert sorted(rows) == sorted(expected)
+
+
+def survey(client, monkeypatch):
+    clock = SimpleNamespace(monotonic=lambda: client.now_s, time=lambda: 0.0)
+    monkeypatch.setattr(queues, "time", clock)
+    return asyncio.run(queues.queues(None, client))
+
+
+@pytest.mark.parametrize(("trip_s", "complete"), [(0.001, True), (0.2, False)])
+def test_many_queues_come_before_the_console_gives_up(cluster, monkeypatch, trip_s, complete):
+    client = FarClient(cluster.line(), trip_s)
+    for name in WORDS[:15]:
+        client.line(f"SADD rq:queues rq:queue:{name}")
+        client.line(f"SADD rq:workers:{name} rq:worker:a")
+        client.line(f"RPUSH rq:queue:{name} job")
+    found = survey(client, monkeypatch)
+    assert client.now_s < CONSOLE_WAITS_S
+    assert (len(found.queues), found.complete) == (15, complete)
+    assert {queue.waiting for queue in found.queues} == ({1} if complete else {1, None})
+
+
+@pytest.mark.parametrize(("trip_s", "complete"), [(0.001, True), (0.4, False)])
+def test_the_search_for_queues_takes_small_steps_and_leaves_time_to_count(
+    cluster, monkeypatch, trip_s, complete
+):
+    """SCAN reads whole strings, and the node serves nobody else during a step."""
+    client = FarClient(cluster.line(), trip_s)
+    client.line("MSET", *(word for number in range(2500) for word in (f"{{page}}{number}", "v")))
+    client.line("SADD rq:queues rq:queue:mail")
+    found = survey(client, monkeypatch)
+    assert max(map(len, client.pages)) <= 100
+    assert ([queue.waiting for queue in found.queues], found.complete) == ([0], complete)

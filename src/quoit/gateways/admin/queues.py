@@ -20,7 +20,10 @@ from quoit.gateways.admin.routes import Route
 
 __all__ = ["queue_routes"]
 
-_SCANS_MAX, _SCAN_KEYS = 20, 1000
+_SCANS_MAX, _SCAN_KEYS = 200, 100
+"""The steps are small because SCAN reads whole strings, and the node does nothing else during a step."""
+_SCAN_S, _SURVEY_S = 3.0, 7.0
+"""When the scan ends, and when all reading does. The leaders may be far away, and the console waits 10 s."""
 _QUEUES_MAX = 100
 """For each library."""
 _JOBS_MAX = 500
@@ -131,6 +134,11 @@ class _Survey:
         self._client = client
         self._keys: set[bytes] = set()
         self._now_s = time.time()
+        self._began_s = time.monotonic()
+
+    def _is_within(self, size: int, seconds: float) -> bool:
+        """Whether the survey has read fewer bytes and taken less time than this."""
+        return self._client.received < size and time.monotonic() - self._began_s < seconds
 
     async def scan(self) -> None:
         cursor = b"0"
@@ -139,7 +147,7 @@ class _Survey:
             self._keys.update(page)
             if cursor == b"0":
                 return
-            if self._client.received > _READ_BYTES_MAX // 4:
+            if not self._is_within(_READ_BYTES_MAX // 4, _SCAN_S):
                 break
         self.complete = False
 
@@ -153,9 +161,9 @@ class _Survey:
         return self._first(found, most)
 
     async def _each(self, commands: list[Command]) -> list[Any]:
-        """Like `DataClient.each`, in batches, and with None for all commands after too many bytes."""
+        """Like `DataClient.each`, in batches, and with None for all commands after a limit."""
         found: list[Any] = []
-        while len(found) < len(commands) and self._client.received < _READ_BYTES_MAX:
+        while len(found) < len(commands) and self._is_within(_READ_BYTES_MAX, _SURVEY_S):
             found += await self._client.each(commands[len(found) : len(found) + _BATCH])
         self.complete &= len(found) == len(commands)
         return found + [None] * (len(commands) - len(found))
