@@ -171,6 +171,11 @@ SALVAGE_MUTANTS = [
         "runtime/test_lost_pages.py", "test_a_lost_page_that_has_become_empty_is_not_lost_any_more",
     ),
     _mutant(
+        65, "the removal of a lost member takes its neighbour", "data.collections.tree:Tree.remove",
+        "page.entries[at : at + 1] != [entry]", "False",
+        "data/test_accepted_loss.py", "test_a_member_whose_rank_was_lost_takes_no_other_one_with_it",
+    ),
+    _mutant(
         27, "a power cut empties the files from before a repair", "cli.repair:_keep",
         '*kept.rglob("*"), ', "",
         "cli/test_repair.py", "test_the_old_files_are_durable_before_a_repair_changes_the_log",

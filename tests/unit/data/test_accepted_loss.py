@@ -78,6 +78,37 @@ def test_the_removal_of_a_range_takes_no_elements_in_place_of_lost_ones(
         assert names_in(shard.run(*read.split())) == kept
 
 
+@pytest.mark.parametrize("change", ["ZREM k", "ZADD k 99", "ZINCRBY k 99"])
+@pytest.mark.parametrize("earlier", ["ZPOPMIN k 2", "ZADD k 1 {}longer", "ZCARD k"])
+def test_a_member_whose_rank_was_lost_takes_no_other_one_with_it(
+    shard: Shard, earlier: str, change: str
+) -> None:
+    for number, name in enumerate(NAMES[:40]):
+        shard.run("ZADD", "k", number, name)
+    (leaf,) = [k for k, v in shard.engine.items() if k[12:13] == b"\1" and NAMES[1] in v]
+    del shard.engine[leaf]
+    shard.run(*earlier.format(NAMES[1].decode()).split())
+    before = shard.run("ZRANGE", "k", 0, -1)
+    reply = shard.run(*change.split(), NAMES[1])
+    assert shard.run("ZRANGE", "k", 0, -1) == before
+    assert reply.startswith(b"-LOST")
+
+
+def test_a_field_whose_time_was_lost_takes_no_other_time_with_it(shard: Shard) -> None:
+    for number, name in enumerate(NAMES[:40]):
+        shard.run("HSETEX", "h", "EX", 1 + number, "FIELDS", 1, name, "v")
+    (leaf,) = [k for k, v in shard.engine.items() if k[12:13] == b"\1" and NAMES[10] in v]
+    del shard.engine[leaf]
+    shard.now_ms += 20_000
+    for _ in range(3):
+        shard.run("HLEN", "h")
+    shard.run("HDEL", "h", NAMES[10])
+    shard.run("HSET", "h", "stays", "v")
+    shard.now_ms += 100_000
+    assert shard.run("HGET", "h", "stays") == b"$1\r\nv\r\n"
+    assert not any(name in page for name in NAMES[19:40] for page in shard.engine.values())
+
+
 def test_lrem_behind_a_missing_page_removes_another_element(shard: Shard) -> None:
     """This is a documented limit: the search counts only the elements that it can read."""
     shard.run("RPUSH", "k", *NAMES)

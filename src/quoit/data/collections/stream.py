@@ -173,7 +173,7 @@ class Stream(Collection):
         """Remove an entry. Returns False if it does not exist."""
         if self._tree.get(id_) is None:
             return False
-        self._tree.remove(id_)
+        self._tree.remove(id_, is_key=True)
         self.deleted = max(self.deleted, id_)
         self._touch()
         return True
@@ -343,7 +343,7 @@ class Group:
             return 0
         gone = [id_ for id_, _ in self.walk_own(name)]
         for id_ in gone:
-            self.pending.remove(id_)
+            self.pending.remove(id_, is_key=True)
         del self._opened[name]
         self.stream.names.remove(self.prefix + name)
         self.consumers -= 1
@@ -428,7 +428,7 @@ class Group:
         old = self.get(id_)
         if old is None:
             return False
-        self.pending.remove(id_)
+        self.pending.remove(id_, is_key=True)
         self._count(old.consumer, -1)
         return True
 

@@ -298,10 +298,14 @@ class Tree:
         page.entries[bisect_left(page.entries, key)] = entry
         self._keep(path, page, 0)
 
-    def remove(self, entry: bytes) -> None:
-        """Remove an entry from a sorted sequence. It must exist. A key for `get` is sufficient."""
+    def remove(self, entry: bytes, *, is_key: bool = False) -> None:
+        """Remove an entry from a sorted sequence. Raises CommandError if it is missing, because its page was
+        lost. With `is_key`, `entry` is only a key for `get`, and the caller must have found it."""
         path, page = self._find(entry)
-        del page.entries[bisect_left(page.entries, entry)]
+        at = bisect_left(page.entries, entry)
+        if not is_key and page.entries[at : at + 1] != [entry]:
+            raise CommandError(_INCOMPLETE)
+        del page.entries[at]
         self._keep(path, page, -1)
 
     def _keep(self, path: Path, page: Leaf, more: int, appended: bool = False) -> None:
