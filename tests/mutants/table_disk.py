@@ -574,11 +574,22 @@ DISK_MUTANTS = [
         what="a learner decides which half of the voters gives its data up",
         module="quoit.node.services.digests",
         function="Digests._compare",
-        old="len(voters) > 2 and not has_majority",
+        old="not has_majority and _may_count_three(replica, index)",
         new="False",
         checks="test",
         test="tests/unit/node/test_differing_replicas.py::"
         "test_a_learner_does_not_decide_a_tie_among_four_voters",
+    ),
+    Mutant(
+        id="xE16q",
+        what="one of two voters gives its data up, because it has missed the removal of the third",
+        module="quoit.node.services.digests",
+        function="Digests._compare",
+        old="_may_count_three(replica, index)",
+        new="len(voters) > 2",
+        checks="test",
+        test="tests/unit/node/test_differing_replicas.py::"
+        "test_one_of_two_keeps_its_data_although_it_has_missed_the_removal_of_the_third",
     ),
     Mutant(
         id="xE16p",

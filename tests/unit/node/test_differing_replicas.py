@@ -85,6 +85,25 @@ def test_a_leader_that_differs_while_it_adds_the_third_voter_can_lead_again():
     cluster.settle()
 
 
+@pytest.mark.parametrize("wait_ms", [0, 100])
+def test_one_of_two_keeps_its_data_although_it_has_missed_the_removal_of_the_third(wait_ms):
+    """It would take a verdict for that of a majority. The next comparison stops it."""
+    cluster, leader = with_a_key(digest_interval_us=3_000_000)
+    right, third = cluster.followers()
+    core = cluster.nodes[leader].replicas[0].core
+    corrupt(cluster, leader)
+    hear(cluster, leader, {right: b"right"})
+    cluster.disconnect(leader, right)
+    core.change(core.members.without(third), cluster.clock.us)
+    cluster.run()
+    cluster.pass_ms(wait_ms)
+    cluster.connect(leader, right)
+    hear(cluster, leader, {leader: b"wrong"})
+    with pytest.raises(Diverged, match=f"remove-replica 0 {right}"):
+        cluster.pass_s(4)
+    assert not cluster.nodes[right].replicas[0].state.incomplete
+
+
 def test_a_late_digest_does_not_stop_a_repaired_replica_again():
     cluster, leader = with_a_key(5, 5)
     wrong, slow, *others = cluster.followers()

@@ -240,7 +240,7 @@ class Digests(Service):
             is_wrong = 2 * len(against) > len(heard)
         if is_wrong:
             self._stop(replica, index, has_majority=has_majority)
-        if len(voters) > 2 and not has_majority:
+        if not has_majority and _may_count_three(replica, index):
             return  # After a verdict, the followers would give up data that may be the right ones.
         for peer in different:
             if has_majority:
@@ -266,6 +266,14 @@ class Digests(Service):
         if shard == META_SHARD and own not in members.observers:
             text = _OF_RECORD
         raise Diverged(text.format(shard=shard, name=shard_text(shard), index=index, node=own))
+
+
+def _may_count_three(replica: Replica, index: int) -> bool:
+    """Whether a follower that has applied the entry at `index` may believe in three or more voters. It may
+    have missed a later removal."""
+    state, members = replica.state, replica.core.members
+    voters = max(len(members.voters), len((state.members or members).voters))
+    return voters > 2 or state.config_index > index
 
 
 _OF_MANY = (
