@@ -410,3 +410,26 @@ def test_a_node_does_not_remember_a_script_that_was_only_loaded_through_it():
     cluster.pass_s(1)
     assert cluster.leader() == successor
     assert client.transact(call).startswith(b"-EXECABORT")
+
+
+@pytest.mark.parametrize(
+    ("steps", "reply"),
+    [
+        ("fill load drain", b":1\r\n"),
+        ("load fill flush drain", b"-NOSCRIPT"),
+        ("fill load flush drain", b"-NOSCRIPT"),
+    ],
+)
+def test_the_next_leader_has_the_loaded_scripts_although_its_connection_was_full(steps, reply):
+    cluster = Cluster()
+    client, successor = Client(cluster, cluster.leader()), cluster.follower()
+    for step in steps.split():
+        if step == "load":
+            name = load(client)
+        elif step == "flush":
+            client.ask("SCRIPT", "FLUSH")
+        else:
+            client.node.on_busy(successor, step == "fill")
+    cluster.run()
+    lead(cluster, 0, successor)
+    assert Client(cluster, successor).ask("EVALSHA", name, "1", "k").startswith(reply)

@@ -32,6 +32,7 @@ _read = reader(Spares)
 class SpareScripts(Service):
     """spares   digest -> source, the newest last; Invariant: at most _BYTES_MAX
     _led     the shards that this node leads
+    _unsent  digest of a spare -> the peers that lack it because their connections were full
     """
 
     number = 30
@@ -43,6 +44,7 @@ class SpareScripts(Service):
         self.spares: dict[bytes, bytes] = {}
         self._bytes = 0
         self._led: dict[int, None] = {}
+        self._unsent: dict[bytes, set[int]] = {}
         scripts.relied_on = self._relied_on
         scripts.flushed = self._flushed
         scripts.take_spare = self._take
@@ -54,27 +56,37 @@ class SpareScripts(Service):
     def _relied_on(self, name: bytes, source: bytes) -> None:
         if name not in self.spares:
             self._keep(name, source)
-            self._tell(Spares([source]))
+            for peer in self.links.connected:
+                if peer not in self.links.busy:
+                    self.links.send(peer, self.number, Spares([source]))
+                elif name in self.spares:
+                    self._unsent.setdefault(name, set()).add(peer)
 
     def _flushed(self) -> None:
         if self.spares:
             self._forget()
-            self._tell(Spares([], is_all=True))
+            for peer in self.links.connected:
+                self.links.send(peer, self.number, Spares([], is_all=True))
 
-    def _tell(self, message: Spares) -> None:
-        for peer in self.links.connected:
-            if peer not in self.links.busy:
-                self.links.send(peer, self.number, message)
+    def drained(self, peer: int) -> None:
+        """Send the scripts that were loaded while the connection was full."""
+        for name in [name for name, peers in self._unsent.items() if peer in peers]:
+            self.links.send(peer, self.number, Spares([self.spares[name]]))
+            self._unsent[name].remove(peer)
+            if not self._unsent[name]:
+                del self._unsent[name]
 
     def _keep(self, name: bytes, source: bytes) -> None:
         if name not in self.spares:
             self.spares[name] = source
             self._bytes += len(source) + _OVERHEAD_BYTES
         while self._bytes > _BYTES_MAX:
-            self._bytes -= len(self.spares.pop(next(iter(self.spares)))) + _OVERHEAD_BYTES
+            oldest = next(iter(self.spares))
+            self._bytes -= len(self.spares.pop(oldest)) + _OVERHEAD_BYTES
+            self._unsent.pop(oldest, None)
 
     def _forget(self) -> None:
-        self.spares, self._bytes = {}, 0
+        self.spares, self._unsent, self._bytes = {}, {}, 0
 
     def connection(self, peer: int, connected: bool, now_us: int) -> None:
         """The peer may have started again."""
