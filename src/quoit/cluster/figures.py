@@ -118,7 +118,9 @@ class Heard(msgspec.Struct):
 
 
 class Exchange(Service):
-    """heard  node -> what it has said last; this node is included"""
+    """heard  node -> what it has said last; this node is included
+    _allowed  (peer, kind of message) that may be sent once although the connection is busy
+    """
 
     number = 35
 
@@ -148,6 +150,7 @@ class Exchange(Service):
         self._started_us = clock.now_us()
         self._own: Figures | None = None
         self.heard: dict[int, Heard] = {}
+        self._allowed: set[tuple[int, type]] = set()
 
     def ask(self) -> None:
         """Renew this node's figures, and ask all peers for theirs in the next turn."""
@@ -160,8 +163,18 @@ class Exchange(Service):
         }
         self._take(links.own, Heard(self._figures(now_us), now_us, 0, 0))
         for peer in links.connected:
-            if peer not in links.busy and not self._liveness.is_away(peer):
+            if not self._liveness.is_away(peer) and self._take_turn(peer, Question):
                 links.send(peer, self.number, Question(now_us))
+
+    def drained(self, peer: int) -> None:
+        """A connection that moves carries figures, even if it is never free."""
+        self._allowed |= {(peer, Question), (peer, Answer)}
+
+    def _take_turn(self, peer: int, kind: type) -> bool:
+        """Whether such a message may be sent now. They must not pile up behind a stalled connection."""
+        is_allowed = (peer, kind) in self._allowed
+        self._allowed.discard((peer, kind))
+        return is_allowed or peer not in self._links.busy
 
     def connection(self, peer: int, connected: bool, now_us: int) -> None:
         """A peer that comes back may run an older release now, which would never replace its figures."""
@@ -175,7 +188,7 @@ class Exchange(Service):
             trip_us = max(0, now_us - message.sent_us)
             clock_ms = message.wall_ms - wall_ms + trip_us // 2000
             self._take(peer, Heard(message.figures, now_us, trip_us, clock_ms))
-        elif peer not in self._links.busy:
+        elif self._take_turn(peer, Answer):
             answer = Answer(message.sent_us, wall_ms, self._figures(now_us))
             self._links.send(peer, self.number, answer)
 

@@ -140,7 +140,7 @@ class Chronicler:
 
     async def unheard(self) -> dict[int, list[int]]:
         """Node -> the nodes that it does not hear. If a peer answers too late, its last report counts
-        until the next one is overdue. Missing reports prove nothing, because busy links carry none."""
+        until the next one is overdue. Missing reports prove nothing, because busy links carry few."""
         member = self._member
         since_us = member.clock.now_us() - _RECENT_US
         for look in range(_LOOKS):

@@ -217,3 +217,15 @@ def test_a_percentile_lies_in_the_bucket_of_the_true_one() -> None:
     assert 0.7 < percentile_ms(histogram.counts, 0.5) <= 1
     assert 35 < percentile_ms(histogram.counts, 0.99) <= 50
     assert percentile_ms(histogram.counts, 1) == 7000
+
+
+@pytest.mark.parametrize(("sender", "receiver"), [(1, 4), (4, 1)])
+def test_figures_pass_a_full_connection_as_long_as_it_moves(
+    cluster: Cluster, sender: int, receiver: int
+) -> None:
+    for moves in (True, False, True):
+        cluster.nodes[sender].on_busy(receiver, not moves)
+        cluster.nodes[sender].on_busy(receiver, True)
+        cluster.pass_ms(500, tick_ms=50)
+        frame = look(cluster)
+        assert (frame.nodes[0].reported == frame.nodes[3].reported) == moves
