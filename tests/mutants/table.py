@@ -644,7 +644,7 @@ MUTANTS = [
         what="replies are sent however busy the connection is",
         module="quoit.node.links",
         function="Links._hold_back",
-        old="room = 0 if peer in self.busy else limits.REPLIES_TURN_BYTES_MAX",
+        old="room = 0 if is_full else limits.REPLIES_TURN_BYTES_MAX",
         new="room = 1 << 60",
         checks="FLOW",
         options=_TIGHT,

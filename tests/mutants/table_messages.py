@@ -530,4 +530,25 @@ MESSAGE_MUTANTS = [
         test="tests/unit/node/test_tracking.py::"
         "test_a_cache_hears_of_changes_although_each_tick_finds_the_connection_full",
     ),
+    Mutant(
+        id="xWneverEmpty",
+        what="a cache stays stale while the queue to its node moves but is never empty",
+        module="quoit.runtime.dialer",
+        function="Dialer.pump",
+        old="self.events.peer_drained(self.address.id)",
+        new="pass",
+        checks="test",
+        test="tests/unit/runtime/test_full_connections.py::test_a_cache_goes_on_hearing_of_changes",
+    ),
+    Mutant(
+        id="xWpiledUp",
+        what="replies fill the queue to a peer once it has moved",
+        module="quoit.node.links",
+        function="Links.drain",
+        old="self._drained = ()",
+        new="pass",
+        checks="test",
+        test="tests/unit/runtime/test_full_connections.py::"
+        "test_large_replies_do_not_pile_up_in_the_queue",
+    ),
 ]

@@ -154,7 +154,7 @@ FRAME_HEAD_BYTES_MAX = 1024
 # If a log write has lasted for LONG_WORK_US and so many messages wait for it, further ones are dropped.
 MESSAGES_BEHIND_LOG_MAX = 10_000
 PEER_QUEUE_BYTES_MAX = 128 * 1024 * 1024
-# The most bytes of replies that are sent to a peer in one turn, and only if its connection is not busy.
+# The most bytes of replies that are sent to a peer in one turn, once its connection has taken the last ones.
 REPLIES_TURN_BYTES_MAX = 8 * 1024 * 1024
 FORWARDED_REPLY_BYTES_MAX = PEER_QUEUE_BYTES_MAX // 2
 # How many small replies to a peer are sent again after its connection broke (node/kept_replies.py).

@@ -7,7 +7,8 @@ overtake the others, which the protocols allow. Urgent messages of services do t
 stay in the ordinary frames, because a client's pipeline has an order.
 
 Replies are sent only as fast as the connection to the peer accepts them, and the rest waits here. So clients
-that read much never fill the queue to a peer, which would break the connection for everybody.
+that read much never fill the queue to a peer, which would break the connection for everybody. If other
+frames keep the connection busy, some replies join the queue each time that it has turned over.
 """
 
 from collections.abc import Callable
@@ -50,6 +51,7 @@ class Links:
     busy        the peers whose connections accept no more data at the moment
     own         this node's id
     to_self     messages to this node's own services; the node delivers them in the same turn
+    _drained    the busy peers that get replies in this turn
     _kept       peer -> the replies that were sent to it lately
     _now_us     the time of the latest tick
     _sign_us    peer -> when it last gave a sign of life
@@ -57,8 +59,8 @@ class Links:
     """
 
     __slots__ = (
-        "_kept", "_listened_us", "_listeners", "_now_us", "_sign_us", "_tell_all_us", "_tell_us", "_told",
-        "_told_all", "busy", "connected", "frames", "guard", "heard_us", "history_clock", "near",
+        "_drained", "_kept", "_listened_us", "_listeners", "_now_us", "_sign_us", "_tell_all_us", "_tell_us",
+        "_told", "_told_all", "busy", "connected", "frames", "guard", "heard_us", "history_clock", "near",
         "observers", "overtaking", "own", "silent", "synced", "to_self",
     )  # fmt: skip
 
@@ -76,6 +78,7 @@ class Links:
         self.near: frozenset[int] = frozenset()
         self.observers: frozenset[int] = frozenset()
         self.busy: set[int] = set()
+        self._drained: tuple[int, ...] = ()
         self.synced = 0
         self.history_clock = HistoryClock()
         self._told = self._told_all = self._tell_us = self._tell_all_us = self._now_us = 0
@@ -108,6 +111,11 @@ class Links:
             self._keep(peer, frame, limits.FRAME_BYTES_MAX)
         self.overtaking.pop(peer, None)
         self.busy.discard(peer)
+
+    def drained(self, peer: int) -> None:
+        """The busy connection to `peer` has taken the earlier replies, so the next ones may follow."""
+        if peer in self.frames:
+            self._drained += (peer,)
 
     def listen(self, listener: Callable[[int, int], None]) -> None:
         """Call `listener(peer, now_us)` for each frame that arrives."""
@@ -184,7 +192,8 @@ class Links:
 
     def _hold_back(self, peer: int, replies: list[tuple[int, bytes]]) -> list[tuple[int, bytes]]:
         """Remove the replies that have to wait from `replies`, and return them."""
-        room = 0 if peer in self.busy else limits.REPLIES_TURN_BYTES_MAX
+        is_full = peer in self.busy and peer not in self._drained
+        room = 0 if is_full else limits.REPLIES_TURN_BYTES_MAX
         for count, (_, reply) in enumerate(replies):
             if room <= 0:
                 rest = replies[count:]
@@ -235,6 +244,7 @@ class Links:
                     continue
             _split(peer, frame, ordinary)
         self.frames = later
+        self._drained = ()
         if self.overtaking:
             for peer, messages in self.overtaking.items():
                 if peer in connected:

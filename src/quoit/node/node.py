@@ -192,6 +192,12 @@ class Node:
             for service in self._services:
                 service.drained(peer)
 
+    def on_drained(self, peer: int) -> None:
+        """That connection has taken what waited for it, but newer frames keep it busy."""
+        self.links.drained(peer)
+        for service in self._services:
+            service.drained(peer)
+
     def on_frame(self, peer: int, payload: bytes) -> None:
         """A frame from `peer`. PeerFault when it cannot be read."""
         frame = decode_frame(payload)

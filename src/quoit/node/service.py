@@ -49,8 +49,8 @@ class Service:
         """The connection on which this node sends to `peer` was opened or lost."""
 
     def drained(self, peer: int) -> None:
-        """The connection to `peer` was full, and has taken all that waited for it. Replies may fill it again
-        at once, so that no tick ever finds it free."""
+        """The connection to `peer` was full, and has taken what waited for it. Newer frames may already wait,
+        or fill it again at once, so that no tick ever finds it free."""
 
     def replica_changed(self, shard: int, now_us: int) -> None:
         """This node's replica of the shard was created or removed, started or stopped serving, has another

@@ -264,6 +264,11 @@ class PeerConnections:
         if not busy:
             self._turns.kick()
 
+    def peer_drained(self, peer: int) -> None:
+        """Tell the node that the queue to `peer` moves, although it may never be empty."""
+        self._node.on_drained(peer)
+        self._turns.kick()
+
     def peer_connected(self, peer: int, connected: bool) -> None:
         """The connection on which this node sends to `peer` was made or lost."""
         self._runner.run(self._on_peer, peer, connected)

@@ -216,6 +216,8 @@ class Dialer:
     """Keeps a connection to one peer, and sends on it.
 
     _plain_next  whether the last attempt has shown that the peer has no TLS
+    _ahead       how many of the waiting frames must be sent before the next `peer_drained`; negative until
+                 the queue moves again, so that it includes what the node has sent in response to the last one
     """
 
     def __init__(
@@ -235,6 +237,7 @@ class Dialer:
         self.waiting: deque[bytes] = deque()
         self.urgent: deque[bytes] = deque()
         self.waiting_bytes = 0
+        self._ahead = -1
         self._task: asyncio.Task[None] | None = None
 
     def start(self) -> None:
@@ -343,6 +346,7 @@ class Dialer:
         self.waiting.clear()
         self.urgent.clear()
         self.waiting_bytes = 0
+        self._ahead = -1
 
     def ready(self, protocol: _Outgoing) -> None:
         """Use this connection from now on, because its handshake is complete. Raises PeerFault if it
@@ -385,13 +389,19 @@ class Dialer:
 
     def pump(self) -> None:
         """Send the queued frames until the connection is full again."""
+        if self._ahead < 0:
+            self._ahead = len(self.waiting)
         while not self.paused and self.current is not None and self.current.transport is not None:
             if self.urgent:
                 self.current.write(self.urgent.popleft())
             elif self.waiting:
                 payload = self.waiting.popleft()
                 self.waiting_bytes -= len(payload)
+                self._ahead -= 1
                 self.current.write(payload)
             else:
+                self._ahead = -1
                 self.events.peer_busy(self.address.id, False)
                 return
+        if self.paused and self._ahead < 0:
+            self.events.peer_drained(self.address.id)

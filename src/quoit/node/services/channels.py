@@ -390,7 +390,7 @@ class Channels(Service):
                 self.drained(number)
 
     def drained(self, peer: int) -> None:
-        """No messages wait for the peer any more. Tell it if the last ones were left out."""
+        """Count the waiting messages anew, and tell the peer if the last ones were left out."""
         if peer not in self.links.connected:
             return
         known = self._peer(peer)

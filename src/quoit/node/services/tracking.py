@@ -399,7 +399,7 @@ class Tracking(Service):
                 self.drained(peer)
 
     def drained(self, peer: int) -> None:
-        """No names wait for the peer any more. If some may have been left out, it forgets everything."""
+        """Count the waiting names anew. If some may have been left out, the peer forgets everything."""
         if self._late.pop(peer, 0) > _LATE_BYTES_MAX:
             self.links.send(peer, self.number, Changed(None))
 
