@@ -48,3 +48,12 @@ def test_only_a_plain_find_takes_a_pattern_above_the_limit(shard):
     text = "a" * (limits.PATTERN_BYTES_MAX + 1)
     assert b"pattern is too long" in shard.run("EVAL", "return ARGV[1]:gsub(ARGV[1], '')", 0, text)
     assert shard.run("EVAL", "return ARGV[1]:find(ARGV[1], 1, true)", 0, text) == b":1\r\n"
+
+
+def test_each_search_for_a_long_text_looks_at_the_clock(shard):
+    """However short the subject is, `find` reads the whole text to learn whether it is a pattern."""
+    shard.scripts.now_us = itertools.count(step=1000).__next__
+    shard.scripts.run_us_max = 100_000
+    source = "for i = 1, 200 do ('x'):find(ARGV[1]) end"
+    assert shard.run("EVAL", source, 0, "a") == b"$-1\r\n"
+    assert b"ran for too long" in shard.run("EVAL", source, 0, "a" * 20_000)

@@ -346,7 +346,7 @@ local safe = {}
 function safe.find(subject, pattern, from, plain)
   subject, pattern = text_of(subject), text_of(pattern)
   if type(pattern) == 'string' and (plain or not find(pattern, SPECIALS)) then
-    if type(subject) == 'string' and #subject > MANY then
+    if #pattern > MANY or type(subject) == 'string' and #subject > MANY then
       check()
     end
     if type(subject) == 'string' and #subject * #pattern > STEPS then
