@@ -99,4 +99,15 @@ OBSERVER_MUTANTS = [
         checks="test",
         test=_UNIT + "test_leaders_are_in_the_lead_zones_while_a_voter_there_is_live",
     ),
+    Mutant(
+        id="xROLE1",
+        what="a voter without the cluster's record ignores --observer",
+        module="quoit.cli.join",
+        function="_has_joined_as_voter",
+        old='not known.get("observer")',
+        new="False",
+        checks="test",
+        test="tests/unit/cli/test_joining_as_observer.py"
+        "::test_a_node_that_has_joined_as_a_voter_does_not_start_as_an_observer",
+    ),
 ]  # fmt: skip

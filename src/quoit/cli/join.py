@@ -6,7 +6,7 @@ import asyncio
 import secrets
 import sys
 import time
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Iterator
 from contextlib import suppress
 from pathlib import Path
 from typing import Any
@@ -149,13 +149,38 @@ def _check_observer(config: ServeConfig, view: ClusterView | None) -> None:
                 "an observer needs a cluster; add --join with the admin address of a node"
             )
         return
-    record = read_record(RealDisk(config.data_dir))
-    node = record.node(view.own) if record is not None else None
-    if view.own in view.founders or (node is not None and not node.observer):
+    if view.own in view.founders or _has_joined_as_voter(config, view):
         raise BadRequest(
             f"{config.data_dir} belongs to a node that votes, which cannot become an observer; leave out "
-            "--observer, or decommission the node and join with an empty --data-dir"
+            "--observer, or decommission the node (remove it, if it has never connected) and join with an "
+            "empty --data-dir"
         )
+
+
+def _has_joined_as_voter(config: ServeConfig, view: ClusterView) -> bool:
+    """A node that has stopped before it got the cluster's record has to ask the others. If none answers, this
+    warns and returns False, because an observer must be able to start before them."""
+    record = read_record(RealDisk(config.data_dir))
+    if record is not None and (node := record.node(view.own)):
+        return not node.observer
+    if known := next(_ask_about(view.own, config.join, view), None):
+        return not known.get("observer")
+    print(
+        "quoit: warning: no node has confirmed that this one is an observer; if its first start lacked "
+        "--observer, it will vote (see `quoit node ls`)",
+        file=sys.stderr,
+    )
+    return False
+
+
+def _ask_about(own: int, join: str, view: ClusterView) -> Iterator[dict[str, Any]]:
+    """This node's entry in the cluster's record, from each other node that answers."""
+    others = [_admin_of(one) for one in view.nodes if one.id != own and one.admin_port]
+    for admin in filter(None, (join, *others)):
+        try:
+            yield ask(admin, f"/v1/nodes/{own}?number")["record"]
+        except (AdminError, OSError, ValueError) as error:
+            logger.debug("node_unconfirmed", asked=without_password(admin), reason=str(error))
 
 
 async def find_others(driver: Driver, join: str) -> None:
@@ -309,14 +334,8 @@ def _return_if_recommissioned(config: ServeConfig, view: ClusterView) -> None:
     disk, own = RealDisk(config.data_dir), config.node_id
     if not _knows_removal(disk, own):
         return
-    others = [_admin_of(one) for one in view.nodes if one.id != own and one.admin_port]
     known = None
-    for admin in filter(None, (config.join, *others)):
-        try:
-            known = ask(admin, f"/v1/nodes/{own}?number")["record"]
-        except (AdminError, OSError, ValueError) as error:
-            logger.debug("removal_unconfirmed", asked=without_password(admin), reason=str(error))
-            continue
+    for known in _ask_about(own, config.join, view):
         if known["state"] == REMOVED:
             continue  # It may not have the newest record.
         record, marks = read_record(disk), read_peer_marks(disk)
