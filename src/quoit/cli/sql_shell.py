@@ -3,6 +3,7 @@
 apsw's shell works on a database in memory, which only holds each result while it is printed. So all formats
 of `.mode` work. Commands that would see only this database are left out."""
 
+import re
 import sqlite3
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
@@ -26,6 +27,8 @@ _OFFERED = frozenset((
     "bail", "colour", "echo", "encoding", "exit", "header", "headers", "help", "indices", "mode", "nullvalue",
     "output", "print", "prompt", "quit", "read", "schema", "separator", "tables", "width",
 ))  # fmt: skip
+_BARE_ESCAPE = re.compile(r"""'[^']*'|"(?:\\.|[^"\\])*"|(\\)[nrt]|\\.""")
+"""Group 1 is the backslash of a tab or a line break outside quotes."""
 _OWN_OBJECTS = "from sqlite_master where name not like 'sqlite\\_%' escape '\\' and tbl_name like ?"
 _OF_SHADOW = (
     "tbl_name collate nocase in (select name from temp.pragma_table_list where type = 'shadow' "
@@ -141,6 +144,9 @@ class SqlShell(Shell):
             raise self.Error(
                 f"there is no command .{name}; .help lists them; `quoit sql import` and `export` move files"
             )
+        if name in ("nullvalue", "print", "prompt", "separator"):
+            # apsw drops a single backslash when it splits the words, so a tab would become the letter t.
+            command = _BARE_ESCAPE.sub(r"\1\g<0>", command)
         super().process_command(command)  # type: ignore[no-untyped-call]
 
     def process_sql(self, sql: str, bindings: Any = None, *_: Any, **__: Any) -> None:

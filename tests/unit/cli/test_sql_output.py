@@ -76,3 +76,28 @@ def test_json_with_a_blob_can_be_read_back(printed, mode, length):
     found = json.loads(printed(f".mode {mode}", f"select x'{blob.hex()}' b, 'a\nb' t"))
     row = {"b": base64.b64encode(blob).decode(), "t": "a\nb"}
     assert found == ([row] if mode == "json" else row)
+
+
+@pytest.mark.parametrize("spelling", [r"\t", r"\\t", r'"\t"', r"'\t'"])
+def test_a_tab_as_the_separator_needs_no_quotes(printed, spelling):
+    assert printed(f".separator {spelling}", "select 'at', 'to'") == "at\tto\n"
+
+
+def test_other_texts_of_commands_may_have_escapes_without_quotes(printed):
+    assert printed(r".print a\nb\ c", r".nullvalue \t", "select null") == "a\nb c\n\t\n"
+
+
+def test_an_insert_names_no_columns(printed):
+    """docs/reference/cli.md states this limit."""
+    assert printed(".header on", ".mode insert t", "select 1 b") == "INSERT INTO t VALUES(1);\n"
+
+
+def test_on_a_terminal_the_default_mode_cuts_values_even_in_a_file(printed, tmp_path, monkeypatch):
+    """docs/reference/cli.md states this limit."""
+    monkeypatch.setattr("sys.stdin.isatty", lambda: True)
+    monkeypatch.setattr("sys.stdout.isatty", lambda: True)
+    file, query = tmp_path / "out", "select printf('%.5000c', 'x') a"
+    printed(f".output {file}", query)
+    assert 0 < file.read_bytes().count(b"x") <= 4096
+    printed(f".output {file}", ".mode list", query)
+    assert file.read_bytes().count(b"x") == 5000
