@@ -5,6 +5,12 @@ from collections.abc import Iterator
 import pytest
 from tests.unit.data.conftest import NOW_MS, Shard
 
+from quoit.data.effects import encode_effects
+from quoit.data.table import COMMANDS
+from quoit.shard.batch import Runner
+from quoit.shard.items import Item
+from quoit.shard.retiming import shifted
+
 NAMES = [b"<%03d>" % number + b"." * 100 for number in range(400)]
 
 
@@ -107,6 +113,36 @@ def test_a_field_whose_time_was_lost_takes_no_other_time_with_it(shard: Shard) -
     shard.now_ms += 100_000
     assert shard.run("HGET", "h", "stays") == b"$1\r\nv\r\n"
     assert not any(name in page for name in NAMES[19:40] for page in shard.engine.values())
+
+
+def test_a_refused_command_leaves_nothing_in_a_set_that_its_batch_keeps_open(shard: Shard) -> None:
+    for number, name in enumerate(NAMES[:40]):
+        shard.run("ZADD", "k", number, name)
+    (leaf,) = [k for k, v in shard.engine.items() if k[12:13] == b"\1" and NAMES[1] in v]
+    del shard.engine[leaf]
+    pairs = [b"50", b"before"], [b"51", b"half", b"52", NAMES[1]], [b"53", b"after"]
+    items = [Item(None, 0, COMMANDS[b"ZADD"], [b"ZADD", b"k", *some], 0, 2) for some in pairs]
+    runner = Runner(shard.view, lambda *event, **facts: None)
+    effects, replies = runner.batch(items, shard.now_ms, shard.seq, shard.counts)
+    assert effects is not None
+    shard.apply(encode_effects(effects))
+    assert [reply.split()[0] for reply in replies] == [b":1", b"-LOST", b":1"]
+    scores = shard.run("ZMSCORE", "k", "before", "half", NAMES[1], "after")
+    assert scores == b"*4\r\n$2\r\n50\r\n$-1\r\n$1\r\n1\r\n$2\r\n53\r\n"
+
+
+def test_a_hash_with_partly_shifted_times_answers_lost_until_it_is_restored(shard: Shard) -> None:
+    """This is a documented limit: builds up to 286bd47a could shift only the pages that a script changed."""
+    for number, name in enumerate(NAMES[:41]):
+        shard.run("HSETEX", "h", "EX", 100 + number, "FIELDS", 1, name, "v")
+    before = dict(shard.engine)
+    shard.run("HDEL", "h", NAMES[40])
+    changed = {key: raw for key, raw in shard.engine.items() if before.get(key) != raw}
+    shard.engine.update({key: raw for key, raw in shifted(changed, -1600).items() if raw})
+    assert shard.run("HDEL", "h", *NAMES).startswith(b"-LOST")
+    payload = shard.run("DUMP", "h").split(b"\r\n", 1)[1][:-2]
+    assert shard.run("RESTORE", "h", 0, payload, "REPLACE") == b"+OK\r\n"
+    assert shard.run("HDEL", "h", *NAMES) == b":40\r\n"
 
 
 def test_lrem_behind_a_missing_page_removes_another_element(shard: Shard) -> None:
