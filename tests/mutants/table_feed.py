@@ -365,6 +365,28 @@ FEED_MUTANTS = [
         new="",
         checks="test",
         test="tests/users/test_changes_and_grants.py"
-        "::test_a_grant_can_be_taken_back_within_the_same_wait",
+        "::test_a_change_that_was_collected_under_a_grant_is_dropped_with_it",
+    ),
+    Mutant(
+        id="xGRANTDB",
+        what="a consumer gets its user's new keys in a database that the same rules forbid",
+        module="quoit.node.services.feed",
+        function="_follow_grants",
+        old="changed.is_kept_from(db)",
+        new="False",
+        checks="test",
+        test="tests/users/test_changes_and_grants.py"
+        "::test_a_grant_does_not_count_for_a_database_that_it_forbids",
+    ),
+    Mutant(
+        id="xGRANTTIME",
+        what="a waiting consumer learns when a key changes whose grant was taken back",
+        module="quoit.node.services.feed",
+        function="_follow_grants",
+        old="present == (read.granted or first)",
+        new="present in (first, read.granted)",
+        checks="test",
+        test="tests/users/test_changes_and_grants.py"
+        "::test_a_grant_that_is_taken_back_does_not_reveal_when_its_keys_change",
     ),
 ]

@@ -540,9 +540,12 @@ def _follow_grants(read: _Read) -> None:
     changes. A later AUTH or RESET must add nothing. Unlimited rights name no user, so they cannot count."""
     request: _Request = read.attempt.args
     first, present = request.rights, _session(read.attempt).rights
-    if not (first and present) or present in (first, read.granted):
+    if not (first and present) or present == (read.granted or first):
         return
-    if decode_rights(present).user == decode_rights(first).user:
+    changed, db = decode_rights(present), read.reader.db
+    if db != read.attempt.db and changed.is_kept_from(db):
+        return  # The new keys are meant for other databases.
+    if changed.user == decode_rights(first).user:
         read.granted = present
         old, new = (_filter(request.names[0], rights) for rights in (first, present))
         read.reader.wants = lambda key: old(key) or new(key)
