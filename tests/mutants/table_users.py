@@ -278,8 +278,8 @@ USER_MUTANTS = [
         what="the console's search for queues reads a thousand strings at once, and holds up other clients",
         module="quoit.gateways.admin.queues",
         function="_Survey.scan",
-        old="_SCAN_KEYS",
-        new="1000",
+        old="step_s - trip_s < _LIGHT_STEP_S",
+        new="True",
         checks="test",
         test="tests/users/test_far_console.py"
         "::test_the_search_for_queues_takes_small_steps_and_leaves_time_to_count",

@@ -15,13 +15,14 @@ PAIRS = [word for name in WORDS for word in (name, "v")]
 
 
 class FarClient(DataClient):
-    """Counts `trip_s` for each round trip, and keeps the replies to SCAN in `pages`."""
+    """Counts `trip_s` for each round trip and `key_s` for each key of SCAN, whose replies are in `pages`."""
 
     received = 0
 
-    def __init__(self, line, trip_s=0.2):
+    def __init__(self, line, trip_s=0.2, key_s=0.0):
         super().__init__(line.connection, None, 0)
         self.line, self.now_s, self.trip_s, self.pages = line, 0.0, trip_s, []
+        self.key_s = key_s
 
     async def _exchange(self, commands):
         self.now_s += self.trip_s * bool(commands)
@@ -29,6 +30,7 @@ class FarClient(DataClient):
         replies = [self.line.take() for _ in commands]
         if commands and commands[0][0] == "SCAN":
             self.pages.append(replies[0][1])
+            self.now_s += self.key_s * len(self.pages[-1])
         return replies
 
 
@@ -74,14 +76,28 @@ def test_many_queues_come_before_the_console_gives_up(cluster, monkeypatch, trip
     assert {queue.waiting for queue in found.queues} == ({1} if complete else {1, None})
 
 
-@pytest.mark.parametrize(("trip_s", "complete"), [(0.001, True), (0.4, False)])
+@pytest.mark.parametrize(
+    ("trip_s", "key_s", "complete"), [(0.001, 0, True), (0.001, 0.0005, True), (0.4, 0.0005, False)]
+)
 def test_the_search_for_queues_takes_small_steps_and_leaves_time_to_count(
-    cluster, monkeypatch, trip_s, complete
+    cluster, monkeypatch, trip_s, key_s, complete
 ):
     """SCAN reads whole strings, and the node serves nobody else during a step."""
-    client = FarClient(cluster.line(), trip_s)
+    client = FarClient(cluster.line(), trip_s, key_s)
     client.line("MSET", *(word for number in range(2500) for word in (f"{{page}}{number}", "v")))
     client.line("SADD rq:queues rq:queue:mail")
     found = survey(client, monkeypatch)
     assert max(map(len, client.pages)) <= 100
     assert ([queue.waiting for queue in found.queues], found.complete) == ([0], complete)
+
+
+@pytest.mark.parametrize(
+    ("trip_s", "keys", "complete"),
+    [(0.02, 19_000, True), (0.1, 19_000, True), (0.02, 23_000, False)],
+)
+def test_a_far_or_busy_node_searches_as_many_small_keys_as_a_near_one(
+    cluster, monkeypatch, trip_s, keys, complete
+):
+    client = FarClient(cluster.line(), trip_s, 0.00001)
+    client.line("MSET", *(word for number in range(keys) for word in (f"{{page}}{number}", "v")))
+    assert survey(client, monkeypatch).complete == complete

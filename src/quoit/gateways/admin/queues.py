@@ -20,8 +20,12 @@ from quoit.gateways.admin.routes import Route
 
 __all__ = ["queue_routes"]
 
-_SCANS_MAX, _SCAN_KEYS = 200, 100
-"""The steps are small because SCAN reads whole strings, and the node does nothing else during a step."""
+_KEYS_MAX = 20_000
+_SCAN_KEYS, _FAR_SCAN_KEYS = 100, 1000
+"""The steps are small because SCAN reads whole strings, and the node does nothing else during a step. They
+grow only if their time goes into waiting for a far or busy leader."""
+_SLOW_STEP_S, _LIGHT_STEP_S = 0.01, 0.005
+"""The time of a small step that is too slow to search all keys, and the work of one that may grow."""
 _SCAN_S, _SURVEY_S = 3.0, 7.0
 """When the scan ends, and when all reading does. The leaders may be far away, and the console waits 10 s."""
 _QUEUES_MAX = 100
@@ -141,15 +145,26 @@ class _Survey:
         return self._client.received < size and time.monotonic() - self._began_s < seconds
 
     async def scan(self) -> None:
-        cursor = b"0"
-        for _ in range(_SCANS_MAX if self._client.may("SCAN", 0) else 0):
-            cursor, page = await self._client.run("SCAN", cursor, "COUNT", _SCAN_KEYS)
-            self._keys.update(page)
-            if cursor == b"0":
+        cursor, count = b"0", _SCAN_KEYS
+        left = _KEYS_MAX if self._client.may("SCAN", 0) else 0
+        while left > 0 and self._is_within(_READ_BYTES_MAX // 4, _SCAN_S):
+            following, step_s = await self._step(cursor, min(count, left))
+            if following == b"0":
                 return
-            if not self._is_within(_READ_BYTES_MAX // 4, _SCAN_S):
-                break
+            left -= count
+            if count < _FAR_SCAN_KEYS and step_s > _SLOW_STEP_S:
+                _, trip_s = await self._step(cursor, 1)
+                if step_s - trip_s < _LIGHT_STEP_S:
+                    count = _FAR_SCAN_KEYS
+            cursor = following
         self.complete = False
+
+    async def _step(self, cursor: bytes, count: int) -> tuple[bytes, float]:
+        """Run one SCAN. Returns its next cursor and the seconds that it took."""
+        began_s = time.monotonic()
+        following, page = await self._client.run("SCAN", cursor, "COUNT", count)
+        self._keys.update(page)
+        return following, time.monotonic() - began_s
 
     def _first(self, found: list[bytes], most: int) -> list[bytes]:
         self.complete &= len(found) <= most
