@@ -72,6 +72,25 @@ def test_a_transaction_that_cannot_get_its_locks_in_time_changes_nothing(is_forw
     assert values == {NIL}
 
 
+@pytest.mark.parametrize("was_applied", [False, True])
+def test_a_repetition_that_cannot_get_its_locks_in_time_has_an_unknown_outcome(was_applied):
+    """This is a documented limit. A later repetition still counts once."""
+    cluster, keys = far_cluster(6)
+    lines = [f"INCR {key}" for key in keys]
+    first, slow, last = (forwarding_client(cluster) for _ in range(3))
+    for client in (slow, last):
+        client.session.numbering = Counted(Claim(b"far away", 1, again=1), 1)
+    if was_applied:
+        first.transact(*lines)
+    ticket = slow.send_exec(*lines)
+    pass_slowly(cluster, 200, 10_000, lambda: ticket in slow.replies)
+    assert slow.replies[ticket].startswith(b"-UNKNOWN maybe applied")
+    cluster.release()
+    assert last.transact(*lines) == b"*6\r\n" + 6 * b":1\r\n"
+    assert settled(cluster)
+    assert {last.ask("GET", key) for key in keys} == {b"$1\r\n1\r\n"}
+
+
 @pytest.mark.parametrize(("delay_ms", "seconds"), [(80, "0.3"), (40, "0.1")])
 def test_a_blocking_pop_gets_what_is_there_although_the_locks_outlast_its_time(delay_ms, seconds):
     cluster, keys = far_cluster(4)
