@@ -551,4 +551,26 @@ MESSAGE_MUTANTS = [
         test="tests/unit/runtime/test_full_connections.py::"
         "test_large_replies_do_not_pile_up_in_the_queue",
     ),
+    Mutant(
+        id="xWhalfReply",
+        what="a client gets the first parts of an overdue reply as the whole",
+        module="quoit.node.links",
+        function="Links._drop_overdue",
+        old="replies.append((abs(request), UNKNOWN))",
+        new="replies.append((request, reply))",
+        checks="test",
+        test="tests/unit/node/test_overdue_replies.py::"
+        "test_a_node_that_still_waits_never_gets_half_a_reply",
+    ),
+    Mutant(
+        id="xWoverduePop",
+        what="the job of an abandoned pop is lost with its overdue reply",
+        module="quoit.node.links",
+        function="Links._drop_overdue",
+        old="replies.append((abs(request), UNKNOWN))",
+        new="pass",
+        checks="test",
+        test="tests/unit/node/test_overdue_replies.py::"
+        "test_the_job_of_an_abandoned_pop_goes_back_although_its_reply_is_overdue",
+    ),
 ]

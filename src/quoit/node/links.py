@@ -8,7 +8,8 @@ stay in the ordinary frames, because a client's pipeline has an order.
 
 Replies are sent only as fast as the connection to the peer accepts them, and the rest waits here. So clients
 that read much never fill the queue to a peer, which would break the connection for everybody. If other
-frames keep the connection busy, some replies join the queue each time that it has turned over.
+frames keep the connection busy, some replies join the queue each time that it has turned over. Large replies
+are dropped when they are overdue, because the peer's clients have long asked again.
 """
 
 from collections.abc import Callable
@@ -23,8 +24,12 @@ from quoit.paxos.messages import Accept, Promise
 from quoit.raft.messages import AppendEntries
 from quoit.shard.history_clock import HistoryClock
 
-__all__ = ["Links"]
+__all__ = ["UNKNOWN", "Links"]
 
+UNKNOWN = (
+    b"-UNKNOWN maybe applied: the outcome of this write was not learned in time; "
+    b"wait a second and read before you repeat it\r\n"
+)
 _TELL_US = 100_000
 """How often each near peer learns at least how far this node's log is durable."""
 _TELL_ALL_US = 1_000_000
@@ -33,6 +38,10 @@ _SILENT_US = 3_000_000
 """A peer is silent if no byte has come from it for so long. The failure detector pings it every second."""
 _LISTEN_US = 100_000
 """How often the node looks for silent peers."""
+_OVERDUE_US = 2 * limits.COMMAND_US
+"""A reply is overdue after waiting here for so long. This allows for a long command on the peer."""
+_SWEEP_US = 1_000_000
+"""How often the node looks for overdue replies."""
 
 _encode = msgspec.msgpack.Encoder().encode
 
@@ -56,12 +65,14 @@ class Links:
     _now_us     the time of the latest tick
     _sign_us    peer -> when it last gave a sign of life
     _listened_us  when the node last looked for silent peers
+    _held_us    (peer, request) -> when the node first found its large reply waiting
+    _sweep_us   when the node next looks for overdue replies
     """
 
     __slots__ = (
-        "_drained", "_kept", "_listened_us", "_listeners", "_now_us", "_sign_us", "_tell_all_us", "_tell_us",
-        "_told", "_told_all", "busy", "connected", "frames", "guard", "heard_us", "history_clock", "near",
-        "observers", "overtaking", "own", "silent", "synced", "to_self",
+        "_drained", "_held_us", "_kept", "_listened_us", "_listeners", "_now_us", "_sign_us", "_sweep_us",
+        "_tell_all_us", "_tell_us", "_told", "_told_all", "busy", "connected", "frames", "guard", "heard_us",
+        "history_clock", "near", "observers", "overtaking", "own", "silent", "synced", "to_self",
     )  # fmt: skip
 
     def __init__(self, guard: RollbackGuard, own: int = 0) -> None:
@@ -79,6 +90,8 @@ class Links:
         self.observers: frozenset[int] = frozenset()
         self.busy: set[int] = set()
         self._drained: tuple[int, ...] = ()
+        self._held_us: dict[tuple[int, int], int] = {}
+        self._sweep_us = 0
         self.synced = 0
         self.history_clock = HistoryClock()
         self._told = self._told_all = self._tell_us = self._tell_all_us = self._now_us = 0
@@ -140,11 +153,14 @@ class Links:
         self.silent.update(peer for peer in self.connected if self._sign_us.get(peer, 0) < since_us)
 
     def tick(self, now_us: int) -> None:
-        """Look for silent peers. Send each peer a frame now and then, so that it learns how far this node's
-        log is durable."""
+        """Look for silent peers and overdue replies. Send each peer a frame now and then, so that it learns
+        how far this node's log is durable."""
         self._now_us = now_us
         if now_us >= self._listened_us + _LISTEN_US:
             self._find_silent(now_us)
+        if now_us >= self._sweep_us:
+            self._sweep_us = now_us + _SWEEP_US
+            self._drop_overdue(now_us)
         if now_us >= self._tell_us and self.synced != self._told:
             self._tell_us = now_us + _TELL_US
             self._told = self.synced
@@ -201,6 +217,23 @@ class Links:
                 return rest
             room -= len(reply)
         return []
+
+    def _drop_overdue(self, now_us: int) -> None:
+        """Replace each large reply that is overdue with UNKNOWN, so that the peer still looks for what an
+        abandoned pop has taken (late_copies.py)."""
+        before, self._held_us = self._held_us, {}
+        for peer, frame in self.frames.items():
+            replies = []
+            for request, reply in frame.replies:
+                since_us = now_us
+                if request < 0 or len(reply) > limits.REPLY_BYTES_SMALL:
+                    since_us = self._held_us[peer, request] = before.get((peer, request), now_us)
+                if now_us - since_us < _OVERDUE_US:
+                    replies.append((request, reply))
+                elif request > 0 or not reply:
+                    # Unlike the empty end of the parts, this makes the peer discard those that it has got.
+                    replies.append((abs(request), UNKNOWN))
+            frame.replies = replies
 
     def _keep(self, peer: int, frame: Frame, size: int) -> None:
         """Remember the replies in a frame of this size, because the connection may lose them."""

@@ -102,3 +102,19 @@ def test_a_cache_goes_on_hearing_of_changes(link, monkeypatch):
         Client(link.cluster, link.leader).ask("SET", key, "1")
         link.move()
     assert cache.news() == [[b"a"]]
+
+
+def test_a_write_whose_entry_waits_too_can_take_three_times_as_long_as_the_queue(link):
+    """The manual states this limit. The queue has three uploads, besides the one in the socket."""
+    link.cluster.held = {link.cluster.followers()[1]}
+    link.fill()
+    client = Client(link.cluster, link.follower)
+    waits = []
+    for pause in range(5):
+        link.move(pause)
+        client.ask("INCR", "n")
+        waits.append(0)
+        while client.ticket not in client.replies and waits[-1] < 20:
+            link.move(1)
+            waits[-1] += 1
+    assert round(max(waits) / 4) == 3
