@@ -1,5 +1,6 @@
 """Which leaderships a node gives away, and what it says of itself."""
 
+import random
 from itertools import pairwise
 
 import pytest
@@ -7,6 +8,8 @@ import pytest
 from quoit.base import limits
 from quoit.cluster.membership import Request
 from quoit.cluster.state import ClusterState
+from quoit.sim.disk import SimDisk
+from quoit.storage.memory import MemoryEngine
 from tests.unit.node.harness import Client, Cluster
 
 OK = b"+OK\r\n"
@@ -143,6 +146,50 @@ def test_a_preferred_leader_gets_its_shard_back():
     cluster.settle()
     cluster.start(preferred)
     cluster.pass_ms(2_600)
+    assert cluster.leader() == preferred
+
+
+@pytest.mark.parametrize("is_new", [True, False])
+def test_a_preferred_leader_that_misses_the_first_election_soon_gets_its_shard(is_new):
+    """The others have connected to it, but it dials them a second later."""
+    cluster = Cluster(give_back_after_us=1_000_000)
+    preferred = cluster.leader()
+    for number in sorted(ALL):
+        cluster.stop(number)
+        if is_new:
+            cluster.disks[number] = SimDisk(random.Random(number))
+            cluster.engines[number] = MemoryEngine(crashable=True)
+    for number in sorted(ALL):
+        cluster.start(number)
+    cluster.cut = {(preferred, other) for other in ALL}
+    cluster.settle()
+    first = cluster.leader()
+    assert first != preferred
+    cluster.cut = set()
+    cluster.pass_s(3)
+    assert cluster.leader() == preferred
+    # A leadership that was given away on purpose still stays away.
+    cluster.nodes[preferred].replicas[0].core.transfer(first, cluster.clock.us)
+    cluster.pass_s(4)
+    assert cluster.leader() == first
+
+
+def test_a_preferred_leader_that_loses_against_the_survivor_of_an_outage_waits_long():
+    """docs/how-to/change-a-cluster.md states this limit."""
+    cluster = Cluster(give_back_after_us=100_000)
+    preferred = cluster.leader()
+    survivor, other = cluster.followers()
+    cluster.stop(preferred)
+    cluster.stop(other)
+    cluster.pass_s(1)
+    cluster.start(preferred)
+    core = cluster.nodes[preferred].replicas[0].core
+    core.suspended = True
+    cluster.settle()
+    core.suspended = False
+    cluster.pass_s(5)
+    assert cluster.leader() == survivor
+    cluster.pass_s(3)
     assert cluster.leader() == preferred
 
 
