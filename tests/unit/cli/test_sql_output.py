@@ -87,6 +87,12 @@ def test_other_texts_of_commands_may_have_escapes_without_quotes(printed):
     assert printed(r".print a\nb\ c", r".nullvalue \t", "select null") == "a\nb c\n\t\n"
 
 
+def test_an_octal_escape_is_only_text(printed):
+    """docs/reference/cli.md states this limit."""
+    assert printed(r".separator \037", "select 1, 2") == "10372\n"
+    assert printed(".separator '\037'", r".nullvalue '\\N'", "select 1, null") == "1\037\\N\n"
+
+
 def test_an_insert_names_no_columns(printed):
     """docs/reference/cli.md states this limit."""
     assert printed(".header on", ".mode insert t", "select 1 b") == "INSERT INTO t VALUES(1);\n"
