@@ -1,10 +1,10 @@
 """The pages of a database that a process knows, and snapshots of them for its transactions."""
 
+import threading
 import weakref
 from collections import OrderedDict
 from collections.abc import Mapping
 
-from quoit.client.locks import reentrant_lock
 from quoit.client.signals import uninterrupted
 from quoit.client.sql.remote import PAGE, News, Remote, pages_in
 
@@ -42,9 +42,10 @@ class Cache:
     pages_max  above this number, the pages that were not used for the longest time are dropped
     epoch      changes when SQLite cannot tell from the file's counters whether its own caches are valid
     _moves     how often `version` has changed
+    _lock      keeps other threads out, but a signal handler can still advance the cache at any call
     """
 
-    def __init__(self, remote: Remote) -> None:
+    def __init__(self, remote: Remote, lock: threading.RLock) -> None:
         self.version = 0
         self.epoch = 0
         self.pages_max = (CACHE_MB << 20) // PAGE
@@ -53,7 +54,7 @@ class Cache:
         self._moves = 0
         self._pages: OrderedDict[int, bytes] = OrderedDict()
         self._snapshots: weakref.WeakSet[Snapshot] = weakref.WeakSet()
-        self._lock = reentrant_lock()
+        self._lock = lock
 
     def __len__(self) -> int:
         return len(self._pages)
@@ -78,8 +79,13 @@ class Cache:
                     if news.version < self.version:
                         return True
                 if news.version != self.version:
-                    uninterrupted(self._advance, news.version, news.length, _changes(news))
+                    uninterrupted(self._learn, news, self._moves)
                 return True
+
+    def _learn(self, news: News, moves: int) -> None:
+        # Otherwise a signal handler has just learned something newer.
+        if moves == self._moves:
+            self._advance(news.version, news.length, _changes(news))
 
     def committed(self, base: int, version: int, length: int, pages: Mapping[int, bytes]) -> None:
         """This process has made `version` out of `base`."""
@@ -95,17 +101,20 @@ class Cache:
 
     def snapshot(self) -> Snapshot:
         """The present version. Its pages are saved for as long as somebody refers to it."""
-        with self._lock:
-            snapshot = Snapshot(self.version, self._length, self.epoch)
-            self._snapshots.add(snapshot)
-            return snapshot
+        while True:
+            with self._lock:
+                moves = self._moves
+                snapshot = Snapshot(self.version, self._length, self.epoch)
+                self._snapshots.add(snapshot)
+                if moves == self._moves:
+                    return snapshot
 
     def page(self, snapshot: Snapshot, number: int) -> bytes:
         """A page of the snapshot. Raises Conflict if nobody has it any more."""
         with self._lock:
             if number in snapshot.saved or not snapshot.attached:
                 page = snapshot.saved.get(number)
-            elif (page := self._pages.get(number)) is not None:
+            elif (page := self._pages.get(number)) is not None and number in self._pages:
                 self._pages.move_to_end(number)
             if page is not None:
                 return page
@@ -119,10 +128,11 @@ class Cache:
         if pages is None:
             raise Conflict
         with self._lock:
-            if snapshot.attached:
-                found = zip(numbers, pages, strict=True)
-                self._pages.update((n, page) for n, page in found if n not in snapshot.saved)
-                self._trim()
+            found = zip(numbers, pages, strict=True)
+            self._pages.update(
+                (n, page) for n, page in found if snapshot.attached and n not in snapshot.saved
+            )
+            self._trim()
         return pages[0]
 
     def _advance(self, version: int, length: int, pages: Mapping[int, bytes | None] | None) -> None:

@@ -9,6 +9,7 @@ statement but ROLLBACK raises an error. Otherwise a second COMMIT would report s
 
 import os
 import sqlite3
+import threading
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager, suppress
 from functools import partial
@@ -54,6 +55,8 @@ _OF_STATEMENTS = (apsw.Error, sqlite3.Error, UnicodeError, OverflowError)
 _FAILED = "the transaction has failed, and nothing of it was applied; roll it back and begin again"
 
 _T = TypeVar("_T")
+_outermost = threading.local()
+"""Its `mutex` is that of the session in which this thread has last begun a call outside any other."""
 
 
 class Result(NamedTuple):
@@ -164,6 +167,8 @@ class Session:
         if self._mutex._is_owned():
             raise sqlite3.ProgrammingError("the connection is in the middle of another statement")
         with turn, self._mutex:
+            if not (hasattr(_outermost, "mutex") and _outermost.mutex._is_owned()):
+                _outermost.mutex = self._mutex
             if self._unfinished:
                 try:
                     self._abort()
@@ -226,7 +231,8 @@ class Session:
         if not self._explicit:
             self._file.began_with_savepoint = word == "SAVEPOINT"
         alone = not (self._explicit or word in _CONTROL or self._has_temporary)
-        shares = alone
+        # A shared commit has no time-out, and may need a lock of the call that a signal has interrupted.
+        shares = alone and _outermost.mutex is self._mutex
         self.counters.save()
         while True:
             try:

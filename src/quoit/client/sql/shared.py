@@ -80,18 +80,19 @@ class Shared:
     _pending   the writers whose commits are not decided. Each has begun on the one before it
     _sleepers  a queue for each waiting thread, which gets an item after each change
     _asked_s   when the process last asked for the writer's lock, or 0 if it has given it back since
+    _lock      guards the cache, too. A finalizer that closes a connection could take two in the wrong order
     """
 
     def __init__(self, remote: Remote, key: object) -> None:
         self.remote = remote
         self.key = key
-        self.cache = Cache(remote)
+        self._lock = reentrant_lock()
+        self.cache = Cache(remote, self._lock)
         self.process = os.getpid()
         self._turns: list[Writer] = []
         self._pending: list[Writer] = []
         self._sleepers: list[SimpleQueue[None]] = []
         self._asked_s = 0.0
-        self._lock = reentrant_lock()
 
     def in_child(self) -> "Shared":
         """The same database for a forked process, even if that has another working directory."""

@@ -1,0 +1,118 @@
+"""A signal handler or a finalizer uses one connection while its thread is in a statement of another."""
+
+import itertools
+import sqlite3
+import sys
+import threading
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from typing import Any
+
+import pytest
+
+import quoit.sql
+from quoit.client import signals
+from quoit.client.sql import cache
+from tests.sql.conftest import column, remote_of
+
+_COUNT = "select count(*) from t"
+_ADD = "insert into t values(zeroblob(?))"
+
+
+def count_with_handler(con: Any, step: int, handler: Callable[[], object]) -> list[int] | None:
+    """Count the rows, and call `handler` at this step of the cache. Returns None if there are fewer steps."""
+
+    def profile(frame: Any, event: str, argument: object) -> None:
+        nonlocal step
+        is_cache = cache.__name__ in [
+            one.f_globals.get("__name__") for one in (frame, frame.f_back)
+        ]
+        if is_cache and event in ("call", "c_return") and not signals._handlers.holds:
+            step -= 1
+            if step == 0:
+                handler()
+
+    sys.setprofile(profile)
+    try:
+        found = column(con, _COUNT)
+    except sqlite3.OperationalError as error:
+        if str(error) != "database is locked":
+            raise
+        found = column(con, _COUNT)
+    finally:
+        sys.setprofile(None)
+    return None if step > 0 else found
+
+
+@pytest.mark.parametrize("is_cached", [False, True])
+@pytest.mark.parametrize("change", ["small", "large", "import"])
+def test_a_handler_that_reads_does_not_mix_up_two_versions(url, db, process, change, is_cached):
+    other = process()
+    other.execute("create table t(x)")
+    empty = db.get("shop")
+    con, inner = (quoit.sql.connect(url, "shop") for _ in range(2))
+
+    def handler() -> None:
+        other.execute(_ADD, (300_000 if change == "large" else 5000,))
+        if change == "import":
+            db.set("shop", db.get("shop"))
+        inner.execute("select 1" if change == "large" else _COUNT)
+
+    for step in itertools.count(1):
+        db.set("shop", empty)
+        if is_cached:
+            other.execute("create table since_the_import(x)")
+            inner.execute(_COUNT)
+        other.execute("create table u(x)")
+        found = count_with_handler(con, step, handler)
+        if found is None:
+            break
+        assert found in ([0], [1]), step
+        con.executescript("insert into t values(1)")
+        assert column(other, _COUNT) == [2], step
+    assert step > 15
+
+
+def test_a_finalizer_inside_the_cache_can_close_a_connection_while_another_thread_commits(con):
+    """`close` needs the lock of the writers. A commit holds that one while it waits for the cache."""
+    shared = con._open().shared
+    with ThreadPoolExecutor(1) as thread, shared.cache._lock:
+        is_taken = thread.submit(shared._lock.acquire, blocking=False).result()
+        if is_taken:
+            thread.submit(shared._lock.release).result()
+    assert not is_taken
+
+
+def test_a_handler_does_not_wait_for_ever_for_the_commit_of_another_thread(con, url, monkeypatch):
+    """That commit may need a lock that the interrupted statement holds, such as the one of the pool."""
+    reader, inner = (quoit.sql.connect(url, "shop", 0, isolation_level=None) for _ in range(2))
+    shared, remote = con._open().shared, remote_of(con)
+    commit, pull, wait = remote.commit, remote.pull, shared._wait
+    has_begun, may_end = threading.Event(), threading.Event()
+
+    def held(*arguments: Any) -> Any:
+        has_begun.set()
+        may_end.wait()
+        return commit(*arguments)
+
+    def never_for_ever(is_ready: Any, until_s: float = float("inf")) -> bool:
+        assert is_ready() or until_s < float("inf")
+        return wait(is_ready, until_s)
+
+    def handler(since: int) -> Any:
+        with pytest.raises(sqlite3.OperationalError, match="locked"):
+            inner.execute("insert into t values(2)")
+        return pull(since)
+
+    monkeypatch.setattr(remote, "commit", held)
+    monkeypatch.setattr(remote, "pull", handler)
+    monkeypatch.setattr(shared, "_wait", never_for_ever)
+    with ThreadPoolExecutor(1) as thread:
+        thread.submit(con.executescript, "insert into t values(1)")
+        try:
+            assert has_begun.wait(60)
+            assert column(reader) == []
+        finally:
+            may_end.set()
+    monkeypatch.undo()
+    assert column(reader) == [1]
