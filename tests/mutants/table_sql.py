@@ -396,7 +396,7 @@ SQL_MUTANTS = [
         old="moves == self._moves",
         new="True",
         checks="test",
-        test="tests/sql/test_nested_use.py::test_a_handler_that_reads_does_not_mix_up_two_versions",
+        test="tests/sql/test_nested_use.py::test_a_handler_that_reads_does_not_mix_up_two_versions[small-True]",
     ),
     Mutant(
         id="xSQLNEST3",
@@ -406,7 +406,7 @@ SQL_MUTANTS = [
         old="snapshot.attached and n not",
         new="n not",
         checks="test",
-        test="tests/sql/test_nested_use.py::test_a_handler_that_reads_does_not_mix_up_two_versions",
+        test="tests/sql/test_nested_use.py::test_a_handler_that_reads_does_not_mix_up_two_versions[import-False]",
     ),
     Mutant(
         id="xSQLNEST4",

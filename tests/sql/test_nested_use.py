@@ -15,7 +15,7 @@ from quoit.client import signals
 from quoit.client.sql import cache
 from tests.sql.conftest import column, remote_of
 
-_COUNT = "select count(*) from t"
+_COUNT = "select count(hex(x)) from t"  # This reads all pages.
 _ADD = "insert into t values(zeroblob(?))"
 
 
@@ -30,6 +30,7 @@ def count_with_handler(con: Any, step: int, handler: Callable[[], object]) -> li
         if is_cache and event in ("call", "c_return") and not signals._handlers.holds:
             step -= 1
             if step == 0:
+                sys.setprofile(None)
                 handler()
 
     sys.setprofile(profile)
