@@ -65,7 +65,7 @@ class Links:
     _now_us     the time of the latest tick
     _sign_us    peer -> when it last gave a sign of life
     _listened_us  when the node last looked for silent peers
-    _held_us    (peer, request) -> when the node first found its large reply waiting
+    _held_us    (peer, request) -> when the node first found its reply waiting, if UNKNOWN is shorter
     _sweep_us   when the node next looks for overdue replies
     """
 
@@ -219,14 +219,14 @@ class Links:
         return []
 
     def _drop_overdue(self, now_us: int) -> None:
-        """Replace each large reply that is overdue with UNKNOWN, so that the peer still looks for what an
+        """Replace each overdue reply with UNKNOWN if that is shorter. The peer then still looks for what an
         abandoned pop has taken (late_copies.py)."""
         before, self._held_us = self._held_us, {}
         for peer, frame in self.frames.items():
             replies = []
             for request, reply in frame.replies:
                 since_us = now_us
-                if request < 0 or len(reply) > limits.REPLY_BYTES_SMALL:
+                if request < 0 or len(reply) > len(UNKNOWN):
                     since_us = self._held_us[peer, request] = before.get((peer, request), now_us)
                 if now_us - since_us < _OVERDUE_US:
                     replies.append((request, reply))

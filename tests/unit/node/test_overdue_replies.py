@@ -21,8 +21,11 @@ def cluster():
     return cluster
 
 
-@pytest.mark.parametrize("part_bytes", [1000, 1 << 20])
-def test_replies_that_nobody_waits_for_do_not_pile_up(cluster, monkeypatch, part_bytes):
+@pytest.mark.parametrize(
+    ("size", "part_bytes"), [(10_000, 1000), (10_000, 1 << 20), (1000, 1 << 20)]
+)
+def test_replies_that_nobody_waits_for_do_not_pile_up(cluster, monkeypatch, size, part_bytes):
+    Client(cluster, 1).ask("SET", "a", VALUE[:size])
     monkeypatch.setattr(limits, "FRAME_BYTES_SOFT", part_bytes)
     client = Client(cluster, 3)
     for _ in range(3):
@@ -30,7 +33,7 @@ def test_replies_that_nobody_waits_for_do_not_pile_up(cluster, monkeypatch, part
         cluster.pass_s(9)
         assert client.replies[ticket].startswith(b"-CLUSTERDOWN")
     held = cluster.nodes[1].links.frames[3].replies
-    assert sum(len(reply) for _, reply in held) < 3 * len(VALUE)
+    assert sum(len(reply) for _, reply in held) < 3 * size
 
 
 @pytest.mark.parametrize(
