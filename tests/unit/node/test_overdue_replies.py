@@ -71,6 +71,23 @@ def test_the_job_of_an_abandoned_pop_goes_back_although_its_reply_is_overdue(clu
     assert producer.ask("LLEN", "queue") == b":1\r\n"
 
 
+@pytest.mark.parametrize(
+    ("seconds", "length"), [(20, b":1\r\n"), (40, b":0\r\n")], ids=["back", "lost"]
+)
+def test_a_job_goes_back_only_if_replies_are_in_time_again_within_30_seconds(
+    cluster, seconds, length
+):
+    """The manual states this limit."""
+    producer, worker = Client(cluster, 1), Client(cluster, 3)
+    producer.ask("RPUSH", "queue", "job")
+    worker.send("BLPOP", "queue", "0")
+    cluster.pass_s(seconds)
+    cluster.nodes[1].on_busy(3, False)
+    cluster.pass_s(2)
+    assert worker.replies == {1: UNKNOWN}
+    assert producer.ask("LLEN", "queue") == length
+
+
 def test_a_small_reply_waits_behind_the_large_ones_of_other_clients(cluster, monkeypatch):
     """The manual states this limit."""
     monkeypatch.setattr(limits, "REPLIES_TURN_BYTES_MAX", 1000)
