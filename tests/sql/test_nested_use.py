@@ -6,6 +6,7 @@ import sys
 import threading
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from typing import Any
 
 import pytest
@@ -19,15 +20,18 @@ _COUNT = "select count(hex(x)) from t"  # This reads all pages.
 _ADD = "insert into t values(zeroblob(?))"
 
 
-def count_with_handler(con: Any, step: int, handler: Callable[[], object]) -> list[int] | None:
-    """Count the rows, and call `handler` at this step of the cache. Returns None if there are fewer steps."""
+def count_with_handler(
+    con: Any, step: int, handler: Callable[[], object], *, signals_wait: bool = False
+) -> list[int] | None:
+    """Count the rows, and call `handler` at this step of the cache. Returns None if there are fewer steps.
+    With `signals_wait`, the steps are those at which only a finalizer can run."""
 
     def profile(frame: Any, event: str, argument: object) -> None:
         nonlocal step
         is_cache = cache.__name__ in [
             one.f_globals.get("__name__") for one in (frame, frame.f_back)
         ]
-        if is_cache and event in ("call", "c_return") and not signals._handlers.holds:
+        if is_cache and event in ("call", "c_return") and signals._handlers.holds == signals_wait:
             step -= 1
             if step == 0:
                 sys.setprofile(None)
@@ -72,6 +76,44 @@ def test_a_handler_that_reads_does_not_mix_up_two_versions(url, db, process, cha
         con.executescript("insert into t values(1)")
         assert column(other, _COUNT) == [2], step
     assert step > 15
+
+
+@pytest.mark.parametrize("is_import", [False, True])
+def test_a_finalizer_that_writes_does_not_mix_up_two_versions(url, db, process, is_import):
+    """Unlike a signal handler, the garbage collector does not wait while the cache advances."""
+    other = process()
+    other.executescript(
+        "create table a(x); create table b(x);"
+        "create view t as select x from a except select x from b"
+    )
+    con, inner, old = (quoit.sql.connect(url, "shop", isolation_level=None) for _ in range(3))
+    known = con._open().shared.cache
+
+    def finalizer() -> None:
+        inner.executescript("begin; insert into a values(1); insert into b values(1); commit")
+        inner.execute("begin")
+        inner.execute("select * from a")
+
+    for step in itertools.count(1):
+        known._snapshots.clear()  # Those that await the garbage collector would add steps.
+        other.executescript("delete from a; delete from b")
+        inner.execute(_COUNT)
+        old.execute("begin")
+        old.execute("select * from a")
+        other.execute("insert into b values(2)")
+        if is_import:
+            db.set("shop", db.get("shop"))
+        found = count_with_handler(con, step, finalizer, signals_wait=True)
+        if found is None:
+            break
+        assert found == [0], step
+        assert column(inner, "select x from b") == [2, 1], step
+        with suppress(sqlite3.OperationalError):  # The cache may have lost the old page.
+            assert column(old, "select x from b") == [], step
+        assert known.version == remote_of(con).pull(known.version).version, step
+        inner.rollback()
+        old.rollback()
+    assert step > 5
 
 
 def test_a_finalizer_inside_the_cache_can_close_a_connection_while_another_thread_commits(con):

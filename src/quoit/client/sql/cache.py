@@ -42,6 +42,7 @@ class Cache:
     pages_max  above this number, the pages that were not used for the longest time are dropped
     epoch      changes when SQLite cannot tell from the file's counters whether its own caches are valid
     _moves     how often `version` has changed
+    _snapshots  is no WeakSet, because that cannot be listed while a finalizer adds to it
     _lock      keeps other threads out, but a signal handler can still advance the cache at any call
     """
 
@@ -53,7 +54,7 @@ class Cache:
         self._length = 0
         self._moves = 0
         self._pages: OrderedDict[int, bytes] = OrderedDict()
-        self._snapshots: weakref.WeakSet[Snapshot] = weakref.WeakSet()
+        self._snapshots: weakref.WeakKeyDictionary[Snapshot, None] = weakref.WeakKeyDictionary()
         self._lock = lock
 
     def __len__(self) -> int:
@@ -79,19 +80,16 @@ class Cache:
                     if news.version < self.version:
                         return True
                 if news.version != self.version:
-                    uninterrupted(self._learn, news, self._moves)
+                    uninterrupted(
+                        self._advance, self._moves, news.version, news.length, _changes(news)
+                    )
                 return True
-
-    def _learn(self, news: News, moves: int) -> None:
-        # Otherwise a signal handler has just learned something newer.
-        if moves == self._moves:
-            self._advance(news.version, news.length, _changes(news))
 
     def committed(self, base: int, version: int, length: int, pages: Mapping[int, bytes]) -> None:
         """This process has made `version` out of `base`."""
         with self._lock:
             if self.version == base != version:
-                uninterrupted(self._advance, version, length, pages)
+                uninterrupted(self._advance, self._moves, version, length, pages)
 
     def distrust(self) -> None:
         """SQLite has seen pages that were never committed. Another client can reach the same counters with
@@ -105,7 +103,7 @@ class Cache:
             with self._lock:
                 moves = self._moves
                 snapshot = Snapshot(self.version, self._length, self.epoch)
-                self._snapshots.add(snapshot)
+                self._snapshots[snapshot] = None
                 if moves == self._moves:
                     return snapshot
 
@@ -135,27 +133,39 @@ class Cache:
             self._trim()
         return pages[0]
 
-    def _advance(self, version: int, length: int, pages: Mapping[int, bytes | None] | None) -> None:
-        """Go to a version in which these pages are different, or any if that is None."""
+    def _advance(
+        self, moves: int, version: int, length: int, pages: Mapping[int, bytes | None] | None
+    ) -> None:
+        """Go to a version in which these pages are different, or any if that is None.
+
+        Stops as soon as `_moves` differs from `moves`. A signal handler before this call, or a finalizer
+        during it, has then gone to that version or a later one."""
         known = self._pages
-        snapshots = [one for one in self._snapshots if one.attached]
+        snapshots = [one for ref in self._snapshots.keyrefs() if (one := ref()) and one.attached]
+        if moves != self._moves:
+            return
         if pages is None:
             for snapshot in snapshots:
-                snapshot.saved = {**known, **snapshot.saved}
-                snapshot.attached = False
+                saved = {**known, **snapshot.saved}
+                if moves != self._moves:
+                    return
+                snapshot.saved, snapshot.attached = saved, False
             known.clear()
             self.epoch += 1
         else:
             cut_off = dict.fromkeys(range(pages_in(length), pages_in(self._length)))
             for number, page in {**pages, **cut_off}.items():
                 old = known.pop(number, None)
+                if moves != self._moves:
+                    return
                 for snapshot in snapshots:
                     snapshot.saved.setdefault(number, old)
-                if page is not None:
+                if page is not None and moves == self._moves:
                     known[number] = page
-        self.version, self._length = version, length
-        self._moves += 1
-        self._trim()
+        if moves == self._moves:
+            self.version, self._length = version, length
+            self._moves += 1
+            self._trim()
 
     def _trim(self) -> None:
         while len(self._pages) > self.pages_max:
