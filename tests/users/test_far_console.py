@@ -101,3 +101,15 @@ def test_a_far_or_busy_node_searches_as_many_small_keys_as_a_near_one(
     client = FarClient(cluster.line(), trip_s, 0.00001)
     client.line("MSET", *(word for number in range(keys) for word in (f"{{page}}{number}", "v")))
     assert survey(client, monkeypatch).complete == complete
+
+
+def test_one_late_reply_does_not_make_large_strings_look_like_a_far_leader(cluster, monkeypatch):
+    class Delayed(FarClient):
+        async def _exchange(self, commands):
+            self.trip_s = 0.06 if len(self.pages) == 5 else 0.001
+            return await super()._exchange(commands)
+
+    client = Delayed(cluster.line(), key_s=0.0005)
+    client.line("MSET", *(word for number in range(600) for word in (f"{{page}}{number}", "v")))
+    assert survey(client, monkeypatch).complete
+    assert max(map(len, client.pages)) <= 100

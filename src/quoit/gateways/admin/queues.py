@@ -147,6 +147,7 @@ class _Survey:
     async def scan(self) -> None:
         cursor, count = b"0", _SCAN_KEYS
         left = _KEYS_MAX if self._client.may("SCAN", 0) else 0
+        best_step_s = best_trip_s = float("inf")
         while left > 0 and self._is_within(_READ_BYTES_MAX // 4, _SCAN_S):
             following, step_s = await self._step(cursor, min(count, left))
             if following == b"0":
@@ -154,7 +155,9 @@ class _Survey:
             left -= count
             if count < _FAR_SCAN_KEYS and step_s > _SLOW_STEP_S:
                 _, trip_s = await self._step(cursor, 1)
-                if step_s - trip_s < _LIGHT_STEP_S:
+                # In a long search, other clients delay some reply for as long as a heavy step takes.
+                best_step_s, best_trip_s = min(best_step_s, step_s), min(best_trip_s, trip_s)
+                if best_step_s - best_trip_s < _LIGHT_STEP_S:
                     count = _FAR_SCAN_KEYS
             cursor = following
         self.complete = False
