@@ -1340,6 +1340,17 @@ DISK_MUTANTS = [
         "::test_a_compaction_leaves_the_spare_copies_to_the_thread_that_flushes",
     ),
     Mutant(
+        id="xOVERTAKEN1",
+        what="a flush counts a write that it has missed, so the next one begins without room",
+        module="quoit.storage.room",
+        function="Room.flush",
+        old="= self._stored",
+        new="= self.written, self.deleted",
+        checks="test",
+        test="tests/unit/storage/test_overtaken_writes.py"
+        "::test_a_write_that_a_flush_has_missed_needs_room_in_the_next_one",
+    ),
+    Mutant(
         id="xRANGES1",
         what="of several deletions of a range in one write, only the first is applied",
         module="quoit.storage.engine",

@@ -52,7 +52,7 @@ class Compactor:
         self._lacked = self._failed = 0
 
     def note_dropped(self, low: bytes, high: bytes) -> None:
-        """Note that a range is being deleted."""
+        """Note that a range was deleted. RocksDB must have the deletion already."""
         self._dropped[low, high] = None
         self._lacked = 0
 

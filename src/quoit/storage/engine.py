@@ -121,16 +121,15 @@ class RocksEngine:
         put, delete = batch.put, batch.delete
         # The batch is atomic, so only the last deletion of each range matters.
         last = {pair: place for place, (ranges, _) in enumerate(groups) for pair in ranges}
-        drops = 0
+        drops = deletions = 0
         for place, (ranges, items) in enumerate(groups):
             for low, high in ranges:
                 if last[low, high] == place:
                     batch.delete_range(low, high)
-                self._compactor.note_dropped(low, high)
                 self._greatest = max(self._greatest, low)
             for key, value in items.items():
                 if value is None:
-                    self._compactor.deletions += 1
+                    deletions += 1
                     self._room.deleted += len(key) + DELETION_BYTES
                     dropped = dropped_range(key)
                     if dropped is None:
@@ -154,6 +153,11 @@ class RocksEngine:
             self._rocks.db.write(batch, self._rocks.write_options)
         except Exception as error:
             raise translated(error, "a write failed") from error
+        # If these came before the write, a flush or compaction in another thread could count it as done.
+        self._room.note_stored()
+        self._compactor.deletions += deletions
+        for low, high in last:
+            self._compactor.note_dropped(low, high)
 
     def _limit_nesting(self, ranges: list[tuple[bytes, bytes]], drops: int) -> None:
         """Begin a new memtable if the present one should not get the deletions of these ranges and of `drops`

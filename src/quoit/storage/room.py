@@ -44,6 +44,7 @@ class Room:
 
     written  how many bytes were written in total; _flushed of them were so before the last flush began
     deleted  the same for the marks of deleted records; _deleted_before: before the last flush began
+    _stored  (written, deleted) without the write that is under way, which a flush may miss
     _step_bytes  how much room RocksDB needs to compact small tables, a few at a time
     reserve_max  the most of the disk that is kept free for compactions that keep up with the writes
     _reserve  how much the next compaction needs, as far as that is allowed
@@ -60,6 +61,7 @@ class Room:
         self._rocks = rocks
         self.free_bytes = free_bytes
         self.written = self._flushed = self.deleted = self._deleted_before = 0
+        self._stored = (0, 0)
         self._step_bytes = (STEP_TABLES + 1) * rocks.table_size
         self._holds: bool | None = None
         self._closed = False
@@ -69,9 +71,13 @@ class Room:
         self._pins: list[Any] = []
         self._pins_room = 0
 
+    def note_stored(self) -> None:
+        """Note that RocksDB has all writes that were counted so far."""
+        self._stored = (self.written, self.deleted)
+
     def flush(self) -> None:
         """Write the memtables to the disk, or raise DiskFull if they might not fit."""
-        written, deleted = self.written, self.deleted
+        written, deleted = self._stored
         free, unflushed = self.free_bytes(), self.unflushed()
         if free < unflushed + unflushed // 8 + _FILES_BYTES and not self.has_room_for_all(free):
             raise DiskFull("a flush has to wait: the disk is full; make room")
