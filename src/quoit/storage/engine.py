@@ -46,6 +46,9 @@ _MEMTABLES_BEHIND = 6
 _NESTED_MAX = 50_000
 """A memtable has about this many pairs of a deleted collection and a repeated deletion of a range, at most.
 If the range contains the collection, the flush needs about 300 bytes for the pair, and reads get slower."""
+_DROPS_MAX = 20_000
+"""A memtable has about this many deleted collections at most. The first read after each further deletion
+sorts all of them again, which takes about 1 us for each."""
 _OWN_END = b'"'
 """The keys of the node's own records are less than this."""
 _BEHIND_ALL = b"y"
@@ -164,7 +167,8 @@ class RocksEngine:
         collections. A replica that catches up applies thousands of them before the node can flush."""
         self._repeats = max([self._repeats, *(self._ranges[pair] for pair in ranges)])
         self._drops += drops
-        if self._repeats * self._drops > _NESTED_MAX and self._room.begin_flush():
+        are_many = self._drops > _DROPS_MAX or self._repeats * self._drops > _NESTED_MAX
+        if are_many and self._room.begin_flush():
             self._ranges.clear()
             self._repeats, self._drops = 0, drops
         self._ranges.update(ranges)

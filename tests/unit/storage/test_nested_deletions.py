@@ -42,6 +42,15 @@ def test_many_deleted_collections_do_not_join_earlier_flushes(engine):
     assert in_memtable(engine) == 1000
 
 
+def test_a_memtable_does_not_collect_very_many_deleted_collections(engine):
+    """The first read after each of these writes sorts all deleted ranges of the memtable again."""
+    sizes = []
+    for turn in range(7):
+        engine.write([deletions(5000 * turn, 5000)])
+        sizes.append(in_memtable(engine))
+    assert sizes == [5000, 10_000, 15_000, 20_000, 5000, 10_000, 15_000]
+
+
 def test_one_write_deletes_each_range_only_once(engine):
     engine.write([deletions(0, 1000), *[FLUSHDB] * 100])
     assert in_memtable(engine) == 1000 + len(RANGES)
