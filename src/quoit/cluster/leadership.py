@@ -53,7 +53,6 @@ class Leadership(Service):
     heirs      the nodes that should soon take over: all live ones if this node must not lead, otherwise those
                in `lead_zones`
     unproven   shard that was offered to an heir -> its term, and since when an heir may have led it
-    earliest   shard -> the term of the first leader that its replica has known since this node's start
     """
 
     def __init__(
@@ -84,20 +83,12 @@ class Leadership(Service):
         self.retries: dict[int, tuple[int, int]] = {}
         self.heirs: frozenset[int] = frozenset()
         self.unproven: dict[int, tuple[int, int]] = {}
-        self.earliest: dict[int, int] = {}
         self.next_check_us = 0
 
     def connection(self, peer: int, connected: bool, now_us: int) -> None:
         """If this node is a shard's preferred leader, campaign as soon as a peer can vote for it."""
         if connected:
             self._campaign(now_us)
-
-    def replica_changed(self, shard: int, now_us: int) -> None:
-        replica = self.shards.replicas.get(shard)
-        if replica is None:
-            self.earliest.pop(shard, None)
-        elif replica.core.leader:
-            self.earliest.setdefault(shard, replica.core.term)
 
     def _campaign(self, now_us: int, *, anew: bool = True) -> None:
         for replica in self.shards.replicas.values():
@@ -312,7 +303,7 @@ class Leadership(Service):
         # A node whose replica moves away passes the leadership to the new replica, which then removes it.
         has_moved = core.term_at(replica.state.config_index) == core.term
         # When nodes start together, chance decides the first election.
-        is_first = self.earliest.get(replica.id) == core.term
+        is_first = core.first_led_term == core.term
         if connected_since < self.shards.since.get(replica.id, 0) and not (has_moved or is_first):
             # The preferred node was connected when this node took over, so it may have had a reason to give
             # the leadership away. Wait much longer.

@@ -125,6 +125,8 @@ class Agreement(Protocol):
     """leader, follower, learner, candidate or pre-candidate, for status displays."""
     leader: NodeId
     """The leader's id, or 0 if it is unknown."""
+    first_led_term: Term
+    """The first term whose leader the replica has known since the node's start, or 0."""
     commit_index: Index
     has_ready: bool
     """Whether `ready` will return something."""

@@ -174,6 +174,28 @@ def test_a_preferred_leader_that_misses_the_first_election_soon_gets_its_shard(i
     assert cluster.leader() == first
 
 
+def choose(cluster, number):
+    """Do what `quoit shard leader` does."""
+    request = Request(kind="leader", shard=0, node=number)
+    return cluster.members[cluster.leader()].membership.begin(request)
+
+
+def test_a_node_that_is_chosen_right_after_its_start_keeps_the_shard():
+    """It reads the leader's first heartbeat and the request to take over in the same turn."""
+    cluster = Cluster(give_back_after_us=500_000)
+    preferred, chosen = cluster.leader(), cluster.follower()
+    cluster.pass_s(1)
+    cluster.stop(chosen)
+    cluster.start(chosen)
+    cluster.slow = {(preferred, chosen)}
+    cluster.pass_ms(200)
+    operation = choose(cluster, chosen)
+    cluster.run()
+    cluster.release()
+    cluster.pass_s(3)
+    assert (operation.state, cluster.leader()) == ("done", chosen)
+
+
 def test_a_preferred_leader_that_loses_against_the_survivor_of_an_outage_waits_long():
     """docs/how-to/change-a-cluster.md states this limit."""
     cluster = Cluster(give_back_after_us=100_000)
