@@ -53,6 +53,8 @@ class Leadership(Service):
     heirs      the nodes that should soon take over: all live ones if this node must not lead, otherwise those
                in `lead_zones`
     unproven   shard that was offered to an heir -> its term, and since when an heir may have led it
+    chosen     shard -> when an operator last chose this node although it already led, and the index of the
+               shard's members then. It counts only for that leadership
     """
 
     def __init__(
@@ -83,12 +85,22 @@ class Leadership(Service):
         self.retries: dict[int, tuple[int, int]] = {}
         self.heirs: frozenset[int] = frozenset()
         self.unproven: dict[int, tuple[int, int]] = {}
+        self.chosen: dict[int, tuple[int, int]] = {}
         self.next_check_us = 0
 
     def connection(self, peer: int, connected: bool, now_us: int) -> None:
         """If this node is a shard's preferred leader, campaign as soon as a peer can vote for it."""
         if connected:
             self._campaign(now_us)
+
+    def keep(self, replica: Replica, now_us: int) -> None:
+        """An operator has chosen this node, which already leads. Keep the shard as if it had just been
+        handed over."""
+        self.chosen[replica.id] = (now_us, replica.state.config_index)
+
+    def replica_changed(self, shard: int, now_us: int) -> None:
+        if shard not in self.shards.serving:
+            self.chosen.pop(shard, None)
 
     def _campaign(self, now_us: int, *, anew: bool = True) -> None:
         for replica in self.shards.replicas.values():
@@ -297,16 +309,19 @@ class Leadership(Service):
             return False  # Another leader would have to begin these copies anew.
         if now_us < self.retries.get(replica.id, (0, 0))[0]:
             return False
-        if self.wanted[replica.id][1] > self.shards.since.get(replica.id, 0):
-            return True  # the record changed since this node began to lead
+        chosen_us, chosen_index = self.chosen.get(replica.id, (0, -1))
+        since_us = max(chosen_us, self.shards.since.get(replica.id, 0))
+        if self.wanted[replica.id][1] > since_us:
+            return True  # the record changed since this node began to lead, or was chosen
         wait_us = self.config.give_back_after_us
         # A node whose replica moves away passes the leadership to the new replica, which then removes it.
-        has_moved = core.term_at(replica.state.config_index) == core.term
+        index = replica.state.config_index
+        has_moved = index != chosen_index and core.term_at(index) == core.term
         # When nodes start together, chance decides the first election.
-        is_first = core.first_led_term == core.term
-        if connected_since < self.shards.since.get(replica.id, 0) and not (has_moved or is_first):
+        is_first = core.first_led_term == core.term and replica.id not in self.chosen
+        if connected_since < since_us and not (has_moved or is_first):
             # The preferred node was connected when this node took over, so it may have had a reason to give
             # the leadership away. Wait much longer.
             wait_us *= _LOST_FACTOR
-        begun = max(connected_since, self.shards.since.get(replica.id, 0))
+        begun = max(connected_since, since_us)
         return now_us - begun >= wait_us

@@ -16,6 +16,7 @@ import msgspec
 from quoit.base.errors import BadRequest, NotLeader
 from quoit.base.seams import Clock, Trace
 from quoit.base.words import count
+from quoit.cluster.leadership import Leadership
 from quoit.cluster.messages import KEEPING_UP, UNCOMMITTED
 from quoit.cluster.observed import fingerprint
 from quoit.cluster.record import ClusterRecord
@@ -185,6 +186,7 @@ class Membership(Service):
         liveness: Liveness,
         room: Room,
         incoming: IncomingSnapshots,
+        leadership: Leadership,
         trace: Trace,
         first_id: int,
     ) -> None:
@@ -197,6 +199,7 @@ class Membership(Service):
         self.liveness = liveness
         self.room = room
         self.incoming = incoming
+        self.leadership = leadership
         self.trace = trace
         self.next_id = first_id
         self.operations: dict[int, Operation] = {}
@@ -323,15 +326,17 @@ class Membership(Service):
         self.next_id += 1
         self.changes += 1
         now = self.clock.now_us()
-        term = self._leading_replica(request.shard).core.term
+        replica = self._leading_replica(request.shard)
         operation = Operation(
-            self.next_id, request, plan.steps, term, since_us=now, unhindered_us=now
+            self.next_id, request, plan.steps, replica.core.term, since_us=now, unhindered_us=now
         )
         self.operations[request.shard] = operation
         self.trace("operation_begins", shard=request.shard, kind=request.kind)
         if plan.against:
             self._end(operation, "failed", "; ".join(plan.against))
         else:
+            if request.kind == "leader" and not plan.steps:
+                self.leadership.keep(replica, now)
             self._advance(operation, now)
         return operation
 

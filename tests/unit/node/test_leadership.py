@@ -196,6 +196,60 @@ def test_a_node_that_is_chosen_right_after_its_start_keeps_the_shard():
     assert (operation.state, cluster.leader()) == ("done", chosen)
 
 
+def about_to_give_back(why):
+    """A cluster whose leader would give the shard back within a second, and its preferred leader."""
+    cluster = Cluster(4, founders=(1, 2, 3), give_back_after_us=100_000)
+    preferred = cluster.leader()
+    if why == "members":
+        choose(cluster, min(ALL - {preferred}))
+        cluster.pass_ms(50)
+        membership = cluster.members[cluster.leader()].membership
+        operation = membership.begin(Request(kind="add-replica", shard=0, node=4))
+        cluster.members[cluster.leader()].leadership.next_check_us = cluster.clock.us + 2_000_000
+        cluster.pass_s(1)
+        assert operation.state == "done"
+    elif why == "return":
+        cluster.stop(preferred)
+        cluster.settle()
+        cluster.start(preferred)
+    else:
+        for number in sorted(ALL):
+            cluster.stop(number)
+            cluster.start(number)
+        cluster.cut = {(preferred, other) for other in ALL}
+        cluster.settle()
+        cluster.cut = set()
+    cluster.pass_ms(10)
+    assert cluster.leader() != preferred
+    return cluster, preferred
+
+
+@pytest.mark.parametrize("why", ["start", "return", "members"])
+def test_a_node_that_is_chosen_while_it_leads_keeps_the_shard_for_the_whole_time(why):
+    cluster, preferred = about_to_give_back(why)
+    chosen = cluster.leader()
+    for _ in range(2):
+        operation = choose(cluster, chosen)
+        cluster.pass_s(4)
+        assert (operation.state, cluster.leader()) == ("done", chosen)
+    cluster.pass_s(4)
+    assert cluster.leader() == preferred
+
+
+@pytest.mark.parametrize("change", ["connection", "members"])
+def test_a_later_change_ends_the_choice_of_a_node_that_already_led(change):
+    cluster, preferred = about_to_give_back("start")
+    chosen = cluster.leader()
+    choose(cluster, chosen)
+    if change == "members":
+        cluster.members[chosen].membership.begin(Request(kind="add-replica", shard=0, node=4))
+    else:
+        cluster.disconnect(chosen, preferred)
+        cluster.connect(chosen, preferred)
+    cluster.pass_s(3)
+    assert cluster.leader() == preferred
+
+
 def test_a_preferred_leader_that_loses_against_the_survivor_of_an_outage_waits_long():
     """docs/how-to/change-a-cluster.md states this limit."""
     cluster = Cluster(give_back_after_us=100_000)
