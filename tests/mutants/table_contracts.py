@@ -73,4 +73,12 @@ CONTRACT_MUTANTS = [
         "reply.startswith(_RESERVED, 1)", "reply.startswith(_RESERVED, 1) and reply[1:2] != b'M'",
         "test_script_errors.py::test_a_script_that_returns_clusterdown_runs_once[MASTERDOWN]",
     ),
+    _mutant(
+        12,
+        "only the Lua code of a short write's contracts counts toward the time of a turn",
+        "shard.batch:Runner._run_with_contracts",
+        "max(scripts.spent_us, spent_us + scripts.now_us() - began_us)",
+        "scripts.spent_us",
+        "test_turns.py::test_the_work_for_contracts_ends_a_batch",
+    ),
 ]  # fmt: skip
