@@ -260,13 +260,13 @@ class PeerConnections:
 
     def peer_busy(self, peer: int, busy: bool) -> None:
         """Tell the node whether frames to `peer` have to wait, because the peer or the network is slow."""
-        self._node.on_busy(peer, busy)
+        self._runner.run(self._node.on_busy, peer, busy)
         if not busy:
             self._turns.kick()
 
     def peer_drained(self, peer: int) -> None:
         """Tell the node that the queue to `peer` moves, although it may never be empty."""
-        self._node.on_drained(peer)
+        self._runner.run(self._node.on_drained, peer)
         self._turns.kick()
 
     def peer_connected(self, peer: int, connected: bool) -> None:

@@ -83,3 +83,19 @@ def test_differing_data_are_flushed_only_with_their_mark(tmp_path, is_marked):
         assert bool(count) == is_marked
 
     run(main)
+
+
+@pytest.mark.parametrize(("event", "args"), [("busy", (2, False)), ("drained", (2,))])
+def test_an_error_after_a_connection_has_drained_stops_the_node(tmp_path, event, args):
+    async def main():
+        driver = Driver(options(tmp_path, ports=(0, 0)))
+        await driver.start()
+        await alone(driver)
+        break_at(driver, f"on_{event}", ValueError("a bug"))
+        try:
+            getattr(driver.connections, f"peer_{event}")(*args)
+            assert driver.failed.done()
+        finally:
+            await driver.stop()
+
+    run(main)

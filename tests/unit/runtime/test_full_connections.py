@@ -6,6 +6,7 @@ import pytest
 
 from quoit.base import limits
 from quoit.node.frames import Frame, encode_frame
+from quoit.node.runner import Runner
 from quoit.runtime.connections import PeerConnections
 from quoit.runtime.dialer import Dialer
 from tests.unit.node.harness import Client, Cluster
@@ -25,6 +26,7 @@ class Link:
         self.leader, self.follower = cluster.leader(), cluster.follower()
         self.events = PeerConnections.__new__(PeerConnections)
         self.events._node, self.events._turns = cluster.nodes[self.leader], Mock()
+        self.events._runner = Runner(lambda error: pytest.fail(repr(error)))
         self.dialer = Dialer(self.events, address(self.follower))
         self.dialer.current = Mock(write=self._write)
         self._deliver, cluster.deliver = cluster.deliver, self._send
