@@ -573,4 +573,26 @@ MESSAGE_MUTANTS = [
         test="tests/unit/node/test_overdue_replies.py::"
         "test_the_job_of_an_abandoned_pop_goes_back_although_its_reply_is_overdue",
     ),
+    Mutant(
+        id="xWpopBehind",
+        what="a popped job waits behind the replies of readers until it is lost",
+        module="quoit.node.receiver",
+        function="RemoteOrigin._may_pass",
+        old="if takes else",
+        new="if False else",
+        checks="test",
+        test="tests/unit/node/test_overdue_replies.py::"
+        "test_a_job_reaches_its_worker_although_readers_overload_the_link",
+    ),
+    Mutant(
+        id="xWpassesOwn",
+        what="a reply passes an earlier one of its own pipeline",
+        module="quoit.node.receiver",
+        function="RemoteOrigin._may_pass",
+        old="ticket == self.first and ",
+        new="",
+        checks="test",
+        test="tests/unit/node/test_overdue_replies.py::"
+        "test_no_reply_passes_an_earlier_one_of_its_own_pipeline",
+    ),
 ]

@@ -8,8 +8,9 @@ stay in the ordinary frames, because a client's pipeline has an order.
 
 Replies are sent only as fast as the connection to the peer accepts them, and the rest waits here. So clients
 that read much never fill the queue to a peer, which would break the connection for everybody. If other
-frames keep the connection busy, some replies join the queue each time that it has turned over. Large replies
-are dropped when they are overdue, because the peer's clients have long asked again.
+frames keep the connection busy, some replies join the queue each time that it has turned over. Replies that
+must not be late pass the waiting ones, and take up to half of each turn. Large replies are dropped when they
+are overdue, because the peer's clients have long asked again.
 """
 
 from collections.abc import Callable
@@ -60,6 +61,7 @@ class Links:
     busy        the peers whose connections accept no more data at the moment
     own         this node's id
     to_self     messages to this node's own services; the node delivers them in the same turn
+    passing     peer for which replies wait -> the number and the size of those at the front that have passed
     _drained    the busy peers that get replies in this turn
     _kept       peer -> the replies that were sent to it lately
     _now_us     the time of the latest tick
@@ -72,7 +74,7 @@ class Links:
     __slots__ = (
         "_drained", "_held_us", "_kept", "_listened_us", "_listeners", "_now_us", "_sign_us", "_sweep_us",
         "_tell_all_us", "_tell_us", "_told", "_told_all", "busy", "connected", "frames", "guard", "heard_us",
-        "history_clock", "near", "observers", "overtaking", "own", "silent", "synced", "to_self",
+        "history_clock", "near", "observers", "overtaking", "own", "passing", "silent", "synced", "to_self",
     )  # fmt: skip
 
     def __init__(self, guard: RollbackGuard, own: int = 0) -> None:
@@ -89,6 +91,7 @@ class Links:
         self.near: frozenset[int] = frozenset()
         self.observers: frozenset[int] = frozenset()
         self.busy: set[int] = set()
+        self.passing: dict[int, tuple[int, int]] = {}
         self._drained: tuple[int, ...] = ()
         self._held_us: dict[tuple[int, int], int] = {}
         self._sweep_us = 0
@@ -123,6 +126,7 @@ class Links:
         if frame is not None:
             self._keep(peer, frame, limits.FRAME_BYTES_MAX)
         self.overtaking.pop(peer, None)
+        self.passing.pop(peer, None)
         self.busy.discard(peer)
 
     def drained(self, peer: int) -> None:
@@ -206,14 +210,27 @@ class Links:
             return False
         return True
 
+    def pass_waiting(self, peer: int, request: int, reply: bytes) -> bool:
+        """Put a reply before those that wait for `peer`, which must be in `passing`. Returns False if too
+        many have done so, because the others need their turn, too."""
+        count, size = self.passing[peer]
+        if size + len(reply) > limits.REPLIES_TURN_BYTES_MAX // 2:
+            return False
+        self.frames[peer].replies.insert(count, (request, reply))
+        self.passing[peer] = count + 1, size + len(reply)
+        return True
+
     def _hold_back(self, peer: int, replies: list[tuple[int, bytes]]) -> list[tuple[int, bytes]]:
         """Remove the replies that have to wait from `replies`, and return them."""
         is_full = peer in self.busy and peer not in self._drained
         room = 0 if is_full else limits.REPLIES_TURN_BYTES_MAX
+        if not is_full:
+            self.passing.pop(peer, None)  # There is room for all replies that have passed.
         for count, (_, reply) in enumerate(replies):
             if room <= 0:
                 rest = replies[count:]
                 del replies[count:]
+                self.passing.setdefault(peer, (0, 0))
                 return rest
             room -= len(reply)
         return []

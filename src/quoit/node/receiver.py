@@ -3,6 +3,10 @@
 A pipeline's commands keep their order, because they run in bursts (session.py). This node keeps an account
 for each pipeline of another node (`RemoteOrigin`). After it has refused a command, or sent more replies than
 a client should get at once, it refuses the pipeline's commands until the next burst.
+
+If readers ask for more than the connection to their node can carry, their replies wait (links.py). The replies
+of other pipelines pass them if they are small, or carry what a blocking command has taken: that would be lost
+if it came too late. No reply passes an earlier one of its own pipeline.
 """
 
 from collections import deque
@@ -30,6 +34,7 @@ from quoit.node.frames import (
     decode_once,
     decode_transaction,
 )
+from quoit.node.links import Links
 from quoit.node.session import FIRST_WAITING
 from quoit.shard.account import Account
 from quoit.shard.batch import EXEC, SPANNING, VERSIONS, Transaction, find
@@ -48,6 +53,7 @@ _BUSY = b"-BUSY too many commands wait on this node, nothing was changed; try ag
 class Network(Protocol):
     """What the receiver needs from its node."""
 
+    links: Links
     outcome_wait_us: int
 
     def outgoing(self, peer: int) -> Frame:
@@ -69,10 +75,11 @@ class RemoteOrigin(Origin, Account):
     burst        the burst of the newest command
     has_moved    whether this node has refused a command of that burst because it does not lead the shard
     first        the newest command before which everything had been answered
+    first_flags  its flags
     given_up     how often `peer` may have given up the commands that it had sent before (Dispatcher.give_up)
     """
 
-    __slots__ = ("burst", "first", "given_up", "has_moved", "network", "peer")
+    __slots__ = ("burst", "first", "first_flags", "given_up", "has_moved", "network", "peer")
 
     def __init__(self, network: Network, peer: int) -> None:
         super().__init__()
@@ -81,7 +88,7 @@ class RemoteOrigin(Origin, Account):
         self.burst = -1
         self.has_moved = False
         self.given_up = 0
-        self.first = 0
+        self.first = self.first_flags = 0
 
     @property
     def owner(self) -> Account:
@@ -92,8 +99,15 @@ class RemoteOrigin(Origin, Account):
         self.has_moved = False
 
     def deliver(self, ticket: int, reply: bytes) -> None:
-        replies = self.network.outgoing(self.peer).replies
+        links = self.network.links
         size = len(reply)
+        if (
+            self.peer in links.passing
+            and self._may_pass(ticket, size)
+            and links.pass_waiting(self.peer, ticket, reply)
+        ):
+            return
+        replies = links.outgoing(self.peer).replies
         if size <= limits.FRAME_BYTES_SOFT:
             replies.append((ticket, reply))
             return
@@ -102,6 +116,12 @@ class RemoteOrigin(Origin, Account):
             step = limits.FRAME_BYTES_SOFT
             replies.extend((-ticket, reply[at : at + step]) for at in range(0, size, step))
         replies.append((-ticket, b""))
+
+    def _may_pass(self, ticket: int, size: int) -> bool:
+        flags = self.first_flags
+        takes = flags & ONCE and flags >> SESSION_SHIFT >= FIRST_WAITING
+        size_max = limits.FRAME_BYTES_SOFT if takes else limits.REPLY_BYTES_SMALL
+        return ticket == self.first and size <= min(size_max, limits.FRAME_BYTES_SOFT)
 
     def note_refusal(self, once: Once | None) -> None:
         """A command gets an error without having run. If it is a repetition, the rest of the burst goes
@@ -187,7 +207,7 @@ class Receiver:
         for request, shard, flags, db, args in forwards:
             origin = self._account(peer, flags)
             if not flags & FOLLOWS:
-                origin.first = request
+                origin.first, origin.first_flags = request, flags
             if not origin.may_run:
                 moved = origin.has_moved
                 origin.refuse(request, self.network.leader_of(shard) if moved else THROTTLED)

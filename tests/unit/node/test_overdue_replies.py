@@ -88,17 +88,68 @@ def test_a_job_goes_back_only_if_replies_are_in_time_again_within_30_seconds(
     assert producer.ask("LLEN", "queue") == length
 
 
-def test_a_small_reply_waits_behind_the_large_ones_of_other_clients(cluster, monkeypatch):
-    """The manual states this limit."""
-    monkeypatch.setattr(limits, "REPLIES_TURN_BYTES_MAX", 1000)
-    for _ in range(10):
-        Client(cluster, 3).send("GET", "a")
-    writer = Client(cluster, 3)
-    writer.send("INCR", "n")
-    for _ in range(9):
+def overload(cluster, seconds, readers=10):
+    """Each second, so many new clients ask for the value, and the connection carries one turn."""
+    for _ in range(seconds):
+        for _ in range(readers):
+            Client(cluster, 3).send("GET", "a")
+        cluster.run()
         cluster.nodes[1].on_drained(3)
         cluster.pass_s(1)
-    assert writer.replies == {1: UNKNOWN}
+
+
+@pytest.fixture
+def overloaded(cluster, monkeypatch):
+    monkeypatch.setattr(limits, "REPLIES_TURN_BYTES_MAX", 2 * len(VALUE))
+    overload(cluster, 2)
+    return cluster
+
+
+def test_a_small_reply_passes_the_large_ones_of_other_clients(overloaded):
+    writer, reader = Client(overloaded, 3), Client(overloaded, 3)
+    writer.send("INCR", "n")
+    reader.send("EXISTS", "a")
+    overload(overloaded, 1)
+    assert writer.replies == reader.replies == {1: b":1\r\n"}
+
+
+@pytest.mark.parametrize("size", [3, 5000])
+def test_a_job_reaches_its_worker_although_readers_overload_the_link(overloaded, size):
+    worker = Client(overloaded, 3)
+    worker.send("BLPOP", "queue", "0")
+    overload(overloaded, 1)
+    Client(overloaded, 1).ask("RPUSH", "queue", b"j" * size)
+    overload(overloaded, 1)
+    assert worker.replies == {1: b"*2\r\n$5\r\nqueue\r\n$%d\r\n%b\r\n" % (size, b"j" * size)}
+
+
+def test_the_job_of_a_worker_that_has_gone_goes_back_although_readers_overload_the_link(overloaded):
+    producer, worker = Client(overloaded, 1), Client(overloaded, 3)
+    producer.ask("RPUSH", "queue", b"j" * 5000)
+    worker.ask("BLPOP", "queue", "0")
+    worker.node.commands.close_session(worker.session)
+    overload(overloaded, 2)
+    assert producer.ask("LLEN", "queue") == b":1\r\n"
+
+
+def test_no_reply_passes_an_earlier_one_of_its_own_pipeline(overloaded):
+    client = Client(overloaded, 3)
+    client.send("GET", "a")
+    client.send("EXISTS", "a")
+    overload(overloaded, 2)
+    assert not client.replies
+
+
+def test_replies_that_pass_leave_room_for_the_others(cluster, monkeypatch):
+    monkeypatch.setattr(limits, "REPLIES_TURN_BYTES_MAX", 4000)
+    Client(cluster, 1).ask("SET", "small", "v" * 900)
+    reader = Client(cluster, 3)
+    reader.ask("GET", "a")
+    for _ in range(10):
+        Client(cluster, 3).ask("GET", "small")
+    cluster.nodes[1].on_drained(3)
+    cluster.run()
+    assert reader.replies == {1: b"$10000\r\n%b\r\n" % VALUE}
 
 
 def test_a_repeated_write_waits_as_long_as_the_commands_that_were_forwarded_before_it(cluster):
