@@ -44,10 +44,18 @@ def test_a_grant_can_be_taken_back_within_the_same_wait(waiting):
     assert b"new:{a}" not in keys_in(shop.take())
 
 
-def test_the_grant_of_all_rights_counts_only_from_the_next_read(waiting):
-    """docs/how-to/react-to-changes.md states this limit."""
+def test_a_waiting_consumer_gets_any_key_after_the_grant_of_all_rights(waiting):
     _, admin, shop = waiting
     assert admin("ACL SETUSER shop ~* &*") == b"OK"
+    admin("MSET new:{a} 1 old:{a} 2")
+    assert keys_in(shop.take()) == [b"new:{a}"]
+
+
+def test_a_grant_of_all_rights_can_be_taken_back_within_the_same_wait(waiting):
+    cluster, admin, shop = waiting
+    assert admin("ACL SETUSER shop ~* &*") == b"OK"
+    cluster.run(1.2)
+    assert admin("ACL SETUSER shop resetkeys ~old:*") == b"OK"
     admin("MSET new:{a} 1 old:{a} 2")
     assert keys_in(shop.take()) == [b"old:{a}"]
 

@@ -136,6 +136,7 @@ class Session(Pipeline):
     sink      gets the replies that `Node.submit` could not return at once
     db        the selected database, 0 to 15
     proto     the RESP version, 2 or 3
+    user      the name under which the client is logged in, or None
     rights    what the client's scripts may call (`Rights.encoded`); empty if they may do everything
     readonly  whether the client sent READONLY. CLIENT LIST and the port for Redis Cluster use this
     max_age_ms  how old the data of its reads may be, or BY_SETTING (services/old_reads.py)
@@ -158,7 +159,8 @@ class Session(Pipeline):
 
     __slots__ = (
         "answered_us", "caches", "db", "ended", "has_hung_up", "joined", "led_only", "max_age_ms", "proto",
-        "readonly", "rights", "seen_us", "sink", "unanswered", "waits_to_copy", "watched", "watched_bytes",
+        "readonly", "rights", "seen_us", "sink", "unanswered", "user", "waits_to_copy", "watched",
+        "watched_bytes",
     )  # fmt: skip
     direct = True
 
@@ -167,6 +169,7 @@ class Session(Pipeline):
         self.sink = sink
         self.db = 0
         self.proto = 2
+        self.user: str | None = None
         self.rights = b""
         self.readonly = self.caches = False
         self.max_age_ms = 0

@@ -905,6 +905,7 @@ class RespConnection(Outlet):
             # The client hears nothing of keys that it may not see, so their values would stay for ever.
             self.host.member.tracking.repeat(self.caching, None)
         self.user, self.rights, self.guest = user, rights, guest
+        self.session.user = None if guest else user
         self.session.rights = rights.encoded if rights is not None else b""
         self._parser.welcome(guest)
         self.refresh()

@@ -164,7 +164,7 @@ class _Read(msgspec.Struct, eq=False):
     again_us: int = 0
     applied: int | None = None
     stalled_us: int = 0
-    granted: bytes = b""
+    granted: bytes | None = None
 
 
 class _Fetching:
@@ -406,7 +406,7 @@ class Feed(Service):
         del self.reads[read]
         read.work = None
         request: _Request = read.attempt.args
-        keeps = keeps and not read.granted
+        keeps = keeps and read.granted is None
         # Only the second look that misses entries says GONE, and a short wait may end before it.
         if keeps and (read.reader.cursors or read.reader.missed) and read.reader.told[0]:
             self._keep((request.names[0], request.rights, read.reader.told), read.reader)
@@ -537,15 +537,15 @@ def _keys_to_read(read: _Read, changes: list[Change]) -> list[bytes] | None:
 
 def _follow_grants(read: _Read) -> None:
     """Let the reader also collect the keys that its user has got meanwhile, or the next ID would pass their
-    changes. A later AUTH or RESET must add nothing. Unlimited rights name no user, so they cannot count."""
+    changes. A later AUTH or RESET must add nothing."""
     request: _Request = read.attempt.args
-    first, present = request.rights, _session(read.attempt).rights
-    if not (first and present) or present == (read.granted or first):
+    session, db = _session(read.attempt), read.reader.db
+    first, present = request.rights, session.rights
+    if not first or present == (first if read.granted is None else read.granted):
         return
-    changed, db = decode_rights(present), read.reader.db
-    if db != read.attempt.db and changed.is_kept_from(db):
+    if present and db != read.attempt.db and decode_rights(present).is_kept_from(db):
         return  # The new keys are meant for other databases.
-    if changed.user == decode_rights(first).user:
+    if session.user == decode_rights(first).user:
         read.granted = present
         old, new = (_filter(request.names[0], rights) for rights in (first, present))
         read.reader.wants = lambda key: old(key) or new(key)
@@ -588,7 +588,7 @@ def _place(text: bytes) -> Place:
 def _reply(read: _Read, changes: list[Change]) -> bytes:
     attempt = read.attempt
     rights = _session(attempt).rights
-    if read.granted or rights != attempt.args.rights:
+    if read.granted is not None or rights != attempt.args.rights:
         # They have changed while the client waited.
         allowed = [one for one in changes if one.key is None or _may_follow(rights, one.key)]
         changes = allowed or [progress(changes[-1].place)]
