@@ -4,9 +4,9 @@ A pipeline's commands keep their order, because they run in bursts (session.py).
 for each pipeline of another node (`RemoteOrigin`). After it has refused a command, or sent more replies than
 a client should get at once, it refuses the pipeline's commands until the next burst.
 
-If readers ask for more than the connection to their node can carry, their replies wait (links.py). The replies
-of other pipelines pass them if they are small, or carry what a blocking command has taken: that would be lost
-if it came too late. No reply passes an earlier one of its own pipeline.
+If readers ask for more than the connection to their node can carry, their replies wait (links.py). A reply
+for another pipeline passes them if it is small, or carries what a blocking command has taken, which would be
+lost if it came too late. No reply passes an earlier one of its own pipeline.
 """
 
 from collections import deque
