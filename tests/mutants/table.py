@@ -650,6 +650,16 @@ MUTANTS = [
         options=_TIGHT,
     ),
     Mutant(
+        id="xWpiledUp",
+        what="replies fill the queue to a peer once it has moved",
+        module="quoit.node.links",
+        function="Links.drain",
+        old="self._drained = ()",
+        new="pass",
+        checks="FLOW",
+        options=_TIGHT,
+    ),
+    Mutant(
         id="xD1",
         what="a node goes on after it raised an exception",
         module="quoit.node.runner",

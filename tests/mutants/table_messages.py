@@ -541,17 +541,6 @@ MESSAGE_MUTANTS = [
         test="tests/unit/runtime/test_full_connections.py::test_a_cache_goes_on_hearing_of_changes",
     ),
     Mutant(
-        id="xWpiledUp",
-        what="replies fill the queue to a peer once it has moved",
-        module="quoit.node.links",
-        function="Links.drain",
-        old="self._drained = ()",
-        new="pass",
-        checks="test",
-        test="tests/unit/runtime/test_full_connections.py::"
-        "test_large_replies_do_not_pile_up_in_the_queue",
-    ),
-    Mutant(
         id="xWhalfReply",
         what="a client gets the first parts of an overdue reply as the whole",
         module="quoit.node.links",

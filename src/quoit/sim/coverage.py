@@ -80,14 +80,15 @@ _POINT = "crash "
 
 
 WORLD = (
-    "many_nodes", "settings_differ", "settings_changed", "link_busy", "backlog", "long_turn",
-    "late_frames", "late_frames_refused", "observer_joins",
+    "many_nodes", "settings_differ", "settings_changed", "link_busy", "link_drained",
+    "backlog", "long_turn", "late_frames", "late_frames_refused", "observer_joins",
 )  # fmt: skip
 """Events that depend on the machines and the network.
 
 many_nodes           The cluster had more nodes than each shard has replicas.
 settings_differ      A node started with settings of its own. `settings_changed`: with other ones than before.
 link_busy            A connection accepted no more data, so its sender had to wait.
+link_drained         A busy connection carried all that had waited, while newer frames kept it busy.
 backlog              An input arrived while the node was working on its last turn.
 long_turn            A turn took more than 5 ms.
 late_frames          A frame of a broken connection arrived before the next connection was made.

@@ -449,6 +449,12 @@ class Machine:
         if self.node is not None:
             self.node.on_busy(peer, busy)
 
+    def drained(self, peer: int) -> None:
+        """Tell the node that its busy connection to a peer has carried what waited for it."""
+        if self.node is not None and peer in self.node.links.busy:
+            self.world.observer.busy(self.id, peer, True)  # The count of replies begins anew.
+            self.node.on_drained(peer)
+
     def client(self, client: Client, ticket: int) -> None:
         """Pass the node a client's request, unless the client has given up on it."""
         if self.node is None or client.ticket != ticket:

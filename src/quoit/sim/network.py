@@ -61,6 +61,10 @@ class Scheduler(Protocol):
         """Tell `sender` whether its connection to `receiver` is too busy to accept more data."""
         ...
 
+    def link_drained(self, sender: int, receiver: int) -> None:
+        """Tell `sender` that its busy connection has carried what waited for it."""
+        ...
+
     def meet(self, sender: int, receiver: int) -> bool:
         """Let `sender` dial `receiver`. Returns whether they are connected now."""
         ...
@@ -89,6 +93,8 @@ class Link(msgspec.Struct):
     leftovers        number of a broken connection -> how much later than planned its frames still arrive
     under_way        how many bytes were sent on this connection and have not arrived
     busy             whether the sender was told to wait because too many bytes are under way
+    ahead            how many bytes of a busy link must arrive before the sender hears that it has turned over;
+                     0 until the next frame arrives, as in runtime/dialer.py
     last_arrival_us  when the last frame arrives; later ones must not overtake it
     free_us          when a slow link has finished sending what it was given
     loss             the share of the frames that are lost and sent again
@@ -108,6 +114,7 @@ class Link(msgspec.Struct):
     leftovers: dict[int, int] = {}
     under_way: int = 0
     busy: bool = False
+    ahead: int = 0
     last_arrival_us: int = 0
     free_us: int = 0
     loss: float = 0.0
@@ -266,8 +273,13 @@ class Network:
         self.world.deliver(link.receiver, link.sender, payload)
         link.under_way -= size
         if link.busy and link.under_way <= limits.FRAME_BYTES_SOFT // 4:
-            link.busy = False
+            link.busy, link.ahead = False, 0
             self.world.link_busy(link.sender, link.receiver, False)
+        elif link.busy and size:
+            link.ahead = max(0, link.ahead - size) if link.ahead else link.under_way
+            if not link.ahead:
+                self.world.saw("link_drained")
+                self.world.link_drained(link.sender, link.receiver)
 
     def _arrive_late(self, link: Link, number: int, payload: bytes) -> None:
         """Deliver a frame of a broken connection, unless the receiver has restarted or refuses the frame."""
@@ -325,7 +337,7 @@ class Network:
             link.leftovers = {link.number: self.rng.randrange(1, link.leftover_us)}
         link.connected = link.busy = False
         link.number += 1
-        link.under_way = 0
+        link.under_way = link.ahead = 0
         link.held = []
 
     def _break(self, link: Link, number: int) -> None:

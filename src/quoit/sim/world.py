@@ -269,6 +269,11 @@ class World:
         else:
             machine.post(machine.busy, receiver, busy)
 
+    def link_drained(self, sender: int, receiver: int) -> None:
+        """Tell `sender` that its busy connection has carried what waited for it."""
+        machine = self.machines[sender]
+        machine.post(machine.drained, receiver)
+
     def is_up(self, node: int) -> bool:
         """Whether the node's process runs. It may be paused."""
         return self.machines[node].node is not None

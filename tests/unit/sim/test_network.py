@@ -50,6 +50,9 @@ class Scheduler:
         if sender == 1:
             self.told.append("connected" if connected else "lost")
 
+    def link_drained(self, sender: int, receiver: int) -> None:
+        pass
+
     def link_busy(self, sender: int, receiver: int, busy: bool) -> None:
         self.told.append("busy" if busy else "free")
 

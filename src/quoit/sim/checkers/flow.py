@@ -13,14 +13,14 @@ __all__ = ["FlowChecker"]
 class FlowChecker:
     """Follows all connections between nodes.
 
-    replies  (sender, receiver) -> bytes of replies sent since the connection became busy
+    replies  (sender, receiver) -> bytes of replies sent since the connection became busy, or turned over
     """
 
     def __init__(self) -> None:
         self.replies: dict[tuple[int, int], int] = {}
 
     def busy(self, sender: int, receiver: int, busy: bool) -> None:
-        """The connection became busy, or ceased to be."""
+        """The connection became busy or turned over, or it ceased to be busy."""
         if busy:
             self.replies[sender, receiver] = 0
         else:
