@@ -274,3 +274,8 @@ def test_the_flags_of_a_function_are_listed_once_and_in_a_fixed_order() -> None:
 def test_a_size_in_a_format_of_struct_may_begin_with_many_zeros() -> None:
     assert text_of("return #struct.pack('i00000000004', 7)") == "4"
     assert text_of("return struct.pack('c00000000002', 'abc')") == "ab"
+
+
+@pytest.mark.parametrize(("json", "first_byte"), [("NaN", "127"), ("-NaN", "255")])
+def test_nan_in_json_keeps_its_sign(json: str, first_byte: str) -> None:
+    assert text_of(f"return struct.pack('>d', cjson.decode('{json}')):byte()") == first_byte

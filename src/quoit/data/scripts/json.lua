@@ -146,7 +146,7 @@ local tokens = {
   [':'] = 'T_COLON', ['"'] = 'T_STRING', [''] = 'T_END', t = 'T_BOOLEAN', f = 'T_BOOLEAN', n = 'T_NULL',
 }
 local words = {t = {'true', true}, f = {'false', false}, n = {'null', null}}
-local specials = {infinity = math.huge, inf = math.huge, nan = 0 / 0}
+local specials = {infinity = math.huge, inf = math.huge, nan = math.abs(0 / 0)} -- 0 / 0 may have a sign.
 local plain = {b = '\b', f = '\f', n = '\n', r = '\r', t = '\t', ['"'] = '"', ['\\'] = '\\', ['/'] = '/'}
 
 local function fail(expected, found, at)
