@@ -1351,6 +1351,17 @@ DISK_MUTANTS = [
         "::test_a_write_that_a_flush_has_missed_needs_room_in_the_next_one",
     ),
     Mutant(
+        id="xDROPROOM1",
+        what="a flush begins without room for the ranges of deleted collections",
+        module="quoit.storage.engine",
+        function="RocksEngine.write",
+        old="self._room.deleted += drops * _DROP_BYTES",
+        new="pass",
+        checks="test",
+        test="tests/unit/storage/test_room_for_deletions.py"
+        "::test_a_flush_waits_until_the_deletions_of_collections_fit",
+    ),
+    Mutant(
         id="xRANGES1",
         what="of several deletions of a range in one write, only the first is applied",
         module="quoit.storage.engine",

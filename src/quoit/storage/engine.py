@@ -49,6 +49,11 @@ If the range contains the collection, the flush needs about 300 bytes for the pa
 _DROPS_MAX = 20_000
 """A memtable has about this many deleted collections at most. The first read after each further deletion
 sorts all of them again, which takes about 1 us for each."""
+_MARK_BYTES = 4
+"""A deletion takes about so much more room in a table than in a write, even after compression."""
+_DROP_BYTES = 52
+"""A deleted collection needs this in addition. A table has it as an uncompressed range of 39 bytes, and has
+one more if it cuts the deleted range of a database in two."""
 _OWN_END = b'"'
 """The keys of the node's own records are less than this."""
 _BEHIND_ALL = b"y"
@@ -147,7 +152,8 @@ class RocksEngine:
                 if min(items) < _OWN_END:
                     delete(_unused_behind(self._greatest))
                     self._greatest = b"!"
-        size = batch.size_in_bytes()
+        size = batch.size_in_bytes() + deletions * _MARK_BYTES + drops * _DROP_BYTES
+        self._room.deleted += drops * _DROP_BYTES
         self._room.written += size
         self._room.hold_back(size)
         if last or drops:
