@@ -881,6 +881,17 @@ CLIENT_MUTANTS = [
         test="tests/client/test_frozen.py::test_a_node_that_has_paused_its_clients_is_not_frozen",
     ),
     Mutant(
+        id="xCrefusedlisten",
+        what="after a refused MONITOR, a write is repeated in another database",
+        module="quoit.client.rule",
+        function="Rule._undo_listening",
+        old="= 0, selection",
+        new="= 0, None",
+        checks="test",
+        test="tests/client/test_refused_listeners.py::"
+        "test_that_write_is_repeated_in_the_database_that_a_pipeline_has_selected",
+    ),
+    Mutant(
         id="xCauthority",
         what="a command trusts the system's authorities besides the given one",
         module="quoit.cli.clients",

@@ -146,6 +146,7 @@ class Rule(_Connection):
     _pooled    whether that was a command of a pooled client, whose next commands belong to the transaction
     _stopped   whether an exception of the program has come since then
     _outer     the exception that the program was handling then (its id)
+    _before_listening  `_unread` and `_selection` when the last command such as SUBSCRIBE had been sent
     _answered  whether the next reply is OK, although nothing was sent
     _deadline  the clock of its commands, if their time is limited
     _born      the id of the process that owns the connection; 0 if its constructor has failed early
@@ -171,6 +172,7 @@ class Rule(_Connection):
     _pooled = False
     _stopped = False
     _outer = 0
+    _before_listening: tuple[float, Selection | None] = (0, None)
     _answered = False
     _deadline: Deadline | None = None
     _born = 0
@@ -426,6 +428,8 @@ class Rule(_Connection):
         text, numbers = str(error), self.numbers
         is_down = isinstance(error, redis.exceptions.ClusterDownError)
         name = name_of(self._name)
+        if name in LISTENING:
+            self._undo_listening()
         is_result = name in SCRIPTS and not _refuses_script(error)
         if self._sent is Sent.ATOMIC and self._unread == 0 and not is_result:
             # This is the reply to a single write or to EXEC, so nothing was changed.
@@ -501,6 +505,7 @@ class Rule(_Connection):
                     if not self._logs_in:
                         self.usual_db = None
             case listening if listening in LISTENING:
+                self._before_listening = self._unread, self._selection
                 self._listen()
 
     def _listen(self) -> None:
@@ -511,6 +516,15 @@ class Rule(_Connection):
         self.limit_silence(math.inf)
         if self._deadline is not None:
             self._deadline.listens = True
+
+    def _undo_listening(self) -> None:
+        """Count the replies again if the server has refused the command that began the listening. Otherwise
+        no later write on this connection would be repeated."""
+        unread, selection = self._before_listening
+        if unread == 1 and not has_subscriber(self):
+            self._unread, self._selection = 0, selection
+            if self._deadline is not None:
+                self._deadline.listens = False
 
     def should_reconnect(self) -> bool:
         """redis-py asks this when a pool gets the connection back, and at any time for its debug log."""
