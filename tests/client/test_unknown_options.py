@@ -23,6 +23,13 @@ def test_a_time_with_a_unit_is_explained(pool: Any, option: str, tmp_path: Path)
 
 
 @pytest.mark.parametrize("pool", [Pool, AsyncPool])
+@pytest.mark.parametrize("value", ["-1", "nan"])
+def test_an_impossible_time_limit_is_not_blamed_on_the_nodes(pool: Any, value: str) -> None:
+    with pytest.raises(ValueError, match="wait must be a number of seconds, 0 or more"):
+        pool.from_url(f"redis://127.0.0.1?wait={value}").make_connection()
+
+
+@pytest.mark.parametrize("pool", [Pool, AsyncPool])
 @pytest.mark.parametrize("query", ["", "?port=7389"])
 def test_options_do_not_change_the_host_or_the_port(pool: Any, query: str) -> None:
     """This is a documented difference from `redis.from_url`, which would use the port."""

@@ -188,6 +188,8 @@ class Rule(_Connection):
         self._born = os.getpid()
         self.numbers = Numbers()
         if wait_s := in_seconds("wait", wait or 0):
+            if not wait_s > 0:
+                raise ValueError(f"wait must be a number of seconds, 0 or more, not {wait!r}")
             self._deadline = deadline = Deadline(wait_s)
             options["socket_timeout"] = deadline.reply_s
             options["socket_connect_timeout"] = deadline.login_s
