@@ -365,13 +365,24 @@ LOAD_MUTANTS = [
     Mutant(
         id="xMANYARGUMENTS",
         what="a node resets the connection of a command with too many arguments, so its client repeats it",
-        module="quoit.wire.requests",
-        function="RequestParser._array",
-        old="self._fail_oversize(",
-        new="self._fail(",
+        module="quoit.gateways.resp.connection",
+        function="RespConnection._end",
+        old="self._parser.error or ",
+        new="",
         checks="test",
         test="tests/unit/gateways/test_connection.py"
         "::test_a_client_can_finish_sending_a_command_that_exceeds_a_limit",
+    ),
+    Mutant(
+        id="xCUTREPLIES",
+        what="input after QUIT resets the connection, so its client loses the replies that it has not read",
+        module="quoit.gateways.resp.connection",
+        function="RespConnection._end",
+        old=" or self._transport.get_write_buffer_size()",
+        new="",
+        checks="test",
+        test="tests/unit/gateways/test_connection.py"
+        "::test_input_after_the_last_command_does_not_cut_off_unread_replies",
     ),
     Mutant(
         id="xINLINEWORDS",

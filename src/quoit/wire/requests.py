@@ -40,7 +40,6 @@ class RequestParser:
 
     error     the protocol error of the client in Redis' words without the code, or "". After an error the
               parser ignores all input. Answer the parsed commands, then close the connection
-    oversize  whether the error is a length above our limit, so that the client will still send the data
     silent    whether the error must not be answered, because a web page made a browser send the request
 
     A guest, which is a client that has not authenticated yet, may only send arrays of up to 10 items of 16
@@ -50,8 +49,7 @@ class RequestParser:
 
     __slots__ = (
         "_args", "_buffer", "_guest", "_heads", "_length", "_missing", "_position", "_size",
-        "bulk_bytes_max", "error", "inline_bytes_max", "oversize", "request_bytes_max",
-        "silent",
+        "bulk_bytes_max", "error", "inline_bytes_max", "request_bytes_max", "silent",
     )  # fmt: skip
 
     def __init__(
@@ -64,7 +62,6 @@ class RequestParser:
     ) -> None:
         self.error = ""
         self.silent = False
-        self.oversize = False
         self.inline_bytes_max = inline_bytes_max
         self.request_bytes_max = request_bytes_max
         self._guest = guest
@@ -204,11 +201,6 @@ class RequestParser:
         self._missing = 0
         return False
 
-    def _fail_oversize(self, text: str) -> bool:
-        """Refuse a request that exceeds a limit. A guest does not get to send the rest of it."""
-        self.oversize = not self._guest
-        return self._fail(text)
-
     def _header(self, overlong: str) -> bytes | None:
         """The header line without its first byte and line end, or None if it is incomplete or too long."""
         start = self._position
@@ -225,10 +217,8 @@ class RequestParser:
         if line is None:
             return False
         count = _number(line)
-        if count is None:
+        if count is None or count > ARRAY_ITEMS_MAX:
             return self._fail("invalid multibulk length")
-        if count > ARRAY_ITEMS_MAX:
-            return self._fail_oversize("invalid multibulk length")
         if self._guest and count > _GUEST_ITEMS_MAX:
             return self._fail("unauthenticated multibulk length")
         self._missing = max(count, 0)
@@ -251,7 +241,7 @@ class RequestParser:
             if length is None or not 0 <= length <= self.bulk_bytes_max:
                 if length is None or length < 0 or self._guest:
                     return self._fail("invalid bulk length")
-                return self._fail_oversize(
+                return self._fail(
                     f"invalid bulk length: an argument has {length} bytes, "
                     f"and the limit is {self.bulk_bytes_max}"
                 )
@@ -259,7 +249,7 @@ class RequestParser:
                 return self._fail("unauthenticated bulk length")
             self._size += length
             if self._size > self.request_bytes_max:
-                return self._fail_oversize(
+                return self._fail(
                     f"too big request: a command may have {self.request_bytes_max} bytes in all"
                 )
             self._length = length
@@ -284,13 +274,13 @@ class RequestParser:
         end = buffer.find(b"\n", max(start, self._size))
         if end < 0:
             if len(buffer) - start > self.inline_bytes_max:
-                return self._fail_oversize("too big inline request")
+                return self._fail("too big inline request")
             # The caller removes everything before the position from the buffer.
             self._size = len(buffer) - start
             return False
         self._size = 0
         if end - start > self.inline_bytes_max:
-            return self._fail_oversize("too big inline request")
+            return self._fail("too big inline request")
         line = bytes(buffer[start:end])
         self._position = end + 1
         if line[:5].upper() == b"POST " or line[:5].upper() == b"HOST:":

@@ -300,7 +300,36 @@ def test_protocol_error_behind_a_write(place: Place, client: Client) -> None:
     assert not client.transport.closed
     place.host.turn()
     assert client.taken() == OK + b"-ERR Protocol error: expected '$', got ':'\r\n"
-    assert client.transport.closed and not client.transport.eof_written
+    assert client.transport.eof_written and not client.transport.aborted
+
+
+@pytest.mark.parametrize(
+    "last",
+    [b"*1\r\n:1\r\n", encode("QUIT"), encode("CLIENT", "KILL", "ID", 1, "SKIPME", "no")],
+    ids=["protocol error", "QUIT", "CLIENT KILL"],
+)
+def test_input_after_the_last_command_does_not_cut_off_unread_replies(last: bytes) -> None:
+    """A socket that is closed with unread input resets its connection, and drops what it has yet to send."""
+    client = Place().client()
+    client.run("SET", "big", b"x" * 100_000)
+    client.transport.jammed = True
+    client.send(encode("GET", "big") + last)
+    assert client.transport.eof_written and client.transport.reading
+    client.taken()
+    assert client.raw(encode("SET", "a", "1")) == b"" and not client.transport.aborted
+    assert not client.connection.eof_received()
+
+
+def test_a_connection_that_ends_with_commands_left_over_closes_when_its_client_does() -> None:
+    client = Place(unread_bytes_max=150_000).client()
+    client.run("SET", "big", b"x" * 100_000)
+    client.transport.jammed = True
+    client.send(encode("GET", "big") * 5)
+    assert not client.transport.reading
+    client.connection.finish()
+    client.connection.flush()
+    assert client.transport.eof_written and client.transport.reading
+    assert not client.connection.eof_received()
 
 
 def test_half_closed_client_gets_its_replies(place: Place, client: Client) -> None:

@@ -114,7 +114,6 @@ def test_errors_come_before_the_data() -> None:
     # Refused by its header: not one byte of the value has to be kept.
     one = parser()
     one.feed(b"*2\r\n$3\r\nSET\r\n$1048577\r\n")
-    assert one.oversize
     assert one.error == (
         "invalid bulk length: an argument has 1048577 bytes, and the limit is 1048576"
     )

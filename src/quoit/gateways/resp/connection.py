@@ -639,7 +639,9 @@ class RespConnection(Outlet):
         if self._phase >= LINGERING:
             return
         self._phase = LINGERING
-        lingers = self._parser.oversize or self._linger_bytes > 0
+        self._backlog.clear()
+        is_early = self._parser.error or self._transport.get_write_buffer_size()
+        lingers = (is_early and not self.guest) or self._linger_bytes > 0
         if lingers and not self._eof and self._transport.can_write_eof():
             # Closing while the client still sends would reset the connection, and the client would lose the
             # last replies.
