@@ -260,6 +260,9 @@ class PeerConnections:
 
     def peer_busy(self, peer: int, busy: bool) -> None:
         """Tell the node whether frames to `peer` have to wait, because the peer or the network is slow."""
+        dialer = self.dialers.get(peer)
+        if dialer is None or dialer.paused != busy:
+            return  # The old connection to a removed node still sends its queue, and never reports its end.
         self._runner.run(self._node.on_busy, peer, busy)
         if not busy:
             self._turns.kick()

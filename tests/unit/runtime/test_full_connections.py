@@ -28,6 +28,7 @@ class Link:
         self.events._node, self.events._turns = cluster.nodes[self.leader], Mock()
         self.events._runner = Runner(lambda error: pytest.fail(repr(error)))
         self.dialer = Dialer(self.events, address(self.follower))
+        self.events.dialers = {self.follower: self.dialer}
         self.dialer.current = Mock(write=self._write)
         self._deliver, cluster.deliver = cluster.deliver, self._send
 

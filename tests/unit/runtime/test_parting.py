@@ -84,3 +84,23 @@ def test_a_node_that_is_removed_again_gets_the_full_time_to_finish(
             assert 2 in first.connections.dialers
 
     run(main)
+
+
+def test_the_old_connection_to_a_removed_node_does_not_leave_it_busy(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """If the cluster took the node back, it would get no replies to the commands that it forwards."""
+    monkeypatch.setattr(connections, "_PART_S", 0)
+
+    async def main() -> None:
+        async with two_nodes(tmp_path) as (first, _):
+            await until(lambda: 2 in first.member.links.connected)
+            old = first.connections.dialers[2].current
+            assert old is not None
+            first.member.peers.remove(2)
+            first.connections.follow()
+            await until(lambda: 2 not in first.connections.dialers)
+            old.pause_writing()  # Its queue still goes out, and fills the socket again.
+            assert not first.member.links.busy
+
+    run(main)
