@@ -89,9 +89,13 @@ class Leadership(Service):
         self.next_check_us = 0
 
     def connection(self, peer: int, connected: bool, now_us: int) -> None:
-        """If this node is a shard's preferred leader, campaign as soon as a peer can vote for it."""
+        """If this node is a shard's preferred leader, campaign as soon as a peer can vote for it. If the peer
+        is, give it a new chance."""
         if connected:
             self._campaign(now_us)
+            for shard, (preferred, _) in self.wanted.items():
+                if preferred == peer:
+                    self._forget_failures(shard)
 
     def keep(self, replica: Replica, now_us: int) -> None:
         """An operator has chosen this node, which already leads. Keep the shard as if it had just been
@@ -206,6 +210,14 @@ class Leadership(Service):
                 preferred = self.preferred(replica)
                 known, since_us = before.get(shard, (preferred, 0))
                 self.wanted[shard] = (preferred, since_us if known == preferred else now_us)
+                if known != preferred:
+                    self._forget_failures(shard)
+
+    def _forget_failures(self, shard: int) -> None:
+        """The preferred leader has changed or reconnected, so earlier offers say nothing about the next one.
+        The wait for an heir has a limit and stays, because a far node may reconnect often."""
+        if shard not in self.unproven:
+            self.retries.pop(shard, None)
 
     def _give_up_new_leaderships(self, now_us: int) -> None:
         """Transfer the shards whose first entry waits for this node's disk. A follower may reach a majority

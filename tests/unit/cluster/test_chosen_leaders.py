@@ -89,3 +89,29 @@ def test_a_node_that_is_chosen_right_after_a_recommission_may_have_to_be_chosen_
         site.operate("leader", 0, chosen)
         site.wait(3)
         assert site.cluster.leader() == leader
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("event", ["restart", "drain"])
+def test_failed_offers_do_not_count_for_a_restarted_or_new_preferred_leader(site, event):
+    cluster = site.cluster
+    preferred, second, chosen = site.state.shards[0].replicas
+    site.operate("leader", 0, chosen)
+    site.wait(1)
+    # In a quiet shard, a node whose disk hangs seems to keep up.
+    cluster.held.add(preferred)
+    site.wait(0.3)
+    cluster.pass_s(3)
+    cluster.disconnect(chosen, preferred)
+    cluster.connect(chosen, preferred)
+    cluster.pass_s(18)
+    assert cluster.leader() == chosen
+    assert cluster.members[chosen].leadership.retries[0][0] > cluster.clock.us + 10_000_000
+    cluster.held.clear()
+    if event == "restart":
+        cluster.stop(preferred)
+        cluster.start(preferred)
+    else:
+        site.insist("drain", f"n{preferred}")
+    site.wait(3)
+    assert cluster.leader() == (preferred if event == "restart" else second)
