@@ -203,3 +203,18 @@ def test_small_writes_are_refused_while_a_transaction_that_just_fits_ends():
     assert any(reply.startswith(b"-DISKFULL") for reply in other.replies.values())
     cluster.pass_ms(50)
     assert other.ask("SET", "small", "v") == OK
+
+
+@pytest.mark.slow
+def test_a_write_gets_diskfull_at_once_if_only_another_shards_leader_is_full():
+    """That leader cannot hand over. Further attempts would keep the keys of the first shard locked."""
+    cluster = Cluster(2, shards=2, replication_factor=1)
+    cluster.pass_ms(300)
+    client, near, far = Client(cluster, cluster.leader(0)), key_in(cluster, 0), key_in(cluster, 1)
+    assert cluster.leader(0) != cluster.leader(1)
+    assert client.ask("MSET", near, "old", far, "old") == OK
+    fill(cluster, cluster.leader(1))
+    assert (client.ask("MSET", near, "new", far, "new") or b"").startswith(b"-DISKFULL")
+    assert client.ask("SET", near, "new", "GET") == b"$3\r\nold\r\n"
+    assert client.ask("DEL", near, far) == b":2\r\n"
+    assert settled(cluster)

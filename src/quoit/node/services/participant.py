@@ -103,7 +103,7 @@ class End(msgspec.Struct, frozen=True, array_like=True, tag=3):
 
 
 class Granted(msgspec.Struct, frozen=True, array_like=True, tag=1):
-    """The keys are locked."""
+    """The keys are locked, or `lent` is an error that ends the transaction."""
 
     shard: int
     id: Id
@@ -116,7 +116,7 @@ class Granted(msgspec.Struct, frozen=True, array_like=True, tag=1):
 
 
 class Refused(msgspec.Struct, frozen=True, array_like=True, tag=2):
-    """The sender does not lead the shard, takes no more work, or does not have the keys (any more)."""
+    """The sender does not lead the shard, or does not have the keys (any more)."""
 
     shard: int
     id: Id
@@ -241,12 +241,16 @@ class Participant(Service):
             and message.slots in (None, (state.slot_low, state.slot_high))
             and all(view.owns(db, key) for db, key in message.keys)
         )
+        if not right:
+            self._refuse(peer, message.shard, message.id)
+            return
         # A node that is full of transactions must still lock their keys, or none of them would ever end. How
         # many there are is limited where clients send them.
         commands = self.commands
-        has_room = commands.has_room or (message.deletes and commands.can_delete)
-        if not right or not has_room:
-            self._refuse(peer, message.shard, message.id)
+        if not (commands.has_room or (message.deletes and commands.can_delete)):
+            # After a refusal, the coordinator would keep its other locks and ask again for seconds.
+            failed = Granted(message.shard, message.id, (0, 0), resp.error(DISK_FULL))
+            self.links.send(peer, COORDINATOR, failed)
             return
         replica.locks.active = True
         step = Lend(message.id, message.keys, whole, message.heads, excerpts=message.excerpts)
