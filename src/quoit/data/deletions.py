@@ -22,8 +22,9 @@ Group = bytes | int
 
 def group_of(physical: bytes) -> Group:
     """The slot of a key of database 0. The other databases have only one slot each, so 14 bits of the key's
-    hash take its place."""
-    return physical[4] << 6 | physical[5] >> 2 if physical[1] else physical[2:4]
+    hash take its place. These differ between databases, which often have keys with the same names."""
+    db = physical[1]
+    return (physical[4] << 6 | physical[5] >> 2) ^ db if db else physical[2:4]
 
 
 class Deletions:

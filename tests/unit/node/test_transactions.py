@@ -343,3 +343,13 @@ def test_a_deletion_that_a_failed_script_has_undone_hides_no_later_one(cluster):
     other.ask("SET", "k", "1")
     other.ask("DEL", "k")
     assert client.transact("SET k 2") == FAILED
+
+
+def test_a_deletion_of_the_same_name_in_another_database_does_not_fail_an_exec():
+    cluster = Cluster(1)
+    watcher, other = Client(cluster, 1), Client(cluster, 1)
+    watcher.session.db, other.session.db = 1, 2
+    other.ask("SET", "lock", "theirs")
+    watcher.watch(b"lock")
+    other.ask("DEL", "lock")
+    assert watcher.transact("SET lock mine") == b"*1\r\n+OK\r\n"
