@@ -571,10 +571,10 @@ DISK_MUTANTS = [
     ),
     Mutant(
         id="xE16o",
-        what="a learner decides which half of the voters gives its data up",
+        what="a learner decides which half of the voters stops",
         module="quoit.node.services.digests",
         function="Digests._compare",
-        old="not has_majority and _may_count_three(replica, index)",
+        old="not has_majority and len(voters) > 2",
         new="False",
         checks="test",
         test="tests/unit/node/test_differing_replicas.py::"
@@ -584,9 +584,9 @@ DISK_MUTANTS = [
         id="xE16q",
         what="one of two voters gives its data up, because it has missed the removal of the third",
         module="quoit.node.services.digests",
-        function="Digests._compare",
-        old="_may_count_three(replica, index)",
-        new="len(voters) > 2",
+        function="Digests.received",
+        old="has_majority=message.has_majority",
+        new="has_majority=True",
         checks="test",
         test="tests/unit/node/test_differing_replicas.py::"
         "test_one_of_two_keeps_its_data_although_it_has_missed_the_removal_of_the_third",

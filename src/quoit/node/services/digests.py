@@ -8,8 +8,8 @@ index, a few records per tick, and the leader compares the digests.
 A replica that differs from the majority stops its node, because its data must neither be served nor copied.
 It first marks them as incomplete, so that it waits for a snapshot after the next start. If there are only
 two replicas, nobody knows which is right. Then the follower stops, because clients have seen the leader's
-data, but it keeps its own. So does a leader that stops although no majority of the voters agrees. A missing
-digest means nothing: the replica may be down, or may have received a snapshot instead.
+data, but it keeps its own. So does a replica that stops although no majority of the voters is known to agree.
+A missing digest means nothing: the replica may be down, or may have received a snapshot instead.
 
 A replica computes a digest only if the leader asked it since its process started. When it applies the entry
 again after a crash, its engine may already contain newer records (storage/buffered.py).
@@ -64,10 +64,12 @@ class DigestReply(msgspec.Struct, frozen=True, array_like=True, tag=2):
 
 
 class DigestVerdict(msgspec.Struct, frozen=True, array_like=True, tag=3):
-    """The receiver's data differ from the majority's at this index."""
+    """The receiver's data differ from the leader's at this index."""
 
     shard: int
     index: int
+    has_majority: bool = False
+    """Whether a majority of the voters confirms the leader's data. Older releases do not say."""
 
 
 _read = reader(DigestAsk | DigestReply | DigestVerdict)
@@ -207,7 +209,7 @@ class Digests(Service):
         elif isinstance(message, DigestReply):
             self._compare(message.shard, message.index, peer, message.digest)
         elif replica.core.leader == peer:
-            self._stop(replica, message.index)
+            self._stop(replica, message.index, has_majority=message.has_majority)
 
     def _compare(self, shard: int, index: int, node: int, digest: bytes) -> None:
         replica = self.shards.replicas.get(shard)
@@ -240,16 +242,16 @@ class Digests(Service):
             is_wrong = 2 * len(against) > len(heard)
         if is_wrong:
             self._stop(replica, index, has_majority=has_majority)
-        if not has_majority and _may_count_three(replica, index):
-            return  # After a verdict, the followers would give up data that may be the right ones.
+        if not has_majority and len(voters) > 2:
+            return  # A verdict could stop half of the voters, whose data may be the right ones.
         for peer in different:
             if has_majority:
                 del found[peer]  # A second verdict could arrive after its data were replaced.
             self.counters["digests_differ"] += 1
             self.trace("digest_differs", shard=shard, index=index, node=peer)
-            self.links.send(peer, self.number, DigestVerdict(shard, index))
+            self.links.send(peer, self.number, DigestVerdict(shard, index, has_majority))
 
-    def _stop(self, replica: Replica, index: int, *, has_majority: bool = True) -> NoReturn:
+    def _stop(self, replica: Replica, index: int, *, has_majority: bool) -> NoReturn:
         """Raise Diverged. The runtime then flushes the engine, so that the mark of the data survives."""
         shard, own, members = replica.id, self.config.node_id, replica.core.members
         # Until the third voter is committed, the second one may be unable to win without this replica.
@@ -268,14 +270,6 @@ class Digests(Service):
         raise Diverged(text.format(shard=shard, name=shard_text(shard), index=index, node=own))
 
 
-def _may_count_three(replica: Replica, index: int) -> bool:
-    """Whether a follower that has applied the entry at `index` may believe in three or more voters. It may
-    have missed a later removal."""
-    state, members = replica.state, replica.core.members
-    voters = max(len(members.voters), len((state.members or members).voters))
-    return voters > 2 or state.config_index > index
-
-
 _OF_MANY = (
     "this node's data of shard {shard} differ from those of its peers after the same log entries (up to "
     "index {index}), so the node stops. Check this machine's memory. After its next start, node {node} "
@@ -283,9 +277,9 @@ _OF_MANY = (
 )
 _OF_NO_MAJORITY = (
     "the replicas of shard {shard} differ after the same log entries (up to index {index}), and no majority "
-    "agrees, so this node stops. It keeps its data, which may be the right ones. Let a node that you trust "
-    "lead the shard, and rebuild each other replica with `quoit shard remove-replica {shard} NODE` and "
-    "`quoit shard add-replica {shard} NODE`"
+    "has confirmed any of them, so this node stops. It keeps its data, which may be the right ones. Let a "
+    "node that you trust lead the shard, and rebuild each other replica with `quoit shard remove-replica "
+    "{shard} NODE` and `quoit shard add-replica {shard} NODE`"
 )
 _OF_TWO = (
     "this node's data of shard {shard} differ from those of its peers after the same log entries (up to "

@@ -1,0 +1,65 @@
+"""A replica whose digest differs, beside nodes of another release."""
+
+import pytest
+
+from tests.unit.node.test_digests import corrupt
+from tests.upgrade.releases import cluster_of
+
+pytestmark = pytest.mark.slow
+
+
+def led_by_node_1(releases):
+    cluster = cluster_of(
+        dict(enumerate(releases, 1)),
+        way_back_us=1 << 50,
+        shards=1,
+        replication_factor=len(releases),
+    )
+    cluster.lead(1)
+    cluster.client(1).ask("SET", "k500", "value")
+    cluster.pass_ms(200)
+    return cluster
+
+
+def compare(cluster):
+    """Node 1 compares the data of shard 0."""
+    cluster.members[1].digests.next_us[0] = 0
+    cluster.pass_ms(2000)
+
+
+def test_the_verdict_of_an_older_leader_replaces_no_data(old, new):
+    """Some older leaders send it without a majority, here for two against two."""
+    cluster = led_by_node_1([old, old, new, new])
+    for wrong in (1, 2):
+        corrupt(cluster, wrong)
+    try:
+        compare(cluster)
+    except new.part("base.errors").Diverged as error:
+        assert "keeps its data" in str(error)
+    assert not any(node.replicas[0].state.incomplete for node in cluster.nodes.values())
+
+
+def test_a_follower_keeps_its_data_if_an_older_leader_stops_it(old, new):
+    cluster = led_by_node_1([old, old, new])
+    corrupt(cluster, 3)
+    with pytest.raises(new.part("base.errors").Diverged, match="keeps its data"):
+        compare(cluster)
+    assert not cluster.nodes[3].replicas[0].state.incomplete
+
+
+def test_an_older_follower_understands_a_verdict(old, new):
+    cluster = led_by_node_1([new, new, old])
+    corrupt(cluster, 3)
+    with pytest.raises(old.part("base.errors").Diverged):
+        compare(cluster)
+
+
+def test_an_older_release_replaces_marked_data(old, new):
+    cluster = led_by_node_1([new, old, old])
+    corrupt(cluster, 1)
+    with pytest.raises(new.part("base.errors").Diverged, match="node 1 replaces"):
+        compare(cluster)
+    cluster.stop(1)
+    cluster.start_with(1, old)
+    cluster.settle()
+    cluster.check_replicas()
