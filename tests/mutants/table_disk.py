@@ -563,8 +563,8 @@ DISK_MUTANTS = [
         what="a leader gives its data up although no majority agrees",
         module="quoit.node.services.digests",
         function="Digests._compare",
-        old="has_majority=has_majority",
-        new="has_majority=True",
+        old="is_confirmed=is_confirmed",
+        new="is_confirmed=True",
         checks="test",
         test="tests/unit/node/test_differing_replicas.py::"
         "test_a_leader_keeps_its_data_if_no_majority_agrees",
@@ -585,11 +585,22 @@ DISK_MUTANTS = [
         what="one of two voters gives its data up, because it has missed the removal of the third",
         module="quoit.node.services.digests",
         function="Digests.received",
-        old="has_majority=message.has_majority",
-        new="has_majority=True",
+        old="is_confirmed=message.is_confirmed",
+        new="is_confirmed=True",
         checks="test",
         test="tests/unit/node/test_differing_replicas.py::"
         "test_one_of_two_keeps_its_data_although_it_has_missed_the_removal_of_the_third",
+    ),
+    Mutant(
+        id="xE16r",
+        what="a wrong leader and its new copy replace the right data",
+        module="quoit.node.services.digests",
+        function="Digests._compare",
+        old="copies.add(node)",
+        new="pass",
+        checks="test",
+        test="tests/unit/node/test_differing_replicas.py::"
+        "test_a_wrong_leader_and_its_new_copy_do_not_replace_the_right_data",
     ),
     Mutant(
         id="xE16p",

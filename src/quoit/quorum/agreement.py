@@ -143,6 +143,8 @@ class Agreement(Protocol):
     incomplete: bool
     """The node lacks the data that come before the log. The replica votes, but neither leads nor accepts
     entries until it has installed a snapshot."""
+    copied_index: Index
+    """The index of the last snapshot that the replica has installed since the node's start, or 0."""
     suspended: bool
     """The node's disk hangs, so the replica does not campaign. The node sets this."""
     paused: bool

@@ -49,5 +49,6 @@ def install(core: SharedCore, sender: NodeId, term: Term, meta: SnapshotMeta, no
     core.applied_index = core.applying_index = meta.index
     core.incomplete = False
     core.arriving_index = 0
+    core.copied_index = meta.index
     core.commit_to(meta.index)
     core.wake()

@@ -145,15 +145,55 @@ def test_a_leader_that_differs_may_be_the_only_one_to_have_applied_a_split(quoru
     assert Client(cluster, leader).ask("GET", "k500") == VALUE
 
 
+def with_a_new_copy(*, is_wrong):
+    """Returns a cluster whose leader has just sent a third voter its data, and the voters by age."""
+    cluster, leader = with_a_key(3, 2, digest_interval_us=3_000_000)
+    voters = cluster.nodes[leader].replicas[0].core.members.voters
+    (second,), (copy,) = set(voters) - {leader}, set(cluster.nodes).difference(voters)
+    if is_wrong:
+        corrupt(cluster, leader)
+    finish(cluster, begin(cluster, "add-replica", copy))
+    return cluster, leader, second, copy
+
+
+@pytest.mark.parametrize("leads", range(3))
+def test_a_wrong_leader_and_its_new_copy_do_not_replace_the_right_data(leads):
+    cluster, *voters = with_a_new_copy(is_wrong=True)
+    right = voters[1]
+    lead(cluster, 0, voters[leads])
+    with pytest.raises(Diverged) as stop:
+        cluster.pass_s(4)
+    restart(cluster, right)
+    for member in cluster.members.values():
+        member.digests.next_us.clear()  # The next comparison would stop it again.
+    cluster.settle()
+    cluster.pass_ms(500)
+    lead(cluster, 0, right)
+    assert Client(cluster, right).ask("GET", "k500") == VALUE
+    assert "keeps its data" in str(stop.value)
+
+
+def test_a_new_copy_that_differs_is_replaced():
+    cluster, _, _, copy = with_a_new_copy(is_wrong=False)
+    corrupt(cluster, copy)
+    with pytest.raises(Diverged, match=f"node {copy} replaces"):
+        cluster.pass_s(4)
+
+
+def test_a_copy_counts_once_all_voters_have_agreed():
+    cluster, _, second, _ = with_a_new_copy(is_wrong=False)
+    cluster.pass_s(4)
+    corrupt(cluster, second)
+    with pytest.raises(Diverged, match=f"node {second} replaces"):
+        cluster.pass_s(4)
+
+
 # Limits that docs/explanation/storage-and-damage.md states
 
 
-def test_a_wrong_leader_and_its_copy_replace_the_right_data():
-    cluster, leader = with_a_key(3, 2, digest_interval_us=3_000_000)
-    voters = cluster.nodes[leader].replicas[0].core.members.voters
-    (right,) = set(voters) - {leader}
-    corrupt(cluster, leader)
-    finish(cluster, begin(cluster, "add-replica", *set(cluster.nodes).difference(voters)))
+def test_a_wrong_leader_and_its_restarted_copy_replace_the_right_data():
+    cluster, _, right, copy = with_a_new_copy(is_wrong=True)
+    restart(cluster, copy)
     with pytest.raises(Diverged, match=f"node {right} replaces"):
         cluster.pass_s(4)
 

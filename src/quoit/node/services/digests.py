@@ -9,6 +9,7 @@ A replica that differs from the majority stops its node, because its data must n
 It first marks them as incomplete, so that it waits for a snapshot after the next start. If there are only
 two replicas, nobody knows which is right. Then the follower stops, because clients have seen the leader's
 data, but it keeps its own. So does a replica that stops although no majority of the voters is known to agree.
+A snapshot repeats its sender's faults, so its receiver confirms nothing until all voters have agreed again.
 A missing digest means nothing: the replica may be down, or may have received a snapshot instead.
 
 A replica computes a digest only if the leader asked it since its process started. When it applies the entry
@@ -61,6 +62,8 @@ class DigestReply(msgspec.Struct, frozen=True, array_like=True, tag=2):
     shard: int
     index: int
     digest: bytes
+    copied_index: int = 0
+    """See `Agreement.copied_index`. Older releases do not say."""
 
 
 class DigestVerdict(msgspec.Struct, frozen=True, array_like=True, tag=3):
@@ -68,7 +71,7 @@ class DigestVerdict(msgspec.Struct, frozen=True, array_like=True, tag=3):
 
     shard: int
     index: int
-    has_majority: bool = False
+    is_confirmed: bool = False
     """Whether a majority of the voters confirms the leader's data. Older releases do not say."""
 
 
@@ -104,6 +107,8 @@ class Digests(Service):
 
     running  shard -> the digest that is being computed; the one whose turn is next comes first
     found    (shard, index) -> node -> digest, for shards that this node leads
+    agreed   shard -> the last index at which this node, as the leader, saw equal digests of all voters
+    copies   shard -> the nodes in its `found` whose data come from a snapshot after that index
     next_us  shard -> when to compare the data next, for shards that this node leads
     look_us  when to look next whether a comparison is due
     """
@@ -125,6 +130,8 @@ class Digests(Service):
         self.counters = counters
         self.running: dict[int, _Running] = {}
         self.found: dict[tuple[int, int], dict[int, bytes]] = {}
+        self.agreed: dict[int, int] = {}
+        self.copies: dict[int, set[int]] = {}
         self.next_us: dict[int, int] = {}
         self.look_us = 0
 
@@ -156,6 +163,7 @@ class Digests(Service):
                 self.next_us[shard] = now_us + interval
                 # Digests that are still missing from the last comparison will not come any more.
                 self.found = {key: found for key, found in self.found.items() if key[0] != shard}
+                self.copies.pop(shard, None)
                 index, _ = replica.core.propose(b"", now_us, DIGEST)
                 replica.digest_at = index
                 for peer in replica.core.members.everyone:
@@ -189,12 +197,12 @@ class Digests(Service):
         replica = self.shards.replicas.get(shard)
         if replica is None:
             return
-        digest = running.hash.digest()
+        digest, copied_index = running.hash.digest(), replica.core.copied_index
         own = self.config.node_id
         if replica.core.is_leader:
-            self._compare(shard, running.index, own, digest)
+            self._compare(shard, running.index, own, digest, copied_index)
         elif replica.core.leader:
-            reply = DigestReply(shard, running.index, digest)
+            reply = DigestReply(shard, running.index, digest, copied_index)
             self.links.send(replica.core.leader, self.number, reply)
 
     def received(self, peer: int, payload: bytes, now_us: int) -> None:
@@ -207,25 +215,32 @@ class Digests(Service):
             # This message arrives before the replica applies the entry.
             replica.digest_at = message.index
         elif isinstance(message, DigestReply):
-            self._compare(message.shard, message.index, peer, message.digest)
+            self._compare(message.shard, message.index, peer, message.digest, message.copied_index)
         elif replica.core.leader == peer:
-            self._stop(replica, message.index, has_majority=message.has_majority)
+            self._stop(replica, message.index, is_confirmed=message.is_confirmed)
 
-    def _compare(self, shard: int, index: int, node: int, digest: bytes) -> None:
+    def _compare(
+        self, shard: int, index: int, node: int, digest: bytes, copied_index: int = 0
+    ) -> None:
         replica = self.shards.replicas.get(shard)
         if replica is None or not replica.core.is_leader:
             return
         found = self.found.setdefault((shard, index), {})
         found[node] = digest
+        copies = self.copies.setdefault(shard, set())
+        if copied_index > self.agreed.get(shard, 0):
+            copies.add(node)
         self.counters["digests_compared"] += 1
         own = self.config.node_id
         everyone = replica.core.members.everyone
         if own not in found or len(found) < min(2, len(everyone)):
             return
         different = [node for node, other in found.items() if other != found[own]]
+        voters, observers = replica.core.members.voters, replica.core.members.observers
+        if all(found.get(voter) == found[own] for voter in voters):
+            self.agreed[shard] = index
         if not different:
             return
-        voters, observers = replica.core.members.voters, replica.core.members.observers
         # Observers are told if they differ, but they have no say in who is right.
         heard = [node for node in found if node not in observers]
         against = [node for node in different if node not in observers]
@@ -240,8 +255,10 @@ class Digests(Service):
             if is_tie or len(heard) < len(everyone) - len(observers):
                 return  # The missing digests, or the next comparison, may tell which ones are right.
             is_wrong = 2 * len(against) > len(heard)
+        originals = [found[voter] for voter in voters if voter in found and voter not in copies]
+        is_confirmed = max(map(originals.count, originals), default=0) >= quorum_size(len(voters))
         if is_wrong:
-            self._stop(replica, index, has_majority=has_majority)
+            self._stop(replica, index, is_confirmed=is_confirmed)
         if not has_majority and len(voters) > 2:
             return  # A verdict could stop half of the voters, whose data may be the right ones.
         for peer in different:
@@ -249,9 +266,9 @@ class Digests(Service):
                 del found[peer]  # A second verdict could arrive after its data were replaced.
             self.counters["digests_differ"] += 1
             self.trace("digest_differs", shard=shard, index=index, node=peer)
-            self.links.send(peer, self.number, DigestVerdict(shard, index, has_majority))
+            self.links.send(peer, self.number, DigestVerdict(shard, index, is_confirmed))
 
-    def _stop(self, replica: Replica, index: int, *, has_majority: bool) -> NoReturn:
+    def _stop(self, replica: Replica, index: int, *, is_confirmed: bool) -> NoReturn:
         """Raise Diverged. The runtime then flushes the engine, so that the mark of the data survives."""
         shard, own, members = replica.id, self.config.node_id, replica.core.members
         # Until the third voter is committed, the second one may be unable to win without this replica.
@@ -259,7 +276,7 @@ class Digests(Service):
         text = _OF_TWO
         if own in members.observers:
             text = _OF_OBSERVER
-        elif voters > 2 and not has_majority:
+        elif voters > 2 and not is_confirmed:
             text = _OF_NO_MAJORITY
         elif voters > 2:
             text = _OF_MANY
