@@ -603,6 +603,17 @@ DISK_MUTANTS = [
         "test_a_wrong_leader_and_its_new_copy_do_not_replace_the_right_data",
     ),
     Mutant(
+        id="xE16s",
+        what="a snapshot at index 0 makes a replica forget acknowledged entries",
+        module="quoit.quorum.core",
+        function="SharedCore.compactable",
+        old="self.arriving_index is None",
+        new="not self.arriving_index",
+        checks="test",
+        test="tests/unit/node/test_differing_replicas.py::"
+        "test_a_snapshot_of_a_leader_that_has_applied_nothing_leaves_the_log_whole",
+    ),
+    Mutant(
         id="xE16p",
         what="a leader gives its data up before the third voter is committed",
         module="quoit.node.services.digests",

@@ -48,7 +48,7 @@ def install(core: SharedCore, sender: NodeId, term: Term, meta: SnapshotMeta, no
     core.restore_members(meta)
     core.applied_index = core.applying_index = meta.index
     core.incomplete = False
-    core.arriving_index = 0
+    core.arriving_index = None
     core.copied_index = meta.index
     core.commit_to(meta.index)
     core.wake()

@@ -145,6 +145,22 @@ def test_a_leader_that_differs_may_be_the_only_one_to_have_applied_a_split(quoru
     assert Client(cluster, leader).ask("GET", "k500") == VALUE
 
 
+def test_a_snapshot_of_a_leader_that_has_applied_nothing_leaves_the_log_whole():
+    """The leader lost its power before its first flush, and commits nothing until the snapshot is in."""
+    cluster, wrong = with_a_key(log_tail_entries=3)
+    leader, away = cluster.followers()
+    for _ in range(10):
+        Client(cluster, wrong).ask("INCR", "count")
+    outvote(cluster, wrong)
+    cluster.stop(away)
+    cluster.power_off(leader)
+    restart(cluster, wrong)
+    cluster.start(leader)
+    cluster.pass_s(3)
+    assert cluster.nodes[wrong].counters["snapshots_installed"] == 1
+    assert Client(cluster, wrong).ask("GET", "count") == b"$2\r\n10\r\n"
+
+
 def with_a_new_copy(*, is_wrong):
     """Returns a cluster whose leader has just sent a third voter its data, and the voters by age."""
     cluster, leader = with_a_key(3, 2, digest_interval_us=3_000_000)
