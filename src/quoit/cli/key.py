@@ -62,7 +62,7 @@ def rotate(
     try:
         given = "" if key_file or key_command else os.environ.get("QUOIT_KEY", "")
         old = sealed_directory.master_key(given, expanded(key_file), key_command)
-        new = sealed_directory.master_key("", expanded(new_key_file), new_key_command)
+        new = _new_key(new_key_file, new_key_command)
         if old is None or new is None:
             raise BadRequest("give the present key and the new one; see quoit key rotate --help")
         sealed_directory.rotate(Path(expanded(data_dir)), old, new, keep_old=keep_old)
@@ -79,6 +79,16 @@ def rotate(
         print(f"the new key and the present ones open {data_dir}")
     else:
         print(f"only the new key opens {data_dir}; give it to the node before its next start")
+
+
+def _new_key(file: str, command: str) -> bytes | None:
+    """Like `master_key`, whose errors would seem to be about the present key."""
+    if file and command:
+        raise BadRequest("give only one of --new-key-file and --new-key-command")
+    try:
+        return sealed_directory.master_key("", expanded(file), command)
+    except BadRequest as error:
+        raise BadRequest(f"the new key is unfit: {error}") from None
 
 
 @app.command()
