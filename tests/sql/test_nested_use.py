@@ -1,12 +1,13 @@
 """A signal handler or a finalizer uses one connection while its thread is in a statement of another."""
 
+import gc
 import itertools
 import sqlite3
 import sys
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from typing import Any
 
 import pytest
@@ -114,6 +115,71 @@ def test_a_finalizer_that_writes_does_not_mix_up_two_versions(url, db, process, 
         inner.rollback()
         old.rollback()
     assert step > 5
+
+
+@contextmanager
+def collecting(step: int, finalizer: Callable[[], object]) -> Iterator[list[bool]]:
+    """Collect garbage as often as Python can, and call `finalizer` at this collection inside the cache.
+    The list gets an item then. Python 3.11 collects at any allocation, even in the middle of a C function."""
+    called: list[bool] = []
+    ballast: list[set[None]] = []
+    thresholds, thread = gc.get_threshold(), threading.get_ident()
+
+    def collected(phase: str, _: object) -> None:
+        nonlocal step
+        if phase == "stop" and step > 0 and threading.get_ident() == thread:
+            step -= sys._getframe(1).f_globals.get("__name__") == cache.__name__
+            if step == 0:
+                gc.set_threshold(*thresholds)
+                called.append(True)
+                finalizer()
+            # Each object that is freed delays the next collection.
+            ballast.extend(set() for _ in range(10))
+
+    gc.callbacks.append(collected)
+    gc.set_threshold(1, 1 << 30, 1 << 30)
+    try:
+        yield called
+    finally:
+        gc.set_threshold(*thresholds)
+        gc.callbacks.remove(collected)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("start", ["cold", "cached", "import"])
+def test_a_finalizer_at_any_allocation_neither_loses_a_commit_nor_shows_half_of_it(
+    url, db, process, start
+):
+    other = process()
+    other.executescript("create table a(x); create table b(x)")
+    empty = db.get("shop")
+    con, inner, old = (quoit.sql.connect(url, "shop", isolation_level=None) for _ in range(3))
+    halves = "select (select total(x) from a) - (select total(x) from b)"
+
+    def finalizer() -> None:
+        inner.executescript("begin; insert into a values(1); insert into b values(1); commit")
+
+    for step in itertools.count(1):
+        db.set("shop", empty)
+        if start != "cold":
+            other.execute("create table since_the_import(x)")
+            old.executescript(f"begin; {halves}")
+        other.execute("insert into b values(0)")
+        if start == "import":
+            db.set("shop", db.get("shop"))
+        with collecting(step, finalizer) as called:
+            try:
+                found = column(con, halves)
+            except sqlite3.OperationalError as error:
+                assert str(error) == "database is locked"
+                found = [0]
+        old.rollback()
+        if not called:
+            break
+        assert found == [0], step
+        old.executescript("insert into a values(2); insert into b values(2)")
+        assert column(other, "select x from a union all select x from b") == [1, 2, 0, 1, 2], step
+    assert step > 1
 
 
 def test_a_finalizer_inside_the_cache_can_close_a_connection_while_another_thread_commits(con):

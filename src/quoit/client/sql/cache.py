@@ -43,7 +43,8 @@ class Cache:
     epoch      changes when SQLite cannot tell from the file's counters whether its own caches are valid
     _moves     how often `version` has changed
     _snapshots  is no WeakSet, because that cannot be listed while a finalizer adds to it
-    _lock      keeps other threads out, but a signal handler can still advance the cache at any call
+    _lock      keeps other threads out. A signal handler can still advance the cache at any call, and a
+               finalizer at any allocation, so neither may come between a check and what relies on it
     """
 
     def __init__(self, remote: Remote, lock: threading.RLock) -> None:
@@ -79,17 +80,17 @@ class Cache:
                         continue
                     if news.version < self.version:
                         return True
+                    moves = self._moves
                 if news.version != self.version:
-                    uninterrupted(
-                        self._advance, self._moves, news.version, news.length, _changes(news)
-                    )
+                    uninterrupted(self._advance, moves, news.version, news.length, _changes(news))
                 return True
 
     def committed(self, base: int, version: int, length: int, pages: Mapping[int, bytes]) -> None:
         """This process has made `version` out of `base`."""
         with self._lock:
+            moves = self._moves
             if self.version == base != version:
-                uninterrupted(self._advance, self._moves, version, length, pages)
+                uninterrupted(self._advance, moves, version, length, pages)
 
     def distrust(self) -> None:
         """SQLite has seen pages that were never committed. Another client can reach the same counters with
@@ -126,12 +127,15 @@ class Cache:
         if pages is None:
             raise Conflict
         with self._lock:
-            found = zip(numbers, pages, strict=True)
-            self._pages.update(
-                (n, page) for n, page in found if snapshot.attached and n not in snapshot.saved
-            )
-            self._trim()
+            self._keep(snapshot, numbers, pages)
         return pages[0]
+
+    def _keep(self, snapshot: Snapshot, numbers: list[int], pages: list[bytes]) -> None:
+        """Cache those of a snapshot's pages that have not changed since."""
+        for number, page in zip(numbers, pages, strict=True):
+            if snapshot.attached and number not in snapshot.saved:
+                self._pages[number] = page
+        self._trim()
 
     def _advance(
         self, moves: int, version: int, length: int, pages: Mapping[int, bytes | None] | None
