@@ -79,6 +79,23 @@ def test_a_handler_that_reads_does_not_mix_up_two_versions(url, db, process, cha
     assert step > 15
 
 
+def test_a_handler_may_empty_a_full_cache(url, db):
+    con, inner = (quoit.sql.connect(url, "shop", cache_mb=0.001) for _ in range(2))
+    con.execute("create table t(x)")
+
+    def handler() -> None:
+        db.set("shop", db.get("shop"))
+        inner.execute("select 1")
+
+    for step in itertools.count(1):
+        db.set("shop", db.get("shop"))
+        found = count_with_handler(con, step, handler)
+        if found is None:
+            break
+        assert found == [0], step
+    assert step > 15
+
+
 @pytest.mark.parametrize("is_import", [False, True])
 def test_a_finalizer_that_writes_does_not_mix_up_two_versions(url, db, process, is_import):
     """Unlike a signal handler, the garbage collector does not wait while the cache advances."""

@@ -172,7 +172,8 @@ class Cache:
             self._trim()
 
     def _trim(self) -> None:
-        while len(self._pages) > self.pages_max:
+        # A signal handler may empty the cache when `len` returns.
+        while len(self._pages) > self.pages_max and self._pages:
             self._pages.popitem(last=False)
 
 
