@@ -5,6 +5,7 @@ import pytest
 from quoit.base import limits
 from quoit.node.dispatcher import UNKNOWN
 from tests.unit.node.harness import Client, Cluster
+from tests.unit.node.held_letters import key_in
 from tests.unit.node.test_delayed_pops import hand_over
 from tests.unit.node.test_late_originals import connection
 
@@ -138,6 +139,36 @@ def test_no_reply_passes_an_earlier_one_of_its_own_pipeline(overloaded):
     client.send("EXISTS", "a")
     overload(overloaded, 2)
     assert not client.replies
+
+
+def test_a_small_read_of_several_shards_waits_in_line(monkeypatch):
+    """The manual states this limit."""
+    monkeypatch.setattr(limits, "REPLIES_TURN_BYTES_MAX", 2 * len(VALUE))
+    cluster = Cluster(shards=2)
+    hand_over(cluster, 1)
+    Client(cluster, 1).ask("SET", "a", VALUE)
+    cluster.nodes[1].on_busy(3, True)
+    overload(cluster, 1)
+    one, both = Client(cluster, 3), Client(cluster, 3)
+    one.send("MGET", key_in(cluster, 0))
+    both.send("MGET", key_in(cluster, 0), key_in(cluster, 1))
+    overload(cluster, 2)
+    assert one.replies and not both.replies
+
+
+def test_a_small_reply_from_the_turn_in_which_the_line_begins_passes_when_it_is_repeated(
+    cluster, monkeypatch
+):
+    """The manual states this limit."""
+    monkeypatch.setattr(limits, "REPLIES_TURN_BYTES_MAX", 2 * len(VALUE))
+    for _ in range(20):
+        Client(cluster, 3).send("GET", "a")
+    client = Client(cluster, 3)
+    client.send("EXISTS", "a")
+    overload(cluster, 3, readers=0)
+    assert not client.replies
+    overload(cluster, 2, readers=0)
+    assert client.replies == {1: b":1\r\n"}
 
 
 def test_replies_that_pass_leave_room_for_the_others(cluster, monkeypatch):
