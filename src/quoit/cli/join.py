@@ -163,14 +163,25 @@ def _has_joined_as_voter(config: ServeConfig, view: ClusterView) -> bool:
     record = read_record(RealDisk(config.data_dir))
     if record is not None and (node := record.node(view.own)):
         return not node.observer
-    if known := next(_ask_about(view.own, config.join, view), None):
-        return not known.get("observer")
+    for known in _ask_about(view.own, config.join, view):
+        if _is_own_entry(known, config.data_dir, view):
+            return not known.get("observer")
     print(
         "quoit: warning: no node has confirmed that this one is an observer; if its first start lacked "
         "--observer, it will vote (see `quoit node ls`)",
         file=sys.stderr,
     )
     return False
+
+
+def _is_own_entry(entry: dict[str, Any], data_dir: str, view: ClusterView) -> bool:
+    """Whether this entry of a cluster's record describes this node. `--join` may name another cluster, which
+    has its own node with this number. An entry has the nonce until its node connects."""
+    nonce = read_file(RealDisk(data_dir), _NONCE)
+    if nonce and nonce.decode(errors="replace") == entry.get("request"):
+        return True
+    place = (entry["id"], entry["host"], entry["peer_port"])
+    return any((node.id, node.host, node.peer_port) == place for node in view.nodes)
 
 
 def _ask_about(own: int, join: str, view: ClusterView) -> Iterator[dict[str, Any]]:

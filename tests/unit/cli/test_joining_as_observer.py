@@ -1,6 +1,7 @@
 """A node has got its number, but stops before it hears from the others. Then it starts with --observer."""
 
 from collections.abc import Callable, Iterator
+from contextlib import nullcontext
 from pathlib import Path
 from typing import Any
 
@@ -41,10 +42,38 @@ def test_an_observer_starts_again_and_warns_if_nobody_confirms_its_role(
         raise ConnectionRefusedError
 
     # The level of these nodes is too low for a real observer.
-    number = start().node_id
-    monkeypatch.setattr(join, "ask", lambda admin, path: {"record": {"observer": True}})
+    config = start()
+    number = config.node_id
+    answer = join.ask(config.join, f"/v1/nodes/{number}")
+    answer["record"]["observer"] = True
+    monkeypatch.setattr(join, "ask", lambda admin, path: answer)
     assert start(observer=True).node_id == number
     assert "--observer" not in capsys.readouterr().err
     monkeypatch.setattr(join, "ask", refuse)
     assert start(observer=True).node_id == number
     assert "--observer" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize("observer", [False, True])
+def test_a_node_of_another_cluster_with_the_same_number_does_not_decide_the_role(
+    start: Start, monkeypatch: pytest.MonkeyPatch, observer: bool
+) -> None:
+    config = start()
+    own = join.ask(config.join, f"/v1/nodes/{config.node_id}")["record"] | {"observer": observer}
+    foreign = own | {"observer": not observer, "peer_port": 1, "request": ""}
+    monkeypatch.setattr(
+        join, "ask", lambda admin, path: {"record": foreign if admin == "other.test:1" else own}
+    )
+    with nullcontext() if observer else pytest.raises(BadRequest, match="cannot become"):
+        start(observer=True, join="other.test:1")
+
+
+@pytest.mark.parametrize("changed", [{"peer_port": 1}, {"request": ""}])
+def test_a_voter_knows_its_entry_by_its_request_or_by_its_address(
+    start: Start, monkeypatch: pytest.MonkeyPatch, changed: dict[str, Any]
+) -> None:
+    config = start()
+    own = join.ask(config.join, f"/v1/nodes/{config.node_id}")["record"] | changed
+    monkeypatch.setattr(join, "ask", lambda admin, path: {"record": own})
+    with pytest.raises(BadRequest, match="cannot become an observer"):
+        start(observer=True)
