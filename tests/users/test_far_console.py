@@ -12,6 +12,7 @@ from quoit.gateways.admin.data_client import DataClient, _args
 CONSOLE_WAITS_S = 10
 WORDS = [f"w{number:03}" for number in range(150)]
 PAIRS = [word for name in WORDS for word in (name, "v")]
+LARGE = "v" * 5000
 
 
 class FarClient(DataClient):
@@ -76,21 +77,29 @@ def test_many_queues_come_before_the_console_gives_up(cluster, monkeypatch, trip
     assert {queue.waiting for queue in found.queues} == ({1} if complete else {1, None})
 
 
+def fill(client, keys, value):
+    client.line("MSET", *(word for number in range(keys) for word in (f"{{page}}{number}", value)))
+
+
+@pytest.mark.slow
 @pytest.mark.parametrize(
-    ("trip_s", "key_s", "complete"), [(0.001, 0, True), (0.001, 0.0005, True), (0.4, 0.0005, False)]
+    ("trip_s", "key_s", "value", "complete"),
+    [(0.001, 0, "v", True), (0.001, 0.0005, LARGE, True), (0.4, 0.0005, LARGE, False)],
+    ids=["small", "large", "large and far"],
 )
 def test_the_search_for_queues_takes_small_steps_and_leaves_time_to_count(
-    cluster, monkeypatch, trip_s, key_s, complete
+    cluster, monkeypatch, trip_s, key_s, value, complete
 ):
     """SCAN reads whole strings, and the node serves nobody else during a step."""
     client = FarClient(cluster.line(), trip_s, key_s)
-    client.line("MSET", *(word for number in range(2500) for word in (f"{{page}}{number}", "v")))
+    fill(client, 800, value)
     client.line("SADD rq:queues rq:queue:mail")
     found = survey(client, monkeypatch)
     assert max(map(len, client.pages)) <= 100
     assert ([queue.waiting for queue in found.queues], found.complete) == ([0], complete)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("trip_s", "keys", "complete"),
     [(0.02, 19_000, True), (0.1, 19_000, True), (0.02, 23_000, False)],
@@ -99,17 +108,27 @@ def test_a_far_or_busy_node_searches_as_many_small_keys_as_a_near_one(
     cluster, monkeypatch, trip_s, keys, complete
 ):
     client = FarClient(cluster.line(), trip_s, 0.00001)
-    client.line("MSET", *(word for number in range(keys) for word in (f"{{page}}{number}", "v")))
+    fill(client, keys, "v")
     assert survey(client, monkeypatch).complete == complete
 
 
+@pytest.mark.slow
 def test_one_late_reply_does_not_make_large_strings_look_like_a_far_leader(cluster, monkeypatch):
     class Delayed(FarClient):
         async def _exchange(self, commands):
-            self.trip_s = 0.06 if len(self.pages) == 5 else 0.001
+            self.trip_s = 0.06 if len(self.pages) == 4 else 0.001
             return await super()._exchange(commands)
 
     client = Delayed(cluster.line(), key_s=0.0005)
-    client.line("MSET", *(word for number in range(600) for word in (f"{{page}}{number}", "v")))
+    fill(client, 800, LARGE)
+    assert survey(client, monkeypatch).complete
+    assert max(map(len, client.pages)) <= 100
+
+
+@pytest.mark.slow
+def test_the_steps_stay_small_if_the_user_may_not_ask_for_sizes(cluster, monkeypatch):
+    cluster.add("ada", "+@all -strlen ~*")
+    client = FarClient(cluster.line(user="ada"), 0.02)
+    fill(client, 800, LARGE)
     assert survey(client, monkeypatch).complete
     assert max(map(len, client.pages)) <= 100

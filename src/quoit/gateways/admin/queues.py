@@ -23,9 +23,11 @@ __all__ = ["queue_routes"]
 _KEYS_MAX = 20_000
 _SCAN_KEYS, _FAR_SCAN_KEYS = 100, 1000
 """The steps are small because SCAN reads whole strings, and the node does nothing else during a step. They
-grow only if their time goes into waiting for a far or busy leader."""
-_SLOW_STEP_S, _LIGHT_STEP_S = 0.01, 0.005
-"""The time of a small step that is too slow to search all keys, and the work of one that may grow."""
+grow only if the search is too slow although the strings are small, so the leaders must be far or busy."""
+_TRIAL_KEYS, _TRIAL_S = 500, 0.05
+"""A search that takes longer for its first keys would hardly cover all keys in time."""
+_SMALL_BYTES = 4096
+"""The largest mean size of small strings."""
 _SCAN_S, _SURVEY_S = 3.0, 7.0
 """When the scan ends, and when all reading does. The leaders may be far away, and the console waits 10 s."""
 _QUEUES_MAX = 100
@@ -147,27 +149,25 @@ class _Survey:
     async def scan(self) -> None:
         cursor, count = b"0", _SCAN_KEYS
         left = _KEYS_MAX if self._client.may("SCAN", 0) else 0
-        best_step_s = best_trip_s = float("inf")
         while left > 0 and self._is_within(_READ_BYTES_MAX // 4, _SCAN_S):
-            following, step_s = await self._step(cursor, min(count, left))
-            if following == b"0":
+            cursor, page = await self._client.run("SCAN", cursor, "COUNT", min(count, left))
+            self._keys.update(page)
+            if cursor == b"0":
                 return
             left -= count
-            if count < _FAR_SCAN_KEYS and step_s > _SLOW_STEP_S:
-                _, trip_s = await self._step(cursor, 1)
-                # In a long search, other clients delay some reply for as long as a heavy step takes.
-                best_step_s, best_trip_s = min(best_step_s, step_s), min(best_trip_s, trip_s)
-                if best_step_s - best_trip_s < _LIGHT_STEP_S:
-                    count = _FAR_SCAN_KEYS
-            cursor = following
+            is_slow = (
+                left == _KEYS_MAX - _TRIAL_KEYS and time.monotonic() - self._began_s > _TRIAL_S
+            )
+            if is_slow and await self._are_small(page):
+                count = _FAR_SCAN_KEYS
         self.complete = False
 
-    async def _step(self, cursor: bytes, count: int) -> tuple[bytes, float]:
-        """Run one SCAN. Returns its next cursor and the seconds that it took."""
-        began_s = time.monotonic()
-        following, page = await self._client.run("SCAN", cursor, "COUNT", count)
-        self._keys.update(page)
-        return following, time.monotonic() - began_s
+    async def _are_small(self, keys: list[bytes]) -> bool:
+        """Whether these keys are known to be cheap for SCAN, which does not read large collections."""
+        if not all(self._client.may("STRLEN", key) for key in keys):
+            return False
+        sizes = await self._client.each([("STRLEN", key) for key in keys])
+        return sum(filter(None, sizes)) < _SMALL_BYTES * len(keys)
 
     def _first(self, found: list[bytes], most: int) -> list[bytes]:
         self.complete &= len(found) <= most
