@@ -6,7 +6,8 @@ from types import SimpleNamespace
 import pytest
 from aiohttp.test_utils import make_mocked_request
 
-from quoit.gateways.admin import data, queues
+from quoit.gateways.admin import data, data_client, queues
+from quoit.gateways.admin.answers import Wrong
 from quoit.gateways.admin.data_client import DataClient, _args
 
 CONSOLE_WAITS_S = 10
@@ -132,3 +133,39 @@ def test_the_steps_stay_small_if_the_user_may_not_ask_for_sizes(cluster, monkeyp
     fill(client, 800, LARGE)
     assert survey(client, monkeypatch).complete
     assert max(map(len, client.pages)) <= 100
+
+
+def run_with_late_reply(cluster, monkeypatch, timeouts, *command):
+    """Run a command whose reply comes only after the client's patience has ended so many times."""
+    transport = data_client._Transport("")
+    client = DataClient(cluster.line().connection, transport, 0)
+    monkeypatch.setattr(type(client._connection), "data_received", lambda *_: None)
+    waits = iter(range(timeouts))
+
+    async def wait_for(news, _):
+        news.close()
+        if next(waits, None) is not None:
+            raise TimeoutError
+        transport.write(b"+late\r\n")
+
+    monkeypatch.setattr(asyncio, "wait_for", wait_for)
+    try:
+        return asyncio.run(client.run(*command))
+    except Wrong as wrong:
+        return wrong.answer.text
+
+
+@pytest.mark.parametrize(
+    ("timeouts", "command", "expected"),
+    [(1, "SCAN", "late"), (2, "SCAN", "use a node near"), (1, "TYPE", "no leader")],
+)
+def test_a_search_that_asks_many_far_leaders_in_turn_gets_more_time(
+    cluster, monkeypatch, timeouts, command, expected
+):
+    cluster.line()("DBSIZE")
+    assert expected in str(run_with_late_reply(cluster, monkeypatch, timeouts, command, 0))
+
+
+def test_a_search_gets_no_more_time_while_a_shard_has_no_leader(cluster, monkeypatch):
+    monkeypatch.setattr(cluster.line().connection.host.commands, "leader_of", lambda *_: 0)
+    assert "no leader" in run_with_late_reply(cluster, monkeypatch, 1, "SCAN", 0)

@@ -145,6 +145,7 @@ class DataClient:
         await asyncio.sleep(0)
         transport = self._transport
         replies: list[Any] = []
+        has_waited = False
         if commands and not transport.closed:
             self._connection.data_received(b"".join(map(_encoded, commands)))
         while len(replies) < len(commands):
@@ -162,8 +163,18 @@ class DataClient:
                     text = (
                         "CLIENT PAUSE holds this node's reads; wait, or send CLIENT UNPAUSE to it"
                     )
+                elif commands[0][0] == "SCAN" and self._knows_all_leaders():
+                    # One SCAN can take a round trip for each shard, and for each page of other users' keys.
+                    if not has_waited:
+                        has_waited = True
+                        continue
+                    text = "the search for keys takes too long; use a node near the shards' leaders"
                 raise Wrong(error(503, "NO_LEADER", text)) from None
         return replies
+
+    def _knows_all_leaders(self) -> bool:
+        commands = self._connection.host.commands
+        return all(map(commands.leader_of, commands.router.database(self.db)))
 
 
 def _args(command: Command) -> list[bytes]:
