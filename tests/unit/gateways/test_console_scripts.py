@@ -131,6 +131,20 @@ def test_a_link_to_the_past_shows_the_past_after_a_log_in(tab):
     assert tab(script, [frame_at(60), frame_at(600)]) == [60]
 
 
+@pytest.mark.parametrize(("moment", "at"), [("00:01:00", 60), ("02:00:00", None)])
+def test_a_new_tab_follows_the_cluster_if_its_link_names_the_future(tab, moment, at):
+    script = """
+    const listeners = {};
+    EventSource.prototype.addEventListener = (name, listener) => { listeners[name] = listener; };
+    answers['/v1/overview'] = given[1];
+    await visit(`#/overview?at=1970-01-01T${given[0]}Z`);
+    await connect();
+    listeners.frame({ data: JSON.stringify(given[1]) });
+    say(ui.at);
+    """
+    assert tab(script, [moment, frame_at(600)]) == [at]
+
+
 def test_a_headline_names_the_moment_of_its_frame(tab):
     """The node was down from the second minute on, so it knows nothing about the fifth."""
     script = """

@@ -134,6 +134,8 @@ export async function connect() {
     clearTimeout(timer);
     timer = setTimeout(lost, patience);
     change({ live: prepare(JSON.parse(data)), silent: false });
+    // A new tab reads its address before it knows the node's time.
+    if (ui.at > ui.live.t + 1) show(null);
   });
 }
 document.addEventListener('visibilitychange', () => {
