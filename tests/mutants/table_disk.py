@@ -603,6 +603,16 @@ DISK_MUTANTS = [
         "test_a_wrong_leader_and_its_new_copy_do_not_replace_the_right_data",
     ),
     Mutant(
+        id="xE16t",
+        what="a replica compacts the entries that follow the snapshot which is arriving",
+        module="quoit.quorum.core",
+        function="SharedCore.compactable",
+        old="self.arriving_index is None",
+        new="True",
+        checks="node",
+        scenario="copy-older-than-applied",
+    ),
+    Mutant(
         id="xE16s",
         what="a snapshot at index 0 makes a replica forget acknowledged entries",
         module="quoit.quorum.core",

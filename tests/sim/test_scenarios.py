@@ -20,6 +20,7 @@ LONG = [
     "copied-before-its-split",
     "copied-between-merge-and-split",
     "copied-while-clients-write",
+    "copy-older-than-applied",
     "dead-and-rebuilt",
     "far-observer",
     "full-disk-and-room",

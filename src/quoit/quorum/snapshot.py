@@ -4,6 +4,7 @@ The node moves the data. The core decides who needs a snapshot (`SharedCore.offe
 side), and what it does to the log.
 """
 
+from quoit.base.check import invariant
 from quoit.base.ids import Index, NodeId, Term
 from quoit.quorum.agreement import SnapshotMeta
 from quoit.quorum.core import SharedCore
@@ -37,6 +38,9 @@ def install(core: SharedCore, sender: NodeId, term: Term, meta: SnapshotMeta, no
     if not core.incomplete and not (current and meta.index > core.commit_index):
         return
     log = core.log
+    # Beginning the log again before its start would discard entries that this replica has acknowledged.
+    start = log.compacted_index
+    invariant(meta.index >= start, "snapshot older than the log", index=meta.index, start=start)
     core.trace("snapshot_installed", node=core.id, term=core.term, index=meta.index)
     if log.term(meta.index) != meta.term:
         log.reset(meta.index, meta.term)
