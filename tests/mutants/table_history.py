@@ -229,6 +229,17 @@ HISTORY_MUTANTS = [
         test="tests/unit/node/test_survivors.py::test_half_a_snapshot_is_not_taken_for_data",
     ),
     Mutant(
+        id="xRESCUEEMPTY",
+        what="a rescue takes the empty store of a node that has lost its disk for a remaining node",
+        module="quoit.backup.rescue",
+        function="rescue",
+        old="if node.states",
+        new="if False",
+        checks="test",
+        test="tests/real/test_rescue.py::"
+        "test_the_empty_store_of_a_node_that_has_lost_its_disk_is_refused",
+    ),
+    Mutant(
         id="xRESCUELOG1",
         what="a rescue revives what a child had at its split",
         module="quoit.backup.survivors",

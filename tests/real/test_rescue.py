@@ -8,6 +8,7 @@ import shutil
 import subprocess
 import sys
 from contextlib import closing, contextmanager
+from itertools import permutations
 from pathlib import Path
 
 import pytest
@@ -20,7 +21,9 @@ from quoit.cli.main import dispatch
 from quoit.cli.ports import choose
 from quoit.cluster.state import ClusterState
 from quoit.runtime.disk import RealDisk
+from quoit.runtime.nodes_file import read_view, write_view
 from quoit.runtime.record_file import read_record, write_record
+from quoit.storage.peer_marks import PeerMarks, read_peer_marks
 from tests.real.nodes import Cluster, port_of, sure, until
 from tests.real.test_backup import LIBRARY
 
@@ -77,6 +80,29 @@ def test_a_new_store_gets_what_killed_nodes_have(tmp_path, rescue):
     code, error = rescue(left[0])
     assert (code, error["code"]) == (5, "DATA_LOST") and not (tmp_path / "new").exists()
     assert "users" in rescue(left[0], "--accept-loss")[1]["losses"][-1]
+
+
+@pytest.mark.parametrize("number", [1, 2])
+def test_the_empty_store_of_a_node_that_has_lost_its_disk_is_refused(tmp_path, rescue, number):
+    """That store is node 1. It has no origin, and after some starts, its term would win."""
+    with Cluster(tmp_path / "old").started() as cluster:
+        with closing(quoit.connect(f"redis://{HOST}:{port_of(cluster.nodes[0])}")) as db:
+            sure(lambda: db.set("key", "v"))
+        left = sorted(path.parent for path in tmp_path.rglob("nodes.json"))[number - 1]
+        until(lambda: len((read_peer_marks(RealDisk(str(left))) or PeerMarks()).marks) == 2)
+    build_store(tmp_path / "empty", lambda engine: 0, 0, ClusterState())
+    empty = RealDisk(str(tmp_path / "empty"))
+    write_view(empty, replace(read_view(empty), cluster_id=cluster.data["cluster_id"]))
+    for directories in permutations((left, tmp_path / "empty")):
+        code, error = rescue(*directories)
+        assert (code, error["code"]) == (5, "CONFLICT") and "of node 1" in error["message"]
+        assert not (tmp_path / "new").exists()
+
+
+def test_a_copy_of_a_directory_may_be_named_beside_it(tmp_path, rescue):
+    build_store(tmp_path / "old", lambda engine: 0, 0, ClusterState())
+    shutil.copytree(tmp_path / "old", tmp_path / "copy")
+    assert rescue(tmp_path / "old", tmp_path / "copy")[0] == 0
 
 
 def test_a_rescue_may_open_more_files_than_the_soft_limit_allows(tmp_path, rescue):

@@ -2,6 +2,7 @@
 
 from collections.abc import Iterator
 from contextlib import ExitStack, closing
+from itertools import permutations
 from pathlib import Path
 
 import msgspec
@@ -25,6 +26,7 @@ from quoit.runtime.record_file import read_record
 from quoit.runtime.sealed_directory import is_encrypted, is_sealed
 from quoit.storage.engine import RocksEngine
 from quoit.storage.identity import IDENTITY_FILE
+from quoit.storage.peer_marks import PeerMarks, read_peer_marks
 
 __all__ = ["Rescued", "Share", "rescue"]
 
@@ -69,7 +71,9 @@ def rescue(
             raise Conflict(f"{paths[0]} and {path} belong to different clusters")
     raise_limit()  # The engine of each directory keeps hundreds of tables open.
     with ExitStack() as opened:
-        remains = Remains([_open(*pair, opened) for pair in zip(paths, views, strict=True)])
+        survivors = [_open(*pair, opened) for pair in zip(paths, views, strict=True)]
+        _check_numbers([Path(node.name) for node in survivors if node.states])
+        remains = Remains(survivors)
         if not remains.claims:
             raise BackupError("no directory has the whole data of any shard; restore a backup")
         records = [record for path in paths if (record := read_record(RealDisk(str(path))))]
@@ -105,6 +109,28 @@ def _view(path: Path) -> ClusterView:
         raise NoStore(f"{path} is not the data directory of a node")
     IDENTITY_FILE.read(RealDisk(str(path)))  # This refuses the directory of a newer release.
     return view
+
+
+def _check_numbers(paths: list[Path]) -> None:
+    """Raise Conflict if one directory knows the node of another by a different directory's number, as
+    node/rollback_guard.py would. A node that has lost its disk may have begun a store with the same
+    `cluster_id`, and the origins of shards show that only after writes and a flush."""
+    owners: dict[Path, int] = {}
+    numbers: dict[Path, dict[int, int]] = {}
+    for path in paths:
+        disk = RealDisk(str(path))
+        if stored := IDENTITY_FILE.read(disk):
+            marks = (read_peer_marks(disk) or PeerMarks()).marks
+            owners[path] = stored.identity.node_id
+            numbers[path] = {node: mark.directory for node, mark in marks.items()}
+            numbers[path][owners[path]] = stored.directory
+    for path, other in permutations(owners, 2):
+        node = owners[path]
+        if numbers[other].get(node) not in (None, numbers[path][node]):
+            raise Conflict(
+                f"{path} and {other} know different directories of node {node}, so one was created anew or "
+                "belongs to another cluster; nothing was built. Leave that one out"
+            )
 
 
 def _open(path: Path, view: ClusterView, opened: ExitStack) -> Survivor:
