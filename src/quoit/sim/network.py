@@ -93,7 +93,7 @@ class Link(msgspec.Struct):
     leftovers        number of a broken connection -> how much later than planned its frames still arrive
     under_way        how many bytes were sent on this connection and have not arrived
     busy             whether the sender was told to wait because too many bytes are under way
-    ahead            how many bytes of a busy link must arrive before the sender hears that it has turned over;
+    ahead            how many bytes of a busy link must arrive until it has turned over;
                      0 until the next frame arrives, as in runtime/dialer.py
     last_arrival_us  when the last frame arrives; later ones must not overtake it
     free_us          when a slow link has finished sending what it was given

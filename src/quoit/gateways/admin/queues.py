@@ -166,7 +166,7 @@ class _Survey:
         """Whether these keys are known to be cheap for SCAN, which does not read large collections."""
         if not all(self._client.may("STRLEN", key) for key in keys):
             return False
-        sizes = await self._client.each([("STRLEN", key) for key in keys])
+        sizes: list[int | None] = await self._client.each([("STRLEN", key) for key in keys])
         return sum(filter(None, sizes)) < _SMALL_BYTES * len(keys)
 
     def _first(self, found: list[bytes], most: int) -> list[bytes]:

@@ -119,6 +119,7 @@ class ClusterCommands:
         self._node = cast(Dispatcher, host.commands)
         self._own = host.member.status().node_id
         self._shares = Shares()
+        self.leader_of = self._inner.leader_of
         self.room = self._inner.room
         self.has_room_behind = self._inner.has_room_behind
         self.submit_transaction = self._inner.submit_transaction
@@ -187,7 +188,7 @@ class ClusterCommands:
         if not keys:
             return b""
         slot = slot_of(keys[0])
-        leader = self._node.leader_of(self._inner.router.slot_to_shard[slot])
+        leader = self.leader_of(self._inner.router.slot_to_shard[slot])
         if leader in (0, self._own):
             return b""
         # A transaction ends where its WATCH began. Whether other commands are under way must not matter. The

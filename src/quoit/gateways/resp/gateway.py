@@ -88,6 +88,10 @@ class Commands(Protocol):
         """Run a data command. Returns None if the reply will come later through `fill`."""
         ...
 
+    def leader_of(self, shard: int, /) -> int:
+        """The shard's leader as far as this node knows, or 0."""
+        ...
+
     def room(self) -> int:
         """How many commands of a client may wait for replies now, at least 1."""
         ...
