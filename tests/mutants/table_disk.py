@@ -603,7 +603,7 @@ DISK_MUTANTS = [
         "test_a_wrong_leader_and_its_new_copy_do_not_replace_the_right_data",
     ),
     Mutant(
-        id="xE16t",
+        id="xCOMPACTAHEAD",
         what="a replica compacts the entries that follow the snapshot which is arriving",
         module="quoit.quorum.core",
         function="SharedCore.compactable",
