@@ -603,6 +603,17 @@ DISK_MUTANTS = [
         "test_a_wrong_leader_and_its_new_copy_do_not_replace_the_right_data",
     ),
     Mutant(
+        id="xE16t",
+        what="a copy of an idle shard counts as if it had been compared",
+        module="quoit.node.services.digests",
+        function="Digests._compare",
+        old="copied_index >= self.agreed",
+        new="copied_index > self.agreed",
+        checks="test",
+        test="tests/unit/node/test_differing_replicas.py::"
+        "test_a_copy_of_an_idle_shard_does_not_confirm_its_sender",
+    ),
+    Mutant(
         id="xE16s",
         what="a snapshot at index 0 makes a replica forget acknowledged entries",
         module="quoit.quorum.core",

@@ -144,7 +144,8 @@ class Agreement(Protocol):
     """The node lacks the data that come before the log. The replica votes, but neither leads nor accepts
     entries until it has installed a snapshot."""
     copied_index: Index
-    """The index of the last snapshot that the replica has installed since the node's start, or 0."""
+    """Where the log ended when the replica last installed a snapshot, or 0 if it has installed none since the
+    node's start. The snapshot itself may be older than entries that the replica had applied before."""
     suspended: bool
     """The node's disk hangs, so the replica does not campaign. The node sets this."""
     paused: bool

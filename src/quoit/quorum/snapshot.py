@@ -49,6 +49,6 @@ def install(core: SharedCore, sender: NodeId, term: Term, meta: SnapshotMeta, no
     core.applied_index = core.applying_index = meta.index
     core.incomplete = False
     core.arriving_index = None
-    core.copied_index = meta.index
+    core.copied_index = log.last_index
     core.commit_to(meta.index)
     core.wake()

@@ -6,6 +6,7 @@ from quoit.backup.survivors import Remains
 from quoit.base.errors import Diverged
 from tests.unit.node.harness import Client, Cluster
 from tests.unit.node.test_digests import corrupt, counted, stopped_with_wrong_data
+from tests.unit.node.test_lost_engine import SHORT, fill, lose_engine
 from tests.unit.node.test_membership import begin, finish
 from tests.unit.node.test_merging import lead
 from tests.unit.node.test_splitting import HALF
@@ -187,6 +188,47 @@ def test_a_wrong_leader_and_its_new_copy_do_not_replace_the_right_data(leads):
     lead(cluster, 0, right)
     assert Client(cluster, right).ask("GET", "k500") == VALUE
     assert "keeps its data" in str(stop.value)
+
+
+def test_a_copy_of_an_idle_shard_does_not_confirm_its_sender():
+    """Its snapshot has the index of the comparison at which all voters agreed."""
+    cluster, leader = with_a_key(digest_interval_us=3_000_000, **SHORT)
+    right, copy = cluster.followers()
+    fill(cluster)
+    cluster.pass_s(4)
+    corrupt(cluster, leader)
+    lose_engine(cluster, copy)
+    with pytest.raises(Diverged, match="keeps its data"):
+        cluster.pass_s(4)
+    assert not cluster.nodes[right].replicas[0].state.incomplete
+
+
+def test_a_copy_from_a_leader_that_is_behind_does_not_confirm_its_sender():
+    """Its snapshot is older than the comparison at which all voters agreed."""
+    cluster, right = with_a_key(digest_interval_us=3_000_000)
+    wrong, copy = cluster.followers()
+    engine = cluster.engines[wrong]
+    records = dict(engine.scan(b"m", b"n"))
+    corrupt(cluster, wrong)
+    engine.flush()
+    engine.write([([], records)])  # Only the data on its disk are wrong.
+    cluster.pass_s(4)
+    with pytest.raises(Diverged):
+        cluster.members[copy].digests._stop(cluster.nodes[copy].replicas[0], 1, is_confirmed=True)
+    cluster.power_off(wrong)
+    restart(cluster, copy)
+    cluster.start(wrong)
+    for node in (wrong, copy):
+        cluster.disconnect(right, node)
+    cluster.pass_s(2)
+    assert cluster.nodes[copy].counters["snapshots_installed"] == 1
+    for node in (wrong, copy):
+        cluster.connect(right, node)
+    cluster.pass_ms(300)
+    assert cluster.nodes[wrong].replicas[0].core.is_leader
+    cluster.nodes[wrong].replicas[0].core.transfer(right, cluster.clock.us)
+    with pytest.raises(Diverged, match="keeps its data"):
+        cluster.pass_s(4)
 
 
 def test_a_new_copy_that_differs_is_replaced():

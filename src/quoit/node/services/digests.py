@@ -108,7 +108,7 @@ class Digests(Service):
     running  shard -> the digest that is being computed; the one whose turn is next comes first
     found    (shard, index) -> node -> digest, for shards that this node leads
     agreed   shard -> the last index at which this node, as the leader, saw equal digests of all voters
-    copies   shard -> the nodes in its `found` whose data come from a snapshot after that index
+    copies   shard -> the nodes in its `found` that may have got a snapshot since that comparison
     next_us  shard -> when to compare the data next, for shards that this node leads
     look_us  when to look next whether a comparison is due
     """
@@ -228,7 +228,7 @@ class Digests(Service):
         found = self.found.setdefault((shard, index), {})
         found[node] = digest
         copies = self.copies.setdefault(shard, set())
-        if copied_index > self.agreed.get(shard, 0):
+        if copied_index >= self.agreed.get(shard, 1):
             copies.add(node)
         self.counters["digests_compared"] += 1
         own = self.config.node_id
