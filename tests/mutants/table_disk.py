@@ -574,7 +574,7 @@ DISK_MUTANTS = [
         what="a learner decides which half of the voters stops",
         module="quoit.node.services.digests",
         function="Digests._compare",
-        old="not has_majority and len(voters) > 2",
+        old="not has_majority and _may_count_three(replica, index)",
         new="False",
         checks="test",
         test="tests/unit/node/test_differing_replicas.py::"
@@ -584,12 +584,23 @@ DISK_MUTANTS = [
         id="xE16q",
         what="one of two voters gives its data up, because it has missed the removal of the third",
         module="quoit.node.services.digests",
+        function="Digests._compare",
+        old="_may_count_three(replica, index)",
+        new="len(voters) > 2",
+        checks="test",
+        test="tests/unit/node/test_differing_replicas.py::"
+        "test_one_of_two_keeps_its_data_although_it_has_missed_the_removal_of_the_third",
+    ),
+    Mutant(
+        id="xE16u",
+        what="a follower gives its data up after a verdict that no majority has confirmed",
+        module="quoit.node.services.digests",
         function="Digests.received",
         old="is_confirmed=message.is_confirmed",
         new="is_confirmed=True",
         checks="test",
         test="tests/unit/node/test_differing_replicas.py::"
-        "test_one_of_two_keeps_its_data_although_it_has_missed_the_removal_of_the_third",
+        "test_a_wrong_leader_and_its_new_copy_do_not_replace_the_right_data",
     ),
     Mutant(
         id="xE16r",

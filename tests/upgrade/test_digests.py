@@ -1,5 +1,7 @@
 """A replica whose digest differs, beside nodes of another release."""
 
+import contextlib
+
 import pytest
 
 from tests.unit.node.test_digests import corrupt
@@ -52,6 +54,21 @@ def test_an_older_follower_understands_a_verdict(old, new):
     corrupt(cluster, 3)
     with pytest.raises(old.part("base.errors").Diverged):
         compare(cluster)
+
+
+def test_an_older_follower_keeps_its_data_if_it_has_missed_the_removal_of_the_third(old, new):
+    """Build fe5ef154 gives its data up after any verdict, as long as it counts three voters."""
+    cluster = led_by_node_1([new, old, new])
+    digests, core = cluster.members[1].digests, cluster.nodes[1].replicas[0].core
+    digests._compare(0, 1, 2, b"right")
+    cluster.disconnect(1, 2)
+    core.change(core.members.without(3), cluster.clock.us)
+    cluster.run()
+    cluster.connect(1, 2)
+    digests._compare(0, 1, 1, b"wrong")
+    with contextlib.suppress(old.part("base.errors").Diverged):
+        cluster.run()
+    assert not cluster.nodes[2].replicas[0].state.incomplete
 
 
 def test_an_older_release_replaces_marked_data(old, new):

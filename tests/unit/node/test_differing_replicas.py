@@ -88,7 +88,7 @@ def test_a_leader_that_differs_while_it_adds_the_third_voter_can_lead_again():
 
 @pytest.mark.parametrize("wait_ms", [0, 100])
 def test_one_of_two_keeps_its_data_although_it_has_missed_the_removal_of_the_third(wait_ms):
-    """It must not take the verdict for that of a majority."""
+    """An older release would take a verdict for that of a majority. The next comparison stops it."""
     cluster, leader = with_a_key(digest_interval_us=3_000_000)
     right, third = cluster.followers()
     core = cluster.nodes[leader].replicas[0].core
@@ -100,7 +100,7 @@ def test_one_of_two_keeps_its_data_although_it_has_missed_the_removal_of_the_thi
     cluster.pass_ms(wait_ms)
     cluster.connect(leader, right)
     hear(cluster, leader, {leader: b"wrong"})
-    with pytest.raises(Diverged, match="remove-replica 0"):
+    with pytest.raises(Diverged, match=f"remove-replica 0 {right}"):
         cluster.pass_s(4)
     assert not cluster.nodes[right].replicas[0].state.incomplete
 

@@ -259,7 +259,7 @@ class Digests(Service):
         is_confirmed = max(map(originals.count, originals), default=0) >= quorum_size(len(voters))
         if is_wrong:
             self._stop(replica, index, is_confirmed=is_confirmed)
-        if not has_majority and len(voters) > 2:
+        if not has_majority and _may_count_three(replica, index):
             return  # A verdict could stop half of the voters, whose data may be the right ones.
         for peer in different:
             if has_majority:
@@ -285,6 +285,14 @@ class Digests(Service):
         if shard == META_SHARD and own not in members.observers:
             text = _OF_RECORD
         raise Diverged(text.format(shard=shard, name=shard_text(shard), index=index, node=own))
+
+
+def _may_count_three(replica: Replica, index: int) -> bool:
+    """Whether a follower that has applied the entry at `index` may believe in three or more voters. It may
+    have missed a later removal. With build fe5ef154, it then gives its data up after any verdict."""
+    state, members = replica.state, replica.core.members
+    voters = max(len(members.voters), len((state.members or members).voters))
+    return voters > 2 or state.config_index > index
 
 
 _OF_MANY = (
