@@ -108,7 +108,7 @@ class Digests(Service):
     running  shard -> the digest that is being computed; the one whose turn is next comes first
     found    (shard, index) -> node -> digest, for shards that this node leads
     agreed   shard -> the last index at which this node, as the leader, saw equal digests of all voters
-    copies   shard -> the nodes in its `found` whose data come from a snapshot after that index
+    copies   shard -> the nodes in its `found` that may have got a snapshot since that comparison
     next_us  shard -> when to compare the data next, for shards that this node leads
     look_us  when to look next whether a comparison is due
     """
@@ -228,7 +228,7 @@ class Digests(Service):
         found = self.found.setdefault((shard, index), {})
         found[node] = digest
         copies = self.copies.setdefault(shard, set())
-        if copied_index > self.agreed.get(shard, 0):
+        if copied_index >= self.agreed.get(shard, 1):
             copies.add(node)
         self.counters["digests_compared"] += 1
         own = self.config.node_id
@@ -259,7 +259,7 @@ class Digests(Service):
         is_confirmed = max(map(originals.count, originals), default=0) >= quorum_size(len(voters))
         if is_wrong:
             self._stop(replica, index, is_confirmed=is_confirmed)
-        if not has_majority and len(voters) > 2:
+        if not has_majority and _may_count_three(replica, index):
             return  # A verdict could stop half of the voters, whose data may be the right ones.
         for peer in different:
             if has_majority:
@@ -285,6 +285,14 @@ class Digests(Service):
         if shard == META_SHARD and own not in members.observers:
             text = _OF_RECORD
         raise Diverged(text.format(shard=shard, name=shard_text(shard), index=index, node=own))
+
+
+def _may_count_three(replica: Replica, index: int) -> bool:
+    """Whether a follower that has applied the entry at `index` may believe in three or more voters. It may
+    have missed a later removal. With build fe5ef154, it then gives its data up after any verdict."""
+    state, members = replica.state, replica.core.members
+    voters = max(len(members.voters), len((state.members or members).voters))
+    return voters > 2 or state.config_index > index
 
 
 _OF_MANY = (
