@@ -385,6 +385,17 @@ LOAD_MUTANTS = [
         "::test_input_after_the_last_command_does_not_cut_off_unread_replies",
     ),
     Mutant(
+        id="xLINGERS",
+        what="a connection stays for ever after a protocol error, and swallows the writes of its client",
+        module="quoit.gateways.resp.connection",
+        function="RespConnection._end",
+        old="self._close_later()",
+        new="pass",
+        checks="test",
+        test="tests/unit/gateways/test_lingering.py"
+        "::test_a_client_cannot_keep_its_connection_after_a_protocol_error",
+    ),
+    Mutant(
         id="xINLINEWORDS",
         what="an inline DEL of a key with a form feed deletes two other keys",
         module="quoit.wire.requests",

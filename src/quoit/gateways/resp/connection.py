@@ -647,6 +647,7 @@ class RespConnection(Outlet):
             # last replies.
             self._linger_bytes = limits.BULK_BYTES_MAX
             self._transport.write_eof()
+            self._close_later()
             if self._reading_paused:
                 self._reading_paused = False
                 self._transport.resume_reading()

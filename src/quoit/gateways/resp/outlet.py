@@ -14,6 +14,7 @@ Phases: A connection only goes forward through these phases, and may skip some.
 """
 
 from collections.abc import Callable
+from functools import partial
 from time import CLOCK_BOOTTIME, clock_gettime_ns
 from typing import TYPE_CHECKING, Any
 
@@ -32,6 +33,10 @@ __all__ = ["CLOSED", "DRAINING", "LINGERING", "OPEN", "REFUSING", "Outlet"]
 
 OPEN, REFUSING, DRAINING, LINGERING, CLOSED = range(5)
 """See the module's docstring."""
+_LINGER_S = 10.0
+"""How long a client has to close its connection after the last reply has left."""
+_SENDING_BYTES = 256 * 1024
+"""A client that sends this much in that time gets more time, because it may be in the middle of a command."""
 
 
 class _Followed:
@@ -318,6 +323,21 @@ class Outlet:
         self._linger_bytes -= size
         if self._linger_bytes < 0 and self._phase == LINGERING:
             self.abort()
+
+    def _close_later(self) -> None:
+        """Close the lingering connection if its client does not. It would count toward `maxclients` for ever,
+        and a client that never reads would not learn that its commands are ignored."""
+        has_unsent = bool(self._transport.get_write_buffer_size())
+        look = partial(self._close_if_done, has_unsent, self._linger_bytes)
+        self.gateway.events.later(_LINGER_S, look)
+
+    def _close_if_done(self, had_unsent: bool, linger_bytes: int) -> None:
+        if self._phase == CLOSED:
+            return
+        if had_unsent or linger_bytes - self._linger_bytes >= _SENDING_BYTES:
+            self._close_later()
+        else:
+            self.close()
 
     def close(self) -> None:
         """Disconnect without waiting for replies. What was already written is still sent."""

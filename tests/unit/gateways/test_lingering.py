@@ -1,0 +1,70 @@
+"""Connections that have sent their last reply, and whose clients do not close them."""
+
+from collections.abc import Callable
+
+import pytest
+
+from tests.unit.gateways.harness import Client, Place, encode
+
+WRONG = b"*1\r\n:1\r\n"
+
+
+class Ended:
+    """A client whose transport is `closed` only after `close`, and the timers of its gateway."""
+
+    def __init__(self) -> None:
+        self.timers: list[Callable[[], None]] = []
+        place = Place()
+        place.gateway.events.later = lambda _, call: self.timers.append(call) or call
+        self.client: Client = place.client()
+        self.transport = self.client.transport
+        self.transport.write_eof = lambda: None  # type: ignore[method-assign]
+
+    def wait(self) -> None:
+        timers, self.timers = self.timers, []
+        for call in timers:
+            call()
+
+
+@pytest.mark.parametrize("more", [b"", encode("INCR", "n") * 100], ids=["idle", "writes"])
+def test_a_client_cannot_keep_its_connection_after_a_protocol_error(more: bytes) -> None:
+    """It would count toward maxclients, and one that never reads would not learn that its writes vanish."""
+    ended = Ended()
+    ended.client.send(WRONG)
+    ended.client.send(more)
+    assert not ended.transport.closed
+    ended.wait()
+    assert ended.transport.closed and not ended.transport.aborted and not ended.timers
+
+
+def test_a_connection_stays_while_its_client_sends_the_rest_of_a_large_command() -> None:
+    ended = Ended()
+    ended.client.send(b"*2\r\n$4\r\nECHO\r\n$100000000\r\n")
+    for _ in range(5):
+        ended.client.send(b"x" * 300_000)
+        ended.wait()
+        assert not ended.transport.closed
+    ended.wait()
+    assert ended.transport.closed
+
+
+def test_a_connection_stays_after_quit_until_its_replies_have_had_time_to_arrive() -> None:
+    ended = Ended()
+    ended.client.run("SET", "big", b"x" * 100_000)
+    ended.transport.jammed = True
+    ended.client.send(encode("GET", "big") + encode("QUIT"))
+    ended.wait()
+    ended.transport.unjam()
+    ended.wait()
+    assert not ended.transport.closed, "the kernel may still have some"
+    ended.wait()
+    assert ended.transport.closed and not ended.transport.aborted
+
+
+def test_no_timer_outlives_a_connection_for_long() -> None:
+    ended = Ended()
+    ended.transport.jammed = True
+    ended.client.send(WRONG)
+    ended.client.lost()
+    ended.wait()
+    assert not ended.timers and not ended.transport.closed
