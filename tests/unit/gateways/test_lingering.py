@@ -68,3 +68,11 @@ def test_no_timer_outlives_a_connection_for_long() -> None:
     ended.client.lost()
     ended.wait()
     assert not ended.timers and not ended.transport.closed
+
+
+def test_a_subscriber_no_longer_counts_as_a_receiver_after_its_protocol_error() -> None:
+    place = Place()
+    subscriber = place.client()
+    subscriber.run("SUBSCRIBE", "news")
+    subscriber.raw(WRONG)
+    assert place.client().run("PUBLISH", "news", "a") == b":0\r\n"

@@ -648,6 +648,7 @@ class RespConnection(Outlet):
             self._linger_bytes = limits.BULK_BYTES_MAX
             self._transport.write_eof()
             self._close_later()
+            self.unsubscribe()
             if self._reading_paused:
                 self._reading_paused = False
                 self._transport.resume_reading()
@@ -931,7 +932,7 @@ class RespConnection(Outlet):
         for which this connection is not ready, and would not see what the present command does."""
         if self._running:
             self._wants_turn = True
-        elif self._phase == CLOSED:
+        elif self._phase >= LINGERING:
             # Thousands of subscribers may leave together, and each turn sends a frame to all peers.
             self.gateway.intake.once(self.host.kick)
         else:
