@@ -345,12 +345,18 @@ def _return_if_recommissioned(config: ServeConfig, view: ClusterView) -> None:
     disk, own = RealDisk(config.data_dir), config.node_id
     if not _knows_removal(disk, own):
         return
+    record, marks = read_record(disk), read_peer_marks(disk)
+    node = record.node(own) if record is not None else None
+    entries = _ask_about(own, config.join, view)
+    if node is not None and node.state == REMOVED:
+        # The recorded address cannot have changed since the removal. Any other one belongs to a node of
+        # another cluster, which `--join` may name.
+        place = (node.host, node.peer_port)
+        entries = (one for one in entries if (one["host"], one["peer_port"]) == place)
     known = None
-    for known in _ask_about(own, config.join, view):
+    for known in entries:
         if known["state"] == REMOVED:
             continue  # It may not have the newest record.
-        record, marks = read_record(disk), read_peer_marks(disk)
-        node = record.node(own) if record is not None else None
         if record is not None and node is not None and node.state == REMOVED:
             back = msgspec.structs.replace(node, state=DEAD)
             nodes = tuple(back if one is node else one for one in record.nodes)

@@ -24,6 +24,11 @@ from tests.unit.cli.served import Served
 SILENT = "n3 is recommissioned, but does not answer; see: quoit node ls\n"
 
 
+def entry(state: str, peer_port: int = 0) -> object:
+    """The answer about node 2. By default, it has the address that the node's own record has."""
+    return {"record": {"state": state, "host": "127.0.0.1", "peer_port": peer_port}}
+
+
 @pytest.fixture
 def disk(tmp_path: Path) -> RealDisk:
     """The directory of node 2, which was removed from a cluster of two."""
@@ -48,7 +53,7 @@ def test_a_removed_node_may_start_once_the_cluster_has_taken_it_back(
         asked.append((admin, path))
         if len(asked) == 1:
             raise ConnectionRefusedError
-        return {"record": {"state": state}}
+        return entry(state)
 
     monkeypatch.setattr(module, "ask", answer)
     module.joined(ServeConfig(data_dir=str(tmp_path)))
@@ -60,11 +65,23 @@ def test_a_removed_node_may_start_once_the_cluster_has_taken_it_back(
     assert bool(marks.refused) == (state == REMOVED)
 
 
+@pytest.mark.parametrize("state", [REMOVED, DEAD])
+def test_another_cluster_cannot_take_a_removed_node_back(
+    disk: RealDisk, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, state: str
+) -> None:
+    def answer(admin: str, path: str) -> object:
+        return entry(LIVE, peer_port=9) if admin == "other.test:1" else entry(state)
+
+    monkeypatch.setattr(module, "ask", answer)
+    module.joined(ServeConfig(data_dir=str(tmp_path), join="other.test:1"))
+    assert module.is_shut_out(str(tmp_path), []) == (state == REMOVED)
+
+
 def test_a_node_that_lost_writes_stays_refused(
     disk: RealDisk, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     write_peer_marks(disk, PeerMarks({}, "node 2's data directory was emptied or replaced"))
-    monkeypatch.setattr(module, "ask", lambda admin, path: {"record": {"state": DEAD}})
+    monkeypatch.setattr(module, "ask", lambda admin, path: entry(DEAD))
     module.joined(ServeConfig(data_dir=str(tmp_path)))
     marks = read_peer_marks(disk)
     assert marks is not None and marks.refused
@@ -80,7 +97,7 @@ def test_a_removed_node_says_when_it_reaches_no_admin_port(
 ) -> None:
     def answer(admin: str, path: str) -> object:
         if one_answers and admin.endswith(":7401"):
-            return {"record": {"state": REMOVED}}
+            return entry(REMOVED)
         raise ConnectionRefusedError
 
     monkeypatch.setattr(module, "ask", answer)
