@@ -218,3 +218,18 @@ def test_a_write_gets_diskfull_at_once_if_only_another_shards_leader_is_full():
     assert client.ask("SET", near, "new", "GET") == b"$3\r\nold\r\n"
     assert client.ask("DEL", near, far) == b":2\r\n"
     assert settled(cluster)
+
+
+@pytest.mark.slow
+def test_a_write_waits_for_another_shards_full_leader_that_is_handing_over():
+    cluster = Cluster(3, shards=2)
+    client, full = Client(cluster, cluster.leader(0)), cluster.leader(1)
+    assert client.number != full
+    cluster.slow = {(full, other) for other in cluster.followers(1)}
+    fill(cluster, full)
+    ticket = client.send("MSET", key_in(cluster, 0), "v", key_in(cluster, 1), "v")
+    cluster.run()
+    cluster.release()
+    cluster.pass_ms(100)
+    assert client.replies[ticket] == OK
+    assert settled(cluster)

@@ -116,7 +116,7 @@ class Granted(msgspec.Struct, frozen=True, array_like=True, tag=1):
 
 
 class Refused(msgspec.Struct, frozen=True, array_like=True, tag=2):
-    """The sender does not lead the shard, or does not have the keys (any more)."""
+    """The sender does not lead the shard, is full and hands it over, or does not have the keys (any more)."""
 
     shard: int
     id: Id
@@ -241,13 +241,14 @@ class Participant(Service):
             and message.slots in (None, (state.slot_low, state.slot_high))
             and all(view.owns(db, key) for db, key in message.keys)
         )
-        if not right:
-            self._refuse(peer, message.shard, message.id)
-            return
         # A node that is full of transactions must still lock their keys, or none of them would ever end. How
         # many there are is limited where clients send them.
         commands = self.commands
-        if not (commands.has_room or (message.deletes and commands.can_delete)):
+        has_room = commands.has_room or (message.deletes and commands.can_delete)
+        if not right or (not has_room and replica.core.transfer_to):
+            self._refuse(peer, message.shard, message.id)
+            return
+        if not has_room:
             # After a refusal, the coordinator would keep its other locks and ask again for seconds.
             failed = Granted(message.shard, message.id, (0, 0), resp.error(DISK_FULL))
             self.links.send(peer, COORDINATOR, failed)
