@@ -1,4 +1,4 @@
-"""The mutants of splits, merges and rewrites on full disks. `Mutant` in patch.py explains the fields."""
+"""The mutants of splits, merges, rewrites and pops on full disks. See `Mutant` in patch.py."""
 
 from tests.mutants.patch import Mutant
 
@@ -324,5 +324,16 @@ ROOM_MUTANTS = [
         checks="test",
         test=_TEST_REWRITES
         + "test_a_failed_rewrite_is_repeated_even_if_the_disk_has_got_much_room",
+    ),
+    Mutant(
+        id="xGp1",
+        what="a repeated pop of several shards that finds nothing leaves no receipt on a full disk",
+        module="quoit.node.services.coordinator",
+        function="Coordinator._run",
+        old="self.commands.has_room or _is_again(running)",
+        new="self.commands.has_room",
+        checks="test",
+        test="tests/unit/node/test_room_for_commits.py::"
+        "test_a_repeated_pop_that_finds_nothing_on_a_full_disk_still_stops_its_original",
     ),
 ]

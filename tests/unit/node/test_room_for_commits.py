@@ -4,10 +4,12 @@ import pytest
 
 from quoit.base import limits
 from quoit.node.services.participant import Participant
+from quoit.shard.receipts import OVERTAKEN
 from tests.unit.node.harness import Client, Cluster
 from tests.unit.node.held_letters import key_in
 from tests.unit.node.test_flush_on_full_disks import LIBRARY
 from tests.unit.node.test_full_disk import OK, fill
+from tests.unit.node.test_late_originals import connection
 from tests.unit.node.test_spanning import settled
 
 
@@ -233,3 +235,37 @@ def test_a_write_waits_for_another_shards_full_leader_that_is_handing_over():
     cluster.pass_ms(100)
     assert client.replies[ticket] == OK
     assert settled(cluster)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("wait", "write"),
+    [("BRPOP A B 1", "RPUSH B job"), ("XREAD BLOCK 1000 STREAMS A B $ $", "XADD B * job 1")],
+)
+def test_waiting_for_keys_of_several_shards_leaves_the_room_for_deletions(wait, write):
+    """Idle workers send such commands all the time."""
+    cluster = Cluster(1, shards=2)
+    keys = {"A": key_in(cluster, 0), "B": key_in(cluster, 1)}
+    worker, counters = Client(cluster, 1), cluster.nodes[1].counters
+    fill(cluster)
+    before = counters["log_bytes"]
+    assert worker.ask(*[keys.get(word, word) for word in wait.split()]) is None
+    assert counters["log_bytes"] == before
+    cluster.disks[1].full(False)
+    cluster.pass_ms(100)
+    Client(cluster, 1).ask(*[keys.get(word, word) for word in write.split()])
+    assert b"job" in worker.replies[1]
+    assert settled(cluster)
+
+
+@pytest.mark.slow
+def test_a_repeated_pop_that_finds_nothing_on_a_full_disk_still_stops_its_original():
+    cluster = Cluster(1, shards=2)
+    first, second = key_in(cluster, 0), key_in(cluster, 1)
+    fill(cluster)
+    assert connection(cluster, 1, again=1).ask("BRPOP", first, second, "0") is None
+    cluster.nodes[1].commands.close_session(cluster.clients[-1].session)
+    cluster.disks[1].full(False)
+    cluster.pass_ms(100)
+    assert Client(cluster, 1).ask("RPUSH", second, "job") == b":1\r\n"
+    assert connection(cluster, 1).ask("BRPOP", first, second, "0") == OVERTAKEN
