@@ -1115,4 +1115,15 @@ CLIENT_MUTANTS = [
         test="tests/client/test_refusals_with_tls.py"
         "::test_a_refused_transaction_does_not_ask_to_be_repeated",
     ),
+    Mutant(
+        id="xHANDLERREPLY",
+        what="a command gets the reply to that of a signal handler",
+        module=_CAREFUL,
+        function="Careful._count_reply",
+        old="self._sock not in (sock, None)",
+        new="False",
+        checks="test",
+        test="tests/client/test_commands_in_handlers.py"
+        "::test_a_command_does_not_get_the_reply_of_the_handler",
+    ),
 ]

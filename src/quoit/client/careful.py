@@ -290,6 +290,7 @@ class Careful(Rule, NewsReader):
             self.numbers.sends = 0  # No PING will precede a repeated write.
         # If a signal handler raises an exception from here on, the connection is not used any more. Otherwise
         # the two sides could count differently.
+        sock = self._sock
         self._unread += replies
         self.await_readers()
         self._begin(command, sending, replies, blocks_s)
@@ -297,6 +298,9 @@ class Careful(Rule, NewsReader):
             command = self._with_batch(command)
         self._is_sending = True
         try:
+            if self._sock is not sock:
+                # A command of a signal handler has opened another connection, which does not count this one.
+                self.disconnect()
             # While a command blocks, the node may not read the rest of its pipeline.
             if blocks_s and self._extend(blocks_s):
                 self.update_current_socket_timeout(self.socket_timeout)
@@ -327,6 +331,14 @@ class Careful(Rule, NewsReader):
         is_open = self._sock is sock and parser._sock is not None
         return is_open or bool(options.get("disconnect_on_error", True))
 
+    def _count_reply(self, sock: object) -> None:
+        """Count a reply from `sock`. Raises ConnectionError if a signal handler has run a command on another
+        socket meanwhile. Both share the parser's buffer, so the reply may be the handler's."""
+        if self._sock not in (sock, None) and self._unread >= 0:
+            self.disconnect()
+            raise redis.ConnectionError("the connection was closed before the reply")
+        self._unread -= 1
+
     def read_response(self, *args: Any, **kwargs: Any) -> Any:
         """Return the next reply. Raises OutcomeUnknown if a write gets none."""
         if self._unread < 0 and self._is_inherited_monitor():
@@ -353,12 +365,17 @@ class Careful(Rule, NewsReader):
             if self._selection is not None and not kwargs.get("push_request"):
                 self._note_reply(reply, self._unread - 1)
             # redis-py's cache also asks for messages that answer no command.
-            self._unread -= not kwargs.get("push_request")
+            if not kwargs.get("push_request"):
+                self._count_reply(sock)
             if self._age_ms:
                 self.note_answer()
             return reply
         except redis.ResponseError as error:
-            self._unread -= 1
+            try:
+                self._count_reply(sock)
+            except redis.ConnectionError as closed:
+                self._failed()
+                raise self._unanswered(closed) from None
             # redis-py's cache would wait for this reply for ever.
             self.forget_cached()
             self._failed()
