@@ -1136,6 +1136,17 @@ DISK_MUTANTS = [
         "test_a_failed_read_does_not_hide_that_the_manifest_is_cut",
     ),
     Mutant(
+        id="xPARENTS1",
+        what="a power cut can remove a new data directory with acknowledged writes",
+        module="quoit.runtime.opening",
+        function="DataDirectory.open",
+        old="sync_parents(self.lock.place)",
+        new="pass",
+        checks="test",
+        test="tests/unit/runtime/test_directory.py::"
+        "test_a_power_cut_cannot_take_the_name_of_a_new_data_directory",
+    ),
+    Mutant(
         id="xEIO4",
         what="one failed read makes a node forget that it was refused",
         module="quoit.runtime.opening",

@@ -8,6 +8,7 @@ import threading
 import time
 from collections.abc import Callable, Iterator
 from functools import partial
+from pathlib import Path
 from typing import TypeVar
 
 from quoit.base.errors import DiskFault, DiskFull, QuoitError
@@ -20,6 +21,7 @@ __all__ = [
     "is_io_error",
     "patiently",
     "survived",
+    "sync_parents",
     "usable_bytes",
 ]
 
@@ -319,6 +321,14 @@ def usable_bytes(found: os.statvfs_result) -> int:
     if found.f_files and found.f_favail < _FILES_MIN:
         return 0
     return found.f_bavail * found.f_frsize if found.f_blocks else _UNKNOWN_BYTES
+
+
+def sync_parents(directory: Path) -> None:
+    """Make the path to a directory durable, whoever has created it. This skips parents that the process may
+    not read, or whose file system cannot sync them."""
+    for parent in Path(os.path.realpath(directory)).parents:
+        with contextlib.suppress(OSError):
+            _sync_path(str(parent))
 
 
 def _sync_path(path: str) -> None:

@@ -22,7 +22,7 @@ from quoit.cluster.state import ClusterState
 from quoit.node.first_placement import first_shards
 from quoit.runtime.alone import open_log
 from quoit.runtime.directory import DirectoryLock
-from quoit.runtime.disk import PatientDisk, RealDisk, survived
+from quoit.runtime.disk import PatientDisk, RealDisk, survived, sync_parents
 from quoit.runtime.former_peers import check_founders
 from quoit.runtime.manifest import check_manifest
 from quoit.runtime.nodes_file import (
@@ -116,6 +116,9 @@ class DataDirectory:
         # The peers would take a directory with a new number for an emptied one, and refuse the node for good.
         if matching(self.lock.place / "log", "*.log") and restore(patient, identity):
             logger.warning("copy_used", file=IDENTITY_FILE.name, reason="the file is missing")
+        if IDENTITY_FILE.name not in self.files.list():
+            # Otherwise a power cut could remove a new directory, together with the synced files in it.
+            sync_parents(self.lock.place)
         fresh = random.SystemRandom().randrange(1, 1 << 48)
         number = claim(self.files, identity, fresh)
         is_new = number == fresh

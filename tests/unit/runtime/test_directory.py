@@ -94,3 +94,40 @@ def test_a_full_disk_keeps_the_room_of_the_lock_file(tmp_path, monkeypatch):
     monkeypatch.setattr(os, "ftruncate", lambda _, size: sizes.append(size))
     DirectoryLock(tmp_path, yields=True).release()
     assert sizes == [len((tmp_path / "lock").read_bytes())]
+
+
+@pytest.mark.slow
+def test_a_power_cut_cannot_take_the_name_of_a_new_data_directory(tmp_path, monkeypatch):
+    """A name is durable once the directory that has it was synced. Later starts need not repeat that."""
+    above, synced = tmp_path / "a" / "b", set()
+    parents = {path.stat().st_ino for path in tmp_path.parents}
+    monkeypatch.setattr(os, "fsync", lambda descriptor: synced.add(os.fstat(descriptor).st_ino))
+    run(_write_once, above)
+    parents |= {path.stat().st_ino for path in (tmp_path, above.parent, above)}
+    assert parents <= synced
+    synced.clear()
+    run(_write_once, above)
+    assert not parents & synced
+
+
+@pytest.mark.slow
+def test_a_node_starts_below_a_directory_that_it_may_not_read(tmp_path, monkeypatch):
+    real_open = os.open
+
+    def refusing(path, *args, **more):
+        if str(path) == str(tmp_path.resolve()):
+            raise PermissionError(errno.EACCES, os.strerror(errno.EACCES))
+        return real_open(path, *args, **more)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(os, "open", refusing)
+        run(_write_once, tmp_path)
+
+
+async def _write_once(above):
+    driver = Driver(options(above))
+    await driver.start()
+    try:
+        assert await Client(driver).ask("SET", "a", "1") == OK
+    finally:
+        await driver.stop()
