@@ -385,6 +385,17 @@ LOAD_MUTANTS = [
         "::test_input_after_the_last_command_does_not_cut_off_unread_replies",
     ),
     Mutant(
+        id="xKERNELREPLIES",
+        what="input after QUIT resets the connection while the kernel still has replies to send",
+        module="quoit.gateways.resp.connection",
+        function="RespConnection._end",
+        old="has_unsent(self.descriptor())",
+        new="False",
+        checks="test",
+        test="tests/unit/gateways/test_lingering.py"
+        "::test_quit_waits_for_the_client_if_the_kernel_has_unsent_replies",
+    ),
+    Mutant(
         id="xLINGERS",
         what="a connection stays for ever after a protocol error, and swallows the writes of its client",
         module="quoit.gateways.resp.connection",

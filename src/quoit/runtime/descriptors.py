@@ -16,6 +16,7 @@ import termios
 __all__ = [
     "BACKLOG_MAX",
     "clients_possible",
+    "has_unsent",
     "hung_up",
     "peek",
     "unread_bytes",
@@ -24,6 +25,8 @@ __all__ = [
     "shortened",
 ]
 
+_SIOCOUTQNSD = 0x894B
+"""The request for the number of unsent bytes, from linux/sockios.h."""
 BACKLOG_MAX = 4096
 _OWN = 1024
 _UNLIMITED = 1 << 20
@@ -71,6 +74,13 @@ def hung_up(descriptors: list[int]) -> set[int]:
             poll.register(descriptor, select.POLLRDHUP)
     gone = select.POLLRDHUP | select.POLLHUP | select.POLLERR
     return {descriptor for descriptor, events in poll.poll(0) if events & gone}
+
+
+def has_unsent(descriptor: int) -> bool:
+    """Whether the kernel has yet to send something that was written to a TCP socket. False for all others."""
+    with contextlib.suppress(OSError, ValueError):
+        return any(fcntl.ioctl(descriptor, _SIOCOUTQNSD, bytes(4)))
+    return False
 
 
 def unread_bytes(descriptor: int) -> int:

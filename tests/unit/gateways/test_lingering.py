@@ -1,6 +1,8 @@
 """Connections that have sent their last reply, and whose clients do not close them."""
 
+import socket
 from collections.abc import Callable
+from contextlib import suppress
 
 import pytest
 
@@ -76,3 +78,18 @@ def test_a_subscriber_no_longer_counts_as_a_receiver_after_its_protocol_error() 
     subscriber.run("SUBSCRIBE", "news")
     subscriber.raw(WRONG)
     assert place.client().run("PUBLISH", "news", "a") == b":0\r\n"
+
+
+@pytest.mark.parametrize("is_full", [False, True])
+def test_quit_waits_for_the_client_if_the_kernel_has_unsent_replies(*, is_full: bool) -> None:
+    """The kernel takes megabytes, and drops them if input reaches a closed socket."""
+    with socket.create_server(("127.0.0.1", 0)) as port, socket.socket() as far:
+        far.connect(port.getsockname())
+        with port.accept()[0] as near:
+            with suppress(BlockingIOError):
+                while is_full:
+                    near.send(bytes(65_536), socket.MSG_DONTWAIT)
+            client = Place().client()
+            client.transport.socket = near
+            client.run("QUIT")
+            assert client.transport.closed and client.transport.eof_written == is_full
