@@ -11,6 +11,7 @@ from stat import S_ISDIR, S_ISREG
 from typing import Protocol
 
 from quoit.backup.errors import BackupError, NoRoom, Unreadable
+from quoit.runtime.disk import sync_parents
 from quoit.runtime.paths import exists, expanded, is_dir, status_of
 
 __all__ = ["PARTIAL", "Place", "open_place", "sync"]
@@ -65,6 +66,7 @@ class Directory:
             if create and not exists(path):
                 path.mkdir(0o700, parents=True, exist_ok=True)
                 sync(path.parent)
+                sync_parents(path.parent)
             if not is_dir(path):
                 raise BackupError(f"{path} is not a directory; name one that has backups")
 
