@@ -1,14 +1,23 @@
 """A signal handler uses a client with a single connection while that client runs a command."""
 
 import socket
-from contextlib import closing
+import threading
+from contextlib import closing, suppress
 
 import pytest
 import redis
+from redis.backoff import NoBackoff
+from redis.retry import Retry
 
 import quoit
 from quoit.client.careful import Careful
+from tests.client.disturbed import during, moments
 from tests.client.fake import FakeNode
+
+pytestmark = pytest.mark.skipif(
+    isinstance(getattr(redis.Redis(), "single_connection_lock", None), type(threading.Lock())),
+    reason="in this release of redis-py, such a handler waits for the client's lock for ever",
+)
 
 
 class _EchoNode(FakeNode):
@@ -72,3 +81,75 @@ def test_a_command_does_not_get_the_reply_of_the_handler(monkeypatch):
     ):
         monkeypatch.setattr(socket.socket, "recv_into", interrupted)
         assert db.echo("outer") == b"outer"
+
+
+class _LostReply:
+    """A write in database 2 whose first reply gets lost, and a handler that writes, too."""
+
+    def __init__(self, address, monkeypatch):
+        self.address, self.monkeypatch = address, monkeypatch
+
+    def run(self, name, moment=None):
+        """Returns the number of moments, or the keys whose writes were acknowledged."""
+        read, done = redis.connection.AbstractConnection.read_response, []
+
+        def lose(connection, *args, **options):
+            reply = read(connection, *args, **options)
+            if reply == 1 and not lost:
+                lost.append(reply)
+                connection.disconnect()
+                raise redis.ConnectionError("the reply was lost")
+            return reply
+
+        def write(key, amount):
+            with suppress(redis.ConnectionError, redis.TimeoutError):
+                assert db.incrby(key, amount) == amount
+                done.append(key)
+
+        lost = []
+        db = quoit.connect(
+            self.address, db=2, single_connection_client=True, retry=Retry(NoBackoff(), 3)
+        )
+        # At a few moments, the interrupted command waits for a reply that the handler has taken.
+        db.connection.socket_timeout = 1
+        with db, self.monkeypatch.context() as patch:
+            patch.setattr(redis.connection.AbstractConnection, "read_response", lose)
+            if moment is None:
+                return moments(lambda: write(f"outer{name}", 1))
+            during(lambda: write(f"outer{name}", 1), moment, lambda: write(f"inner{name}", 100))
+        return done
+
+
+@pytest.mark.parametrize(
+    "step", [pytest.param(23, marks=pytest.mark.slow), pytest.param(1, marks=pytest.mark.long)]
+)
+def test_writes_count_once_wherever_a_handler_interrupts_a_repetition(step, tmp_path, monkeypatch):
+    address = f"file:{tmp_path}?idle_s=1"
+    with quoit.connect(address, db=2) as right, quoit.connect(address) as wrong:
+        play = _LostReply(address, monkeypatch)
+        for moment in range(0, play.run("counted"), step):
+            done = play.run(moment, moment)
+            for key, once in ((f"outer{moment}", b"1"), (f"inner{moment}", b"100")):
+                assert right.get(key) in ([once] if key in done else [once, None]), key
+        assert wrong.keys() == []
+
+
+def test_a_handler_cannot_write_before_the_login_has_selected_the_database(monkeypatch):
+    send = Careful.send_command
+
+    def interrupted(connection, *words, **options):
+        if words[0] == "SELECT":
+            monkeypatch.undo()
+            with pytest.raises(redis.ConnectionError, match="nothing was sent"):
+                db.set("inner", 1)
+        send(connection, *words, **options)
+
+    with (
+        closing(FakeNode()) as node,
+        quoit.connect(f"redis://{node.address}/2", single_connection_client=True) as db,
+    ):
+        db.connection.disconnect()
+        monkeypatch.setattr(Careful, "send_command", interrupted)
+        db.set("outer", 1)
+    assert Careful.send_command is send
+    assert node.asked == [[b"SET", b"outer", b"1"]]

@@ -1126,4 +1126,26 @@ CLIENT_MUTANTS = [
         test="tests/client/test_commands_in_handlers.py"
         "::test_a_command_does_not_get_the_reply_of_the_handler",
     ),
+    Mutant(
+        id="xHANDLERNUMBER",
+        what="a signal handler's write takes the number of a write in doubt",
+        module="quoit.client.interrupts",
+        function="refuse_reentry",
+        old="has_doubt or logs_in",
+        new="logs_in",
+        checks="test",
+        test="tests/client/test_commands_in_handlers.py"
+        "::test_writes_count_once_wherever_a_handler_interrupts_a_repetition[23]",
+    ),
+    Mutant(
+        id="xHANDLERLOGIN",
+        what="a signal handler's write runs in the middle of a login",
+        module="quoit.client.interrupts",
+        function="refuse_reentry",
+        old="has_doubt or logs_in",
+        new="has_doubt",
+        checks="test",
+        test="tests/client/test_commands_in_handlers.py"
+        "::test_a_handler_cannot_write_before_the_login_has_selected_the_database",
+    ),
 ]

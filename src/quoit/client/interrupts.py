@@ -1,18 +1,21 @@
-"""Exceptions that a signal handler of the program raises while a command is under way."""
+"""What a signal handler of the program does while a command is under way: it raises an exception, or runs a
+command itself."""
 
 import signal
-from traceback import walk_tb
+from traceback import walk_stack, walk_tb
 from types import FrameType
 from typing import Any
 
 import redis
 
-__all__ = ["is_failed_login", "is_own", "raise_own"]
+__all__ = ["is_failed_login", "is_own", "raise_own", "refuse_reentry"]
 
 _LIBRARIES = ("redis.", "quoit.client.", "asyncio.")
 _CONNECTIONS = ("redis.connection", "redis.asyncio.connection", "quoit.client.")
 _LOGIN = ("connect", "connect_check_health", "on_connect", "on_connect_check_health")
 """The methods in which releases of redis-py call a credential provider or a `redis_connect_func`."""
+_COMMAND = ("execute_command", "_execute_command")
+"""The methods in which releases of redis-py run a client's command on their variable `conn`."""
 
 
 def raise_own(error: BaseException) -> None:
@@ -53,6 +56,31 @@ def is_failed_login(error: Exception) -> bool:
         return False
     module, name = calls[-1]
     return isinstance(error, redis.RedisError) or (module.startswith("redis.") and name in _LOGIN)
+
+
+def refuse_reentry(caller: FrameType, *, has_doubt: bool) -> None:
+    """Raise ConnectionError if `caller` begins a command on a connection that an interrupted command is just
+    opening again, or on which that has to repeat a write. The new command could run before the login has
+    selected its database, or take the number of that write."""
+    connection = _connection_of(caller)
+    if connection is None or caller.f_back is None:
+        return
+    logs_in = False
+    for frame, _ in walk_stack(caller.f_back):
+        if _connection_of(frame) is connection and (has_doubt or logs_in):
+            raise redis.ConnectionError(
+                "this client has a single connection, which an interrupted command is opening again; nothing "
+                "was sent. In signal handlers and finalizers, use a client with a pool"
+            )
+        module = frame.f_globals.get("__name__", "")
+        logs_in = logs_in or (frame.f_code.co_name in _LOGIN and module.startswith(_CONNECTIONS))
+
+
+def _connection_of(frame: FrameType) -> object:
+    """The connection on which this frame runs a client's command, or None."""
+    if frame.f_code.co_name in _COMMAND and frame.f_globals.get("__name__") == "redis.client":
+        return frame.f_locals.get("conn")
+    return None
 
 
 def _was_given(frame: FrameType, caller: FrameType) -> bool:

@@ -2,6 +2,7 @@
 
 import asyncio
 import math
+import sys
 from collections.abc import Awaitable, Callable
 from typing import Any, TypeVar
 
@@ -11,7 +12,7 @@ from redis.backoff import AbstractBackoff
 from quoit.client.clock import real_s
 from quoit.client.deadline import Deadline, Pauses, TooLate
 from quoit.client.errors import DirectoryUnusable, OutcomeUnknown
-from quoit.client.interrupts import is_failed_login, is_own
+from quoit.client.interrupts import is_failed_login, is_own, refuse_reentry
 from quoit.client.numbers import Numbers
 from quoit.client.versions import AsyncRetryBase, RetryBase, growing_pause
 
@@ -72,6 +73,8 @@ class Retry(RetryBase):
         numbers, deadline = self.numbers, self.deadline
         should_retry = _retry_rule(self, is_retryable)
         if numbers is None:
+            # Before redis-py 6.3, a connection has such a policy while it logs in (versions.py).
+            refuse_reentry(sys._getframe(1), has_doubt=False)
             return super().call_with_retry(do, fail, should_retry, with_failure_count)
 
         def failed(*facts: Any) -> None:
@@ -84,6 +87,7 @@ class Retry(RetryBase):
                     raise
 
         if numbers.busy:
+            refuse_reentry(sys._getframe(1), has_doubt=numbers.doubt is not None)
             with _Nested(numbers, has_written=self.has_written):
                 return super().call_with_retry(do, failed, should_retry, with_failure_count)
         numbers.busy = True
