@@ -283,6 +283,16 @@ HISTORY_MUTANTS = [
         test="tests/real/test_backup_places.py::test_an_unreadable_backup_keeps_what_it_may_need",
     ),
     Mutant(
+        id="xPARENTS2",
+        what="a power cut can remove a new directory with finished backups",
+        module="quoit.backup.place",
+        function="Directory.__init__",
+        old="sync_parents(path.parent)",
+        new="pass",
+        checks="test",
+        test="tests/real/test_backup_places.py::test_a_power_cut_cannot_take_the_name_of_a_new_place",
+    ),
+    Mutant(
         id="xSTATFAILS",
         what="a file whose status cannot be read counts as missing",
         module="quoit.runtime.paths",

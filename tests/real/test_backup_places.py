@@ -643,3 +643,11 @@ def test_an_error_of_the_disk_is_not_called_a_missing_store_or_place(tmp_path, s
     for path in (tmp_path, Path(store[0].removeprefix("file:"), "log")):
         with failing(path):
             assert os.strerror(errno.EIO) in backup("create", tmp_path)["message"]
+
+
+def test_a_power_cut_cannot_take_the_name_of_a_new_place(tmp_path, monkeypatch):
+    """A name is durable once the directory that has it was synced."""
+    path, synced = tmp_path / "a" / "b" / "backups", set()
+    monkeypatch.setattr(os, "fsync", lambda descriptor: synced.add(os.fstat(descriptor).st_ino))
+    open_place(str(path), create=True)
+    assert {parent.stat().st_ino for parent in path.parents} <= synced
