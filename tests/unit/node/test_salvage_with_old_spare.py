@@ -495,6 +495,18 @@ def test_a_new_sole_voter_with_peers_waits_if_its_log_does_not_go_back_to_the_co
     assert first_words(cluster) == [VALUE, b"-CLUSTERDOWN"]
 
 
+def test_a_sole_voter_cannot_pass_a_split_whose_half_it_has_taken_back(lose):
+    cluster = Cluster(1, replication_factor=1)
+    spare = records_of(cluster)
+    split_alone(cluster)
+    put(cluster, "v")
+    give(cluster, 1, 0)
+    cluster.pass_ms(300)
+    end(cluster, 1)
+    restart(cluster, lose, spare, 0)
+    assert first_words(cluster) == [b"-CLUSTERDOWN"] * 2
+
+
 def test_a_former_follower_cannot_pass_a_merge_if_a_later_half_has_only_taken_slots(lose):
     assert sorted(first_words(salvage_former_follower(lose, HALF))) == [VALUE, b"-CLUSTERDOWN"]
 
