@@ -1168,6 +1168,17 @@ DISK_MUTANTS = [
         "test_a_failed_read_does_not_hide_that_the_manifest_is_cut",
     ),
     Mutant(
+        id="xLIMIT1",
+        what="a table's new end hides that keys in front of a readable block are lost",
+        module="quoit.runtime.table_end",
+        function="_read_index",
+        old="_just_before(first)",
+        new="key",
+        checks="test",
+        test="tests/unit/runtime/test_table_end.py::"
+        "test_each_key_of_a_bad_block_gets_an_error_from_a_new_end",
+    ),
+    Mutant(
         id="xPARENTS1",
         what="a power cut can remove a new data directory with acknowledged writes",
         module="quoit.runtime.opening",

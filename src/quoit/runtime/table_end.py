@@ -10,10 +10,12 @@ disk was full. The records are enough for a new end:
     checksum   XXH3 of the bytes, changed by the kind, the offset, and a number that each table has for itself
     records    (shared varint | own varint | size varint | own bytes of the key | value)...
                | offset u32 of each record that shares nothing with the one before | their number u32
-    index      records: last key of a block -> offset varint | size varint
+    index      records: limit of a block -> offset varint | size varint
+    limit      a key that is not less than any key of the block, but less than those of the next one
 
-The new end has no filter. If the damage has taken records as well, the index names invalid blocks for them,
-so that a read of these keys fails. The records behind them are found by their checksums.
+The new end has to fit into the room of the old one, so it has no filter, and its limits are short. If the
+damage has taken records as well, the index names invalid blocks for them, so that a read of these keys fails.
+The records behind them are found by their checksums.
 
 Sources: table/format.cc, table/block_based/block_builder.cc of RocksDB 9.8; format_description.txt of Snappy.
 """
@@ -67,6 +69,7 @@ _PROPERTIES = {
     b"rocksdb.block.based.table.prefix.filtering": b"0",
     b"rocksdb.block.based.table.whole.key.filtering": b"1",
     b"rocksdb.comparator": b"leveldb.BytewiseComparator",
+    b"rocksdb.index.key.is.user.key": b"\1",
 }
 
 
@@ -184,7 +187,7 @@ def _identity(data: Path) -> bytes:
 
 
 Index = list[tuple[bytes, int, int]]
-"""(last key, offset, size) of each block of records."""
+"""(limit, offset, size) of each block of records."""
 
 
 def _find_number(table: bytes) -> int:
@@ -207,19 +210,34 @@ def _read_index(table: bytes, last_key: bytes, number: int) -> Index:
     index: Index = []
     at = 0
     key = b""
-    while number and key[:-_KEY_END] != last_key:
-        found = _next_block(table, at, number, key[:-_KEY_END], last_key)
+    while number and key != last_key:
+        found = _next_block(table, at, number, key, last_key)
         if found is None:
             break
-        start, size, first, key = found
+        start, size, first, last = found
         if start > at:
-            # RocksDB sorts this key directly in front of the first one that can be read.
-            index.append((first[:-_KEY_END] + b"\xff" * _KEY_END, at, _BLOCK_MIN))
+            # The limits on both sides stay exact, because the lost keys can be anywhere between them.
+            index.append((_just_before(first), at, _BLOCK_MIN))
+        elif index:
+            index[-1] = (_short_limit(key, first), *index[-1][1:])
+        key = last
         index.append((key, start, size))
         at = start + size + _trailer.size
-    if index and key[:-_KEY_END] != last_key:
-        index.append((last_key + bytes(_KEY_END), at, 0))
+    if index and key != last_key:
+        index.append((last_key, at, 0))
     return index
+
+
+def _short_limit(last: bytes, first: bytes) -> bytes:
+    """A short key that is not less than `last`, but less than `first`."""
+    limit = first[: _shared(last, first) + 1]
+    return limit if limit < first else last
+
+
+def _just_before(key: bytes) -> bytes:
+    """A key so close in front of `key` that no record is between them. Such a record would need a different
+    name with the same slot and hash (data/keys.py), and this run of bytes in the right place."""
+    return key[:-1] + bytes((key[-1] - 1,)) + b"\xff" * 32 if key[-1] else key[:-1]
 
 
 def _next_block(
@@ -232,13 +250,14 @@ def _next_block(
             size, block = _block(table, start)
             _check(table, start, size, number)
             if start == at:
-                return at, size, b"", _last_key(block)
+                first, _ = next(_records(block))
+                return at, size, first[:-_KEY_END], _last_key(block)[:-_KEY_END]
             # Behind the records there are other blocks.
             keys = [key for key, _ in _records(block)]
             users = [low, *(key[:-_KEY_END] for key in keys), high]
             kinds = {key[-_KEY_END] for key in keys}
             if users == sorted(users) and kinds <= {_VALUE, _DELETION}:
-                return start, size, keys[0], keys[-1]
+                return start, size, users[1], users[-2]
     return None
 
 

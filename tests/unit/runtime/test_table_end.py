@@ -7,6 +7,8 @@ from pathlib import Path
 
 import pytest
 
+from quoit.base.errors import EngineDamaged
+from quoit.data.keys import physical_key
 from quoit.runtime import table_end
 from quoit.runtime.spares import SparedEngine
 from quoit.runtime.table_end import find_sessions, renew_ends
@@ -148,3 +150,43 @@ def test_only_its_properties_can_say_that_a_table_deletes_no_ranges(
     newest.write_bytes(content[:at].ljust(len(content), b"\0"))
     is_known = damage == "footer" and not deletes
     assert renew_ends(tmp_path, find_sessions(tmp_path)) == [newest.name] * is_known
+
+
+def spoiled_sessions(data: Path, size: int, count: int) -> tuple[Path, dict[bytes, bytes]]:
+    """Write a table with long keys and a damaged end. Returns it and its records."""
+    rng = random.Random(1)
+    names = (b"session:" + rng.randbytes(16).hex().encode() for _ in range(count))
+    model = {physical_key(0, name): rng.randbytes(size) for name in names}
+    with closing(RocksEngine(str(data))) as engine:
+        engine.write([([], dict(model))])
+        engine.flush()
+    (table,) = data.glob("*.sst")
+    spoil_end(table)
+    return table, model
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("size", "count"), [(100, 3000), (1000, 1000), (5000, 300)])
+def test_the_new_end_fits_although_keys_are_long_or_values_are_large(
+    tmp_path: Path, size: int, count: int
+) -> None:
+    table, model = spoiled_sessions(tmp_path, size, count)
+    assert renew_ends(tmp_path, find_sessions(tmp_path)) == [table.name]
+    assert read_all(tmp_path) == model
+    with closing(RocksEngine(str(tmp_path), read_only=True)) as engine:
+        assert engine.get_many(list(model)) == list(model.values())
+
+
+def test_each_key_of_a_bad_block_gets_an_error_from_a_new_end(tmp_path: Path) -> None:
+    table, model = spoiled_sessions(tmp_path, 1000, 40)
+    content = table.read_bytes()
+    table.write_bytes(content[:20_000] + bytes(8) + content[20_008:])
+    assert renew_ends(tmp_path, find_sessions(tmp_path)) == [table.name]
+    lost = 0
+    with closing(RocksEngine(str(tmp_path), read_only=True)) as engine:
+        for key, value in model.items():
+            try:
+                assert engine.get(key) == value
+            except EngineDamaged:
+                lost += 1
+    assert lost == 4
