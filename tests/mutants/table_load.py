@@ -389,11 +389,22 @@ LOAD_MUTANTS = [
         what="input after QUIT resets the connection while the kernel still has replies to send",
         module="quoit.gateways.resp.connection",
         function="RespConnection._end",
-        old="has_unsent(self.descriptor())",
+        old="self._left_in_kernel()",
         new="False",
         checks="test",
         test="tests/unit/gateways/test_lingering.py"
         "::test_quit_waits_for_the_client_if_the_kernel_has_unsent_replies",
+    ),
+    Mutant(
+        id="xSLOWREADER",
+        what="a lingering connection closes while its client still takes replies from the kernel",
+        module="quoit.gateways.resp.outlet",
+        function="Outlet._close_if_done",
+        old=" or has_read",
+        new="",
+        checks="test",
+        test="tests/unit/gateways/test_lingering.py"
+        "::test_a_connection_stays_while_its_client_takes_replies_from_the_kernel",
     ),
     Mutant(
         id="xLINGERS",

@@ -16,10 +16,10 @@ import termios
 __all__ = [
     "BACKLOG_MAX",
     "clients_possible",
-    "has_unsent",
     "hung_up",
     "peek",
     "unread_bytes",
+    "unsent_bytes",
     "others_possible",
     "raise_limit",
     "shortened",
@@ -76,11 +76,11 @@ def hung_up(descriptors: list[int]) -> set[int]:
     return {descriptor for descriptor, events in poll.poll(0) if events & gone}
 
 
-def has_unsent(descriptor: int) -> bool:
-    """Whether the kernel has yet to send something that was written to a TCP socket. False for all others."""
+def unsent_bytes(descriptor: int) -> int:
+    """How many bytes the kernel has yet to send on a TCP socket. 0 for all other descriptors."""
     with contextlib.suppress(OSError, ValueError):
-        return any(fcntl.ioctl(descriptor, _SIOCOUTQNSD, bytes(4)))
-    return False
+        return int.from_bytes(fcntl.ioctl(descriptor, _SIOCOUTQNSD, bytes(4)), sys.byteorder)
+    return 0
 
 
 def unread_bytes(descriptor: int) -> int:

@@ -93,3 +93,27 @@ def test_quit_waits_for_the_client_if_the_kernel_has_unsent_replies(*, is_full: 
             client.transport.socket = near
             client.run("QUIT")
             assert client.transport.closed and client.transport.eof_written == is_full
+
+
+@pytest.mark.parametrize("reads", [False, True])
+def test_a_connection_stays_while_its_client_takes_replies_from_the_kernel(*, reads: bool) -> None:
+    """A client that does not read has to learn that its commands are ignored."""
+    with socket.create_server(("127.0.0.1", 0)) as port, socket.socket() as far:
+        far.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4096)
+        far.connect(port.getsockname())
+        with port.accept()[0] as near:
+            near.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 100_000)
+            with suppress(BlockingIOError):
+                while True:
+                    near.send(bytes(65_536), socket.MSG_DONTWAIT)
+            ended = Ended()
+            ended.transport.socket = near
+            ended.client.run("QUIT")
+            left = 32_768 if reads else 0
+            while left:
+                left -= len(far.recv(left))
+            ended.wait()
+            assert not (reads and ended.transport.closed)
+            for _ in range(5):  # The kernel may send a little more after the last read.
+                ended.wait()
+            assert ended.transport.closed and not ended.transport.aborted

@@ -40,7 +40,6 @@ from quoit.gateways.resp.subscriptions import Subscriptions
 from quoit.gateways.resp.traffic import SAMPLE_NS, is_timed
 from quoit.gateways.resp.transaction import Transaction
 from quoit.node.session import Session
-from quoit.runtime.descriptors import has_unsent
 from quoit.wire import resp
 from quoit.wire.requests import RequestParser
 
@@ -642,7 +641,7 @@ class RespConnection(Outlet):
         self._phase = LINGERING
         self._backlog.clear()
         is_early = self._parser.error or self._transport.get_write_buffer_size()
-        is_early = is_early or (not self._eof and has_unsent(self.descriptor()))
+        is_early = is_early or (not self._eof and self._left_in_kernel())
         lingers = (is_early and not self.guest) or self._linger_bytes > 0
         if lingers and not self._eof and self._transport.can_write_eof():
             # Closing while the client still sends would reset the connection, and the client would lose the

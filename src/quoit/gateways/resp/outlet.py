@@ -25,6 +25,7 @@ from quoit.gateways.resp.room import COUNTED_BYTES_MIN
 from quoit.gateways.resp.sizes import Sizes
 from quoit.node.numbering import Counted
 from quoit.node.session import Session
+from quoit.runtime.descriptors import unsent_bytes
 
 if TYPE_CHECKING:
     from quoit.gateways.resp.gateway import RespGateway
@@ -328,16 +329,21 @@ class Outlet:
         """Close the lingering connection if its client does not. It would count toward `maxclients` for ever,
         and a client that never reads would not learn that its commands are ignored."""
         has_unsent = bool(self._transport.get_write_buffer_size())
-        look = partial(self._close_if_done, has_unsent, self._linger_bytes)
+        look = partial(self._close_if_done, has_unsent, self._left_in_kernel(), self._linger_bytes)
         self.gateway.events.later(_LINGER_S, look)
 
-    def _close_if_done(self, had_unsent: bool, linger_bytes: int) -> None:
+    def _close_if_done(self, had_unsent: bool, in_kernel: int, linger_bytes: int) -> None:
         if self._phase == CLOSED:
             return
-        if had_unsent or linger_bytes - self._linger_bytes >= _SENDING_BYTES:
+        has_read = self._left_in_kernel() < in_kernel
+        if had_unsent or has_read or linger_bytes - self._linger_bytes >= _SENDING_BYTES:
             self._close_later()
         else:
             self.close()
+
+    def _left_in_kernel(self) -> int:
+        """The bytes that the kernel has yet to send. It drops them if input reaches a closed socket."""
+        return unsent_bytes(self.descriptor())
 
     def close(self) -> None:
         """Disconnect without waiting for replies. What was already written is still sent."""
