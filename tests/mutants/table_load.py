@@ -407,6 +407,16 @@ LOAD_MUTANTS = [
         "::test_a_connection_stays_while_its_client_takes_replies_from_the_kernel",
     ),
     Mutant(
+        id="xDEAFTARGET",
+        what="a cache stays stale without a word while the target of its redirection lingers",
+        module="quoit.gateways.resp.caching",
+        function="Caching._target",
+        old=" or target.is_ending",
+        new="",
+        checks="test",
+        test="tests/unit/gateways/test_caching.py::test_a_client_learns_that_the_other_one_has_gone",
+    ),
+    Mutant(
         id="xLINGERS",
         what="a connection stays for ever after a protocol error, and swallows the writes of its client",
         module="quoit.gateways.resp.connection",

@@ -246,14 +246,18 @@ def test_a_name_that_has_overtaken_a_reply_is_repeated_once(
     assert listener.taken() == b"", "a key that is read all the time would be named for ever"
 
 
+@pytest.mark.parametrize("lingers", [False, True])
 def test_a_client_learns_that_the_other_one_has_gone(
-    place: Place, reader: Client, writer: Client
+    place: Place, reader: Client, writer: Client, *, lingers: bool
 ) -> None:
     listener = place.client()
     number = listener.run("CLIENT", "ID")[1:-2].decode()
     reader.run("CLIENT", "TRACKING", "ON", "REDIRECT", number)
     reader.run("GET", "a")
-    listener.lost()
+    if lingers:
+        listener.raw(b"*1\r\n:1\r\n")
+    else:
+        listener.lost()
     writer.run("SET", "a", "1")
     assert reader.taken() == b">2\r\n$21\r\ntracking-redir-broken\r\n:%b\r\n" % number.encode()
     assert b"broken_redirect" in reader.run("CLIENT", "TRACKINGINFO")

@@ -156,9 +156,12 @@ class Caching:
             self._connection.host.member.tracking.look_again(self, keys)
 
     def _target(self, source: "RespConnection") -> "RespConnection | None":
-        """The connection that gets the names, or None if it has gone."""
+        """The connection that gets the names, or None if it has gone or takes no more messages."""
         redirect = self.options.redirect
-        return source.gateway.clients.get(redirect) if redirect else source
+        if not redirect:
+            return source
+        target = source.gateway.clients.get(redirect)
+        return None if target is None or target.is_ending else target
 
     def forget(self, keys: Sequence[bytes] | None) -> None:
         """See tracking.Cache."""

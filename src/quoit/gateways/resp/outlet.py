@@ -297,6 +297,11 @@ class Outlet:
         return isinstance(self._transport, Nowhere)
 
     @property
+    def is_ending(self) -> bool:
+        """Whether the connection runs no more commands, and drops messages."""
+        return self._phase >= DRAINING
+
+    @property
     def _sends_again(self) -> bool:
         """Whether the client may send its unanswered commands again if the connection ends."""
         return self.session.given_up or isinstance(self.session.numbering, Counted)
