@@ -389,11 +389,32 @@ LOAD_MUTANTS = [
         what="input after QUIT resets the connection while the kernel still has replies to send",
         module="quoit.gateways.resp.connection",
         function="RespConnection._end",
-        old="has_unsent(self.descriptor())",
+        old="self._left_in_kernel()",
         new="False",
         checks="test",
         test="tests/unit/gateways/test_lingering.py"
         "::test_quit_waits_for_the_client_if_the_kernel_has_unsent_replies",
+    ),
+    Mutant(
+        id="xSLOWREADER",
+        what="a lingering connection closes while its client still takes replies from the kernel",
+        module="quoit.gateways.resp.outlet",
+        function="Outlet._close_if_done",
+        old=" or has_read",
+        new="",
+        checks="test",
+        test="tests/unit/gateways/test_lingering.py"
+        "::test_a_connection_stays_while_its_client_takes_replies_from_the_kernel",
+    ),
+    Mutant(
+        id="xDEAFTARGET",
+        what="a cache stays stale without a word while the target of its redirection lingers",
+        module="quoit.gateways.resp.caching",
+        function="Caching._target",
+        old=" or target.is_ending",
+        new="",
+        checks="test",
+        test="tests/unit/gateways/test_caching.py::test_a_client_learns_that_the_other_one_has_gone",
     ),
     Mutant(
         id="xLINGERS",
