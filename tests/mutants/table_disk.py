@@ -635,6 +635,17 @@ DISK_MUTANTS = [
         "test_a_copy_of_an_idle_shard_does_not_confirm_its_sender",
     ),
     Mutant(
+        id="xDIGESTAHEAD",
+        what="a node stops because its snapshot has records from after the comparison",
+        module="quoit.node.services.snapshot_receiving",
+        function="IncomingSnapshots._install",
+        old="replica.digest_at = 0",
+        new="pass",
+        checks="test",
+        test="tests/unit/node/test_differing_replicas.py::"
+        "test_a_copy_from_a_leader_that_has_crashed_is_not_taken_for_wrong",
+    ),
+    Mutant(
         id="xE16s",
         what="a snapshot at index 0 makes a replica forget acknowledged entries",
         module="quoit.quorum.core",

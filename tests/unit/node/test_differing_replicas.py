@@ -231,6 +231,41 @@ def test_a_copy_from_a_leader_that_is_behind_does_not_confirm_its_sender():
         cluster.pass_s(4)
 
 
+@pytest.mark.slow
+def test_a_copy_from_a_leader_that_has_crashed_is_not_taken_for_wrong():
+    """That leader's records may be newer than its snapshot's index, and than the comparison after it."""
+    cluster, leader = with_a_key(consensus="raft")
+    crashed, copy = cluster.followers()
+    pairs = [word for number in range(4_000) for word in (f"other{number}", "value")]
+    Client(cluster, leader).ask("MSET", *pairs)  # A digest takes longer than a change of leader.
+    cluster.pass_ms(200)
+    state_key = cluster.nodes[crashed].replicas[0].state_key
+    state = cluster.engines[crashed].get(state_key)
+    with pytest.raises(Diverged):
+        cluster.members[copy].digests._stop(cluster.nodes[copy].replicas[0], 1, is_confirmed=True)
+    restart(cluster, copy)
+    cluster.still.add(copy)
+    cluster.members[leader].digests.next_us[0] = 0
+    cluster.pass_ms(1_200)
+    Client(cluster, leader).ask("SET", "k500", "later")
+    cluster.pass_ms(200)
+    cluster.engines[crashed].write([([], {state_key: state})])  # The write buffer moves it last.
+    restart(cluster, crashed)
+    for node in (crashed, copy):
+        cluster.disconnect(leader, node)
+    cluster.pass_s(2)
+    cluster.still.clear()
+    cluster.pass_ms(10)
+    assert cluster.nodes[copy].counters["snapshots_installed"] == 1
+    for node in (crashed, copy):
+        cluster.connect(leader, node)
+    cluster.pass_ms(10)
+    cluster.nodes[crashed].replicas[0].core.transfer(leader, cluster.clock.us)
+    cluster.pass_ms(500)
+    assert cluster.leader() == leader
+    assert counted(cluster, "digests_differ") == 0
+
+
 def test_a_new_copy_that_differs_is_replaced():
     cluster, _, _, copy = with_a_new_copy(is_wrong=False)
     corrupt(cluster, copy)

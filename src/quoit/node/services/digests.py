@@ -12,8 +12,9 @@ data, but it keeps its own. So does a replica that stops although no majority of
 A snapshot repeats its sender's faults, so its receiver confirms nothing until all voters have agreed again.
 A missing digest means nothing: the replica may be down, or may have received a snapshot instead.
 
-A replica computes a digest only if the leader asked it since its process started. When it applies the entry
-again after a crash, its engine may already contain newer records (storage/buffered.py).
+A replica computes a digest only if the leader asked it since its process started, and since its last
+snapshot. When it applies the entry again after a crash, its engine may already contain newer records
+(storage/buffered.py). So may the snapshot of a leader that has crashed.
 """
 
 from collections.abc import Iterator
