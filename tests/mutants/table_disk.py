@@ -646,6 +646,17 @@ DISK_MUTANTS = [
         "test_a_copy_from_a_leader_that_has_crashed_is_not_taken_for_wrong",
     ),
     Mutant(
+        id="xOLDAGREEMENT",
+        what="another leader's copy counts as compared because its index is old",
+        module="quoit.node.services.digests",
+        function="Digests.replica_changed",
+        old="self.agreed.pop(shard, None)",
+        new="pass",
+        checks="test",
+        test="tests/unit/node/test_differing_replicas.py::"
+        "test_a_new_member_does_not_confirm_a_leader_that_was_behind",
+    ),
+    Mutant(
         id="xE16s",
         what="a snapshot at index 0 makes a replica forget acknowledged entries",
         module="quoit.quorum.core",

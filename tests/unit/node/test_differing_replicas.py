@@ -266,6 +266,49 @@ def test_a_copy_from_a_leader_that_has_crashed_is_not_taken_for_wrong():
     assert counted(cluster, "digests_differ") == 0
 
 
+@pytest.mark.slow
+def test_a_new_member_does_not_confirm_a_leader_that_was_behind():
+    """Its snapshot and its log end before the comparison at which all voters agreed."""
+    cluster, right = with_a_key(4, digest_interval_us=3_000_000, consensus="raft")
+    core = cluster.nodes[right].replicas[0].core
+    wrong, leaving = (node for node in core.members.voters if node != right)
+    (copy,) = set(cluster.nodes).difference(core.members.voters)
+    engine = cluster.engines[wrong]
+    records = dict(engine.scan(b"m", b"n"))
+    corrupt(cluster, wrong)
+    engine.flush()
+    engine.write([([], records)])  # Only the data on its disk are wrong.
+    cluster.pass_s(4)
+    cluster.still.add(copy)
+    core.change(core.members.with_learner(copy), cluster.clock.us)
+    cluster.pass_ms(200)
+    cluster.power_off(wrong)
+    cluster.start(wrong)
+    for node in (wrong, leaving, copy):
+        cluster.disconnect(right, node)
+    sender = cluster.nodes[wrong]
+
+    def commit_nothing_before_the_snapshot(source, target, frame):
+        is_early = sender.replicas[0].core.is_leader and not sender.counters["snapshots_sent"]
+        return None if source == leaving and is_early else frame
+
+    cluster.edit = commit_nothing_before_the_snapshot
+    cluster.nodes[leaving].replicas[0].core.suspended = True
+    cluster.pass_s(1)
+    cluster.still.clear()
+    cluster.pass_ms(200)
+    assert 0 < cluster.nodes[copy].replicas[0].core.copied_index < core.last_index - 1
+    for node in (wrong, leaving, copy):
+        cluster.connect(right, node)
+    cluster.pass_ms(100)
+    lead(cluster, 0, right)
+    core.change(core.members.with_voter(copy), cluster.clock.us)
+    cluster.pass_ms(100)
+    core.change(core.members.without(leaving), cluster.clock.us)
+    with pytest.raises(Diverged, match="keeps its data"):
+        cluster.pass_s(4)
+
+
 def test_a_new_copy_that_differs_is_replaced():
     cluster, _, _, copy = with_a_new_copy(is_wrong=False)
     corrupt(cluster, copy)

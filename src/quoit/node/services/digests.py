@@ -108,7 +108,7 @@ class Digests(Service):
 
     running  shard -> the digest that is being computed; the one whose turn is next comes first
     found    (shard, index) -> node -> digest, for shards that this node leads
-    agreed   shard -> the last index at which this node, as the leader, saw equal digests of all voters
+    agreed   shard -> the last index at which all voters had equal digests in this leadership
     copies   shard -> the nodes in its `found` that may have got a snapshot since that comparison
     next_us  shard -> when to compare the data next, for shards that this node leads
     look_us  when to look next whether a comparison is due
@@ -152,6 +152,12 @@ class Digests(Service):
                 self.running[shard] = _Running(index, pairs, blake2b(digest_size=16), now_us)
         if self.running:
             self._continue(now_us)
+
+    def replica_changed(self, shard: int, now_us: int) -> None:
+        """Another leader may send snapshots whose index is before the last agreement."""
+        replica = self.shards.replicas.get(shard)
+        if replica is None or not replica.core.is_leader:
+            self.agreed.pop(shard, None)
 
     def _begin(self, now_us: int) -> None:
         interval = self.config.digest_interval_us
