@@ -338,9 +338,10 @@ class ClusterRecord(Service):
         peers, liveness = self.peers, self.liveness
         if before.settings.dead_after_s != after.settings.dead_after_s or not before.nodes:
             liveness.dead_after(after.settings.dead_after_s * 1_000_000)
-        if before.observers != after.observers:
-            self.links.observers = after.observers
-            liveness.set_observers(after.observers)
+        self.links.observers = after.observers
+        # A node that has a number may never connect. Until it does, it must not count for a majority.
+        joining = {node.id for node in after.nodes if node.state == JOINING}
+        liveness.set_observers(after.observers | joining)
         job = after.running()
         self.snapshots.serve(job.id if job is not None else 0, after.settings.rebalance_bytes_per_s)
         for node in after.nodes:
