@@ -130,7 +130,7 @@ class NodeStatus(msgspec.Struct):
     rebuilding: str = ""
     """Why the node is fetching all data from the other replicas; empty if it is not."""
     isolated: bool = False
-    """Whether the node cannot reach a majority of the nodes. Then it declares no node dead."""
+    """Whether the node cannot reach a majority of the nodes. Then `SENTINEL` names no master on this node."""
     local_health: int = 0
     """How far the node doubts itself; 0 is healthy. Its time-outs for peers are multiplied by 1 + this."""
     event_loop_lag_us: int = 0
