@@ -46,6 +46,18 @@ def backup(capsys):
     return run
 
 
+def test_a_restore_to_a_missing_moment_names_the_nearest_times(tmp_path, backup):
+    place, url, then = tmp_path / "backups", f"file:{tmp_path}/data", tmp_path / "then"
+    with closing(quoit.connect(url)) as db:
+        db.set("key", "v")
+        made = backup("create", place, "--url", url)[1]
+    assert made["time"] in backup("restore", place, then, "--at", "2200-01-01")[1]["message"]
+    message = backup("restore", place, then, "--at", "2020-01-01")[1]["message"]
+    first, last = message.partition("can choose any time from ")[2].split(" to ")
+    assert last == made["time"]
+    assert backup("restore", place, then, "--at", first)[0] == 0
+
+
 def test_a_restore_to_a_time_after_the_newest_backup_says_to_back_up_first(tmp_path, backup):
     place, url, then = tmp_path / "backups", f"file:{tmp_path}/data", tmp_path / "then"
     with closing(quoit.connect(url)) as db:

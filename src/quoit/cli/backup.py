@@ -6,6 +6,7 @@ import re
 import signal
 import sys
 import time
+from bisect import bisect
 from collections.abc import Iterator
 from contextlib import closing, contextmanager, suppress
 from datetime import UTC, datetime, timedelta
@@ -244,13 +245,30 @@ def restore(
     key = _key(key_file, key_command, json)
     with building(), _errors(place, json), showing("restoring", quiet=json) as progress:
         archive = Archive(open_place(place), key)
-        restored = restore_backup(archive, Path(expanded(directory)), moment, progress)
+        try:
+            restored = restore_backup(archive, Path(expanded(directory)), moment, progress)
+        except NoSuchMoment as error:
+            raise NoSuchMoment(f"{error}{_nearest_times(archive, moment)}") from None
     if json:
         print_json("Restore", msgspec.structs.asdict(restored))
         return
     keys = "1 key" if restored.keys == 1 else f"{restored.keys:,} keys"
     print(f"restored {keys} as of {_time(restored.moment)}")
     print_next(directory, needed_tls=restored.needed_tls, was_encrypted=key is not None)
+
+
+def _nearest_times(archive: Archive, moment: int | None) -> str:
+    """The end of an error message, with the times before and after a moment that no backup has."""
+    moments = archive.moments()
+    if moment is None or not moments:
+        return ""
+    if moment > moments[-1]:
+        return f". The newest backup is as of {_time(moments[-1])}"
+    ranges = survey(archive, reads_all=False).restores
+    place = bisect(ranges, (moment, moment))
+    nearest = ranges[max(0, place - 1) : place + 1]
+    times = ", or ".join(f"from {_time(first)} to {_time(last)}" for first, last in nearest)
+    return f". Nearest to it, a restore can choose any time {times}" if times else ""
 
 
 def _warn_if_empty(option: str, value: str | None, effect: str) -> None:
