@@ -62,6 +62,41 @@ def _rejections(status: dict[str, Any]) -> str:
     )
 
 
+def _who_is_enough(status: dict[str, Any], away: list[dict[str, Any]]) -> str:
+    """A remark in brackets, with a space before it, if one of several nodes would restore every quorum."""
+    stuck = [shard for shard in status["shards"] if _spare_voters(status, shard) < 0]
+    if len(away) < 2 or any(_spare_voters(status, shard) < -1 for shard in stuck):
+        return ""
+    enough = [peer["name"] for peer in away if all(peer["id"] in one["replicas"] for one in stuck)]
+    who = "one of them" if len(enough) == len(away) else " or ".join(enough)
+    return f" ({who} is enough)" if enough else ""
+
+
+def _lack_of_room(status: dict[str, Any], late: list[str]) -> str:
+    """Advice about full disks, with a space before it. `late` names the nodes that are catching up."""
+    full = {peer["id"]: peer["name"] for peer in status["peers"] if peer.get("full")}
+    if not full:
+        return ""
+    roomy = _with_room(status)
+    failing = [
+        shard
+        for shard in status["shards"]
+        if full.keys() & shard["replicas"] and _spare_voters(roomy, shard) < 0
+    ]
+    # Deletions wait behind the entries for which a follower has no room. A full leader refuses writes first.
+    may_wait = any(name in late for name in full.values()) or any(
+        shard["leader"] not in full for shard in failing
+    )
+    deleting = "" if may_wait else ", or delete keys"
+    text = f" No room for writes on {', '.join(full.values())}: free some disk space{deleting}."
+    return f"{text} Writes are failing, or about to fail." if failing else text
+
+
+def _with_room(status: dict[str, Any]) -> dict[str, Any]:
+    """The status without the nodes whose disks are full."""
+    return {**status, "peers": [peer for peer in voting(status) if not peer.get("full")]}
+
+
 def sentence(status: dict[str, Any]) -> tuple[bool, str]:
     """Whether the cluster is healthy, and a summary in words."""
     if missing := status.get("missing_founders"):
@@ -94,7 +129,7 @@ def sentence(status: dict[str, Any]) -> tuple[bool, str]:
     else:
         if record and not record_lost:
             spare = max(0, min(spare, _spare_voters(status, record)))
-        roomy = {**status, "peers": [peer for peer in peers if not peer.get("full")]}
+        roomy = _with_room(status)
         spare = max(0, min([spare, *(_spare_voters(roomy, shard) for shard in shards)]))
         lose = f"you can lose {spare or 'no'} more node{'' if spare == 1 else 's'}"
     dead = [peer for peer in peers if peer.get("state") == "dead"]
@@ -104,9 +139,10 @@ def sentence(status: dict[str, Any]) -> tuple[bool, str]:
     live = sum(1 for peer in peers if answers(peer) and peer not in dead) - len(silent)
     text = f"{leaders}; {live} of {count(len(peers), 'node')} live; {lose}."
     stuck = {node for one in shards if _spare_voters(status, one) < 0 for node in one["replicas"]}
-    if away := [peer["name"] for peer in peers if peer["id"] in stuck and not answers(peer)]:
+    if away := [peer for peer in peers if peer["id"] in stuck and not answers(peer)]:
         runs = "it runs" if len(away) == 1 else "they run"
-        text += f" Bring back {', '.join(away)} with the same data; if {runs}, check the network."
+        names, enough = ", ".join(peer["name"] for peer in away), _who_is_enough(status, away)
+        text += f" Bring back {names} with the same data{enough}; if {runs}, check the network."
         up = {peer["id"] for peer in peers if answers(peer)}
         if any(2 * len(up.intersection(one["replicas"])) <= len(one["replicas"]) for one in shards):
             text += (
@@ -148,10 +184,7 @@ def sentence(status: dict[str, Any]) -> tuple[bool, str]:
             " Replicas of a removed node have not been replaced yet. That needs as many nodes as "
             "`replication_factor`, and `rebalance` on. If their job was cancelled, run `quoit ring apply`."
         )
-    if full := [peer["name"] for peer in status["peers"] if peer.get("full")]:
-        # Deletions wait behind the entries for which a follower has no room.
-        deleting = ", or delete keys" if set(full).isdisjoint(late) else ""
-        text += f" No room for writes on {', '.join(full)}: free some disk space{deleting}."
+    text += _lack_of_room(status, late)
     if status.get("rebuilding"):
         text += " This node's data were damaged; it is copying them again from the other replicas."
     if status.get("lost"):

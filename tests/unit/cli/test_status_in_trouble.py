@@ -41,7 +41,45 @@ def test_a_frozen_node_is_neither_live_nor_catching_up() -> None:
 def test_without_a_quorum_the_nodes_to_bring_back_are_named() -> None:
     assert "Bring back" not in status.sentence(_status("live", "down", "live"))[1]
     text = status.sentence(_status("live", "down", "frozen", leader=0))[1]
-    assert "Bring back n2, n3 with the same data; if they run, check the network." in text
+    assert (
+        "Bring back n2, n3 with the same data (one of them is enough); if they run, check the network."
+        in text
+    )
+
+
+@pytest.mark.parametrize(
+    ("voters", "consensus", "advice"),
+    [
+        ([[1, 2, 3], [1, 2, 4]], "raft", "n2, n3, n4 with the same data (n2 is enough);"),
+        ([[1, 2, 3], [1, 2, 3, 4, 5]], "raft", "n2, n3, n4 with the same data (n2 or n3 is enough);"),
+        ([[1, 2, 3], [2, 3, 4]], "raft", "n2, n3, n4 with the same data;"),
+        ([[1, 2, 3]], "raft/all", "n2, n3 with the same data;"),
+        ([[1, 2]], "raft", "n2 with the same data;"),
+    ],
+)  # fmt: skip
+def test_one_node_is_enough_only_if_it_gives_every_shard_a_quorum(
+    voters: list[list[int]], consensus: str, advice: str
+) -> None:
+    found = _status("live", "down", "down", "down", "live") | {"consensus": consensus}
+    found["shards"] = [{"leader": 0, "replicas": one} for one in voters]
+    assert f"Bring back {advice}" in status.sentence(found)[1]
+
+
+@pytest.mark.parametrize(
+    ("third", "full", "advice"),
+    [
+        ("live", [2], ", or delete keys."),
+        ("down", [2], ". Writes are failing, or about to fail."),
+        ("live", [1, 2, 3], ", or delete keys. Writes are failing, or about to fail."),
+    ],
+)
+def test_status_says_that_writes_fail_if_a_quorum_needs_a_full_disk(
+    third: str, full: list[int], advice: str
+) -> None:
+    found = _status("live", "live", third)
+    for peer in found["peers"]:
+        peer["full"] = peer["id"] in full
+    assert status.sentence(found)[1].endswith(f"free some disk space{advice}")
 
 
 def test_the_advice_names_the_log_where_a_rejected_peer_shows() -> None:

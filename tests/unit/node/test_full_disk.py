@@ -315,8 +315,8 @@ def test_groups_and_consumers_can_be_created_on_a_full_disk():
     assert client.ask("XGROUP", "CREATECONSUMER", "s", "g", "c") == b":1\r\n"
 
 
-def test_the_status_suggests_deletions_although_the_quorum_has_no_room_for_them():
-    """This is a documented limit: writes stop at once, so the full follower does not seem to lag."""
+def test_the_status_suggests_no_deletions_if_the_quorum_has_no_room_for_them():
+    """Writes stop at once, so the full follower does not seem to lag."""
     cluster = Cluster(2, segment_bytes=1 << 18)
     client, follower = Client(cluster, cluster.leader()), cluster.follower()
     assert client.ask("SET", "k", "v") == OK
@@ -325,7 +325,7 @@ def test_the_status_suggests_deletions_although_the_quorum_has_no_room_for_them(
     cluster.pass_s(15)
     assert Client(cluster, follower).ask("DEL", "k") != b":1\r\n"
     _, text = sentence(msgspec.to_builtins(cluster.members[follower].status()))
-    assert "or delete keys" in text
+    assert "free some disk space. Writes are failing" in text
     cluster.disks[follower].full(False)
     cluster.pass_s(5)
     assert Client(cluster, follower).ask("SET", "k", "v") == OK
