@@ -23,6 +23,9 @@ from quoit.cluster.state import ClusterState
 from quoit.runtime.disk import RealDisk
 from quoit.runtime.nodes_file import read_view, write_view
 from quoit.runtime.record_file import read_record, write_record
+from quoit.shard.state import decode_state, encode_state, state_key
+from quoit.storage.engine import RocksEngine
+from quoit.storage.identity import IDENTITY_FILE, claim
 from quoit.storage.peer_marks import PeerMarks, read_peer_marks
 from tests.real.nodes import Cluster, port_of, sure, until
 from tests.real.test_backup import LIBRARY
@@ -97,6 +100,19 @@ def test_the_empty_store_of_a_node_that_has_lost_its_disk_is_refused(tmp_path, r
         code, error = rescue(*directories)
         assert (code, error["code"]) == (5, "CONFLICT") and "of node 1" in error["message"]
         assert not (tmp_path / "new").exists()
+
+
+def test_a_node_that_has_lost_only_its_identity_file_is_rescued(tmp_path, rescue):
+    """Its next start gives the directory a new number, so its peers refuse it. The data are whole."""
+    old, renumbered = tmp_path / "old", tmp_path / "renumbered"
+    build_store(old, lambda engine: 0, 0, ClusterState())
+    with closing(RocksEngine(str(old / "data"))) as engine:
+        state = replace(decode_state(engine.get(state_key(0))), origin=1)
+        engine.write([([], {state_key(0): encode_state(state)})])
+        engine.flush()
+    shutil.copytree(old, renumbered, ignore=shutil.ignore_patterns("node.json*"))
+    claim(RealDisk(str(renumbered)), IDENTITY_FILE.read(RealDisk(str(old))).identity, 7)
+    assert rescue(old, renumbered)[0] == 0
 
 
 def test_a_copy_of_a_directory_may_be_named_beside_it(tmp_path, rescue):

@@ -13,6 +13,7 @@ from quoit.backup.errors import BackupError, Conflict, Incomplete, NoStore
 from quoit.backup.new_store import build_store
 from quoit.backup.survivors import Remains, Survivor
 from quoit.base.errors import BadRequest
+from quoit.base.slots import META_SHARD
 from quoit.base.words import count
 from quoit.cluster.state import ClusterState
 from quoit.node.first_placement import first_places
@@ -72,7 +73,7 @@ def rescue(
     raise_limit()  # The engine of each directory keeps hundreds of tables open.
     with ExitStack() as opened:
         survivors = [_open(*pair, opened) for pair in zip(paths, views, strict=True)]
-        _check_numbers([Path(node.name) for node in survivors if node.states])
+        _check_numbers({Path(node.name): _origins(node) for node in survivors if node.states})
         remains = Remains(survivors)
         if not remains.claims:
             raise BackupError("no directory has the whole data of any shard; restore a backup")
@@ -111,13 +112,20 @@ def _view(path: Path) -> ClusterView:
     return view
 
 
-def _check_numbers(paths: list[Path]) -> None:
+def _origins(node: Survivor) -> set[int]:
+    """The origins of the users' shards, as far as the engine has them."""
+    return {one.origin for shard, one in node.states.items() if one.origin and shard != META_SHARD}
+
+
+def _check_numbers(origins: dict[Path, set[int]]) -> None:
     """Raise Conflict if one directory knows the node of another by a different directory's number, as
     node/rollback_guard.py would. A node that has lost its disk may have begun a store with the same
-    `cluster_id`, and the origins of shards show that only after writes and a flush."""
+    `cluster_id`, and the origins of shards show that only after writes and a flush.
+
+    Two directories with a common origin pass. One may have got a new number after losing `node.json`."""
     owners: dict[Path, int] = {}
     numbers: dict[Path, dict[int, int]] = {}
-    for path in paths:
+    for path in origins:
         disk = RealDisk(str(path))
         if stored := IDENTITY_FILE.read(disk):
             marks = (read_peer_marks(disk) or PeerMarks()).marks
@@ -126,7 +134,8 @@ def _check_numbers(paths: list[Path]) -> None:
             numbers[path][owners[path]] = stored.directory
     for path, other in permutations(owners, 2):
         node = owners[path]
-        if numbers[other].get(node) not in (None, numbers[path][node]):
+        is_other = numbers[other].get(node) not in (None, numbers[path][node])
+        if is_other and origins[path].isdisjoint(origins[other]):
             raise Conflict(
                 f"{path} and {other} know different directories of node {node}, so one was created anew or "
                 "belongs to another cluster; nothing was built. Leave that one out"
