@@ -273,4 +273,15 @@ SPLITTING_MUTANTS = [
         test="tests/unit/node/test_splitting.py"
         "::test_randomkey_finds_the_only_key_through_a_node_that_has_missed_the_split",
     ),
+    Mutant(
+        id="xGIVE1",
+        what="a deposed leader cancels a merge for which its successor has given the slots",
+        module=_SPLITTING,
+        function="Splitting.give",
+        old="replica.state.epoch > epoch",
+        new="replica.state.epoch != epoch",
+        checks="test",
+        test="tests/unit/cluster/test_manual_merges.py"
+        "::test_a_deposed_leader_does_not_cancel_the_merge_of_its_successor",
+    ),
 ]

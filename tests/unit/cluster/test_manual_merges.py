@@ -2,10 +2,12 @@
 
 import pytest
 
+from quoit.base.slots import META_SHARD
 from quoit.cluster.changes import BeginMerge
 from quoit.node.services.splitting import Splitting
 from tests.unit.cluster.site import NotYet, Site
 from tests.unit.node.harness import Client
+from tests.unit.node.test_merging import lead
 
 pytestmark = pytest.mark.slow
 
@@ -84,3 +86,38 @@ def test_no_node_is_removed_once_a_merge_has_begun(monkeypatch):
         site.wait(3)
         assert site.state.node(4).state == "decommissioning"
     site.until(lambda: site.state.node(4).state == "removed", 20)
+
+
+def test_a_deposed_leader_does_not_cancel_the_merge_of_its_successor(monkeypatch):
+    """It was frozen while the epoch of the shard's slots rose, and its last report arrives late."""
+    site = Site(size=6, shards=3)
+    cluster = site.cluster
+    site.settings(rebalance=False, split=False)
+    for node in (4, 5, 6):
+        site.join(node)
+        site.wait(1)
+        site.operate("move", 1, node, source=node - 3)
+    site.wait(3)
+    old, meta = cluster.leader(1), cluster.leader(META_SHARD)
+    cluster.slow.add((old, meta))
+    cluster.members[old].rebalancer.report_us = 0
+    cluster.pass_ms(10)
+    frozen = cluster.nodes.pop(old)
+    site.wait(4)
+    cluster.members[meta].cluster.propose(BeginMerge(2), lambda outcome: None)
+    site.until(lambda: len(site.state.shards) == 2, 20)
+    with monkeypatch.context() as patch:
+        patch.setattr(Splitting, "_take", lambda self, offer: None)
+        merge(site)
+        assert cluster.nodes[cluster.leader(1)].replicas[1].state.given
+        # The record's leader forgets the successor's report, and gets only the old one.
+        cluster.slow |= {(one, other) for one in (4, 5, 6) for other in (meta, old)}
+        for node in (meta % 3 + 1, meta):
+            lead(cluster, META_SHARD, node)
+        cluster.nodes[old] = frozen
+        patch.setattr(frozen, "tick", lambda: None)  # It reads the request before it steps down.
+        cluster.release((old, meta))
+        cluster.pass_ms(300)
+    cluster.release()
+    site.until(lambda: not site.state.merges, 20)
+    assert len(site.state.shards) == 1

@@ -247,6 +247,17 @@ def test_a_shard_that_was_too_large_never_follows_a_late_request(cluster, monkey
     assert 1 in splitting.splits
 
 
+def test_a_merge_does_not_wait_for_an_epoch_that_the_shard_has_lost(cluster):
+    split(cluster)
+    leader = cluster.leader(1)
+    state = cluster.nodes[leader].replicas[1].state
+    epoch = state.epoch + 2
+    for _ in range(30):
+        assert cluster.members[leader].splitting.give(1, 0, epoch) == ""
+        cluster.pass_ms(10)
+    assert state.given and state.epoch == epoch + 1
+
+
 def test_two_halves_become_one_again(cluster):
     client = Client(cluster, cluster.leader())
     for key in keys():

@@ -168,13 +168,14 @@ class Splitting(Service):
         replica = self.shards.serving.get(shard)
         if replica is None or shard in self.splits or replica.state.given is not None:
             return ""
-        if replica.state.epoch != epoch:
+        if replica.state.epoch > epoch:
             return f"shard {shard} has too much data, or its slots have changed"
         if not self.disk.space.has_room:
             return ""  # All data of the shard go into one entry of the taker's log.
-        if self._estate(replica) is None:
+        if replica.state.epoch < epoch or self._estate(replica) is None:
             # A late request must not find a smaller shard and merge it after all. So change the epoch
-            # first, and refuse then.
+            # first, and refuse then. A lower epoch is no reason to refuse, because this node may be deposed,
+            # and its successor may give the slots. If it does lead, the epoch catches up.
             if replica.core.takes_proposals():
                 self.trace("merge_refused", shard=shard)
                 replica.core.propose(b"%d" % shard, self.clock.now_us(), GIVE)
