@@ -5,8 +5,8 @@ The detector does no I/O; node/services/liveness.py runs it. Times are microseco
 
 Inputs of a `Detector`:
 
-  constructor          `incarnation` must be greater than 0 and than in all earlier runs of this node. For
-                       example, use wall_ms at the start or a counter in the data directory.
+  constructor          `incarnation` must be greater than 0, for example wall_ms at the start. Peers report
+                       RESTARTED only if it is greater than in all earlier runs of this node.
   heard(peer, now)     Call it for every frame from a peer. All frames count as heartbeats, so the detector
                        sends nothing on a busy link.
   step(peer, m, now)   Call it for every detector message in a frame. Includes `heard`.

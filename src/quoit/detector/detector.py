@@ -23,7 +23,7 @@ _SILENT = (PeerState.SUSPECT, PeerState.UNREACHABLE)
 class Detector:
     """See the package's docstring.
 
-    incarnation  identifies this run of the node; greater than in all earlier runs
+    incarnation  identifies this run of the node; normally greater than in all earlier runs
     peers        node id -> state of that peer
     """
 
@@ -331,8 +331,9 @@ class Detector:
             return
         if ack.probe == peer.probes[-1][0] and helper in peer.asked:
             peer.asked.remove(helper)
-        if not ack.reached or ack.target_incarnation < peer.incarnation:
+        if not ack.reached:
             return
+        # The probe is recent, so even a lower incarnation counts. The peer's clock may have been set back.
         self._see_incarnation(peer, ack.target_incarnation, now_us)
         peer.vouched_us = max(peer.vouched_us, sent)
         peer.failed = 0

@@ -53,3 +53,20 @@ def test_a_node_is_not_taken_in_while_it_cannot_reach_the_leader_of_the_record(n
     assert site.state.node(number).state == state
     cluster.connect(leader, number)
     site.until(lambda: site.state.node(number).state == "live", seconds=5)
+
+
+def test_one_cut_link_does_not_kill_a_node_that_has_restarted_with_its_clock_set_back():
+    site = Site(shards=1)
+    cluster = site.cluster
+    site.settings(dead_after_s=1)
+    leader = cluster.leader(META_SHARD)
+    other = next(number for number in cluster.nodes if number != leader)
+    cluster.stop(other)
+    cluster.clock.wall_shift_ms = -3_600_000
+    cluster.start(other)
+    cluster.clock.wall_shift_ms = 0
+    site.wait(1)
+    cluster.disconnect(leader, other)
+    site.wait(10)
+    assert cluster.leader(META_SHARD) == leader
+    assert site.state.node(other).state == "live"

@@ -179,14 +179,14 @@ def test_a_late_or_foreign_word_of_a_helper_vouches_for_nothing() -> None:
     assert detector.state(2) is PeerState.UNREACHABLE
 
 
-def test_an_earlier_life_does_not_refute() -> None:
-    bench = Bench()
+def test_helpers_vouch_for_a_peer_that_has_restarted_with_its_clock_set_back() -> None:
+    bench = Bench(dead_after_us=SECOND)
     bench.detector.step(2, Ping(1, 5, 0), bench.now)
     bench.answering.discard(2)
     bench.vouching.add(2)
-    # The helpers say that life 1 answered, and this node knows life 5.
+    # The helpers say that incarnation 1 has answered, and this node knows incarnation 5.
     bench.run(10 * SECOND)
-    assert bench.state(2) is PeerState.UNREACHABLE
+    assert bench.told() == [(2, EventKind.SUSPECT)]
 
 
 def test_own_pause_is_not_held_against_others() -> None:

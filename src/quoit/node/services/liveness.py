@@ -58,7 +58,7 @@ class Liveness(Service):
         self.detector = Detector(
             msgspec.structs.replace(config.detector, tick_us=config.longest_tick_us),
             node_id=config.node_id,
-            # If the clock was set back, the only harm is that peers ignore what others say about this node.
+            # If the clock was set back, the only harm is that peers do not report the restart.
             incarnation=max(1, clock.wall_ms()),
             peers=[node.id for node in config.nodes],
             rng=rng,
