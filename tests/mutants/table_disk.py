@@ -657,6 +657,28 @@ DISK_MUTANTS = [
         "test_a_new_member_does_not_confirm_a_leader_that_was_behind",
     ),
     Mutant(
+        id="xLATEAGREEMENT",
+        what="a slow digest completes an agreement from before another leader's copy",
+        module="quoit.node.services.digests",
+        function="Digests._compare",
+        old="index >= replica.core.term_start",
+        new="True",
+        checks="test",
+        test="tests/unit/node/test_differing_replicas.py::"
+        "test_a_new_member_does_not_confirm_a_leader_that_was_behind",
+    ),
+    Mutant(
+        id="xLATEASK",
+        what="a node stops because an earlier leader's request for a digest arrives after a snapshot",
+        module="quoit.node.services.digests",
+        function="Digests.received",
+        old="    if replica.core.leader == peer:",
+        new="    if True:",
+        checks="test",
+        test="tests/unit/node/test_differing_replicas.py::"
+        "test_a_copy_from_a_leader_that_has_crashed_is_not_taken_for_wrong",
+    ),
+    Mutant(
         id="xE16s",
         what="a snapshot at index 0 makes a replica forget acknowledged entries",
         module="quoit.quorum.core",

@@ -143,6 +143,8 @@ class Agreement(Protocol):
     incomplete: bool
     """The node lacks the data that come before the log. The replica votes, but neither leads nor accepts
     entries until it has installed a snapshot."""
+    term_start: Index
+    """Leader: the index of the first entry of this leadership."""
     copied_index: Index
     """Where the log ended when the replica last installed a snapshot, or 0 if it has installed none since the
     node's start. The snapshot itself may be older than entries that the replica had applied before."""

@@ -232,7 +232,8 @@ def test_a_copy_from_a_leader_that_is_behind_does_not_confirm_its_sender():
 
 
 @pytest.mark.slow
-def test_a_copy_from_a_leader_that_has_crashed_is_not_taken_for_wrong():
+@pytest.mark.parametrize("is_asked_late", [False, True])
+def test_a_copy_from_a_leader_that_has_crashed_is_not_taken_for_wrong(is_asked_late):
     """That leader's records may be newer than its snapshot's index, and than the comparison after it."""
     cluster, leader = with_a_key(consensus="raft")
     crashed, copy = cluster.followers()
@@ -245,20 +246,25 @@ def test_a_copy_from_a_leader_that_has_crashed_is_not_taken_for_wrong():
         cluster.members[copy].digests._stop(cluster.nodes[copy].replicas[0], 1, is_confirmed=True)
     restart(cluster, copy)
     cluster.still.add(copy)
+    if is_asked_late:
+        cluster.slow.add((leader, copy))
     cluster.members[leader].digests.next_us[0] = 0
     cluster.pass_ms(1_200)
     Client(cluster, leader).ask("SET", "k500", "later")
     cluster.pass_ms(200)
     cluster.engines[crashed].write([([], {state_key: state})])  # The write buffer moves it last.
     restart(cluster, crashed)
-    for node in (crashed, copy):
-        cluster.disconnect(leader, node)
+    cluster.disconnect(leader, crashed)
+    cluster.slow.add((leader, copy))
     cluster.pass_s(2)
     cluster.still.clear()
+    cluster.slow.add((crashed, copy))
     cluster.pass_ms(10)
     assert cluster.nodes[copy].counters["snapshots_installed"] == 1
-    for node in (crashed, copy):
-        cluster.connect(leader, node)
+    cluster.release((leader, copy))
+    cluster.run()
+    cluster.release()
+    cluster.connect(leader, crashed)
     cluster.pass_ms(10)
     cluster.nodes[crashed].replicas[0].core.transfer(leader, cluster.clock.us)
     cluster.pass_ms(500)
@@ -267,7 +273,8 @@ def test_a_copy_from_a_leader_that_has_crashed_is_not_taken_for_wrong():
 
 
 @pytest.mark.slow
-def test_a_new_member_does_not_confirm_a_leader_that_was_behind():
+@pytest.mark.parametrize("has_slow_digest", [False, True])
+def test_a_new_member_does_not_confirm_a_leader_that_was_behind(has_slow_digest, monkeypatch):
     """Its snapshot and its log end before the comparison at which all voters agreed."""
     cluster, right = with_a_key(4, digest_interval_us=3_000_000, consensus="raft")
     core = cluster.nodes[right].replicas[0].core
@@ -278,6 +285,8 @@ def test_a_new_member_does_not_confirm_a_leader_that_was_behind():
     corrupt(cluster, wrong)
     engine.flush()
     engine.write([([], records)])  # Only the data on its disk are wrong.
+    if has_slow_digest:
+        monkeypatch.setattr(cluster.members[leaving].digests, "_continue", lambda now_us: None)
     cluster.pass_s(4)
     cluster.still.add(copy)
     core.change(core.members.with_learner(copy), cluster.clock.us)
@@ -302,6 +311,8 @@ def test_a_new_member_does_not_confirm_a_leader_that_was_behind():
         cluster.connect(right, node)
     cluster.pass_ms(100)
     lead(cluster, 0, right)
+    monkeypatch.undo()
+    cluster.pass_ms(10)
     core.change(core.members.with_voter(copy), cluster.clock.us)
     cluster.pass_ms(100)
     core.change(core.members.without(leaving), cluster.clock.us)

@@ -108,7 +108,7 @@ class Digests(Service):
 
     running  shard -> the digest that is being computed; the one whose turn is next comes first
     found    (shard, index) -> node -> digest, for shards that this node leads
-    agreed   shard -> the last index at which all voters had equal digests in this leadership
+    agreed   shard -> the last entry of this leadership at which all voters had equal digests
     copies   shard -> the nodes in its `found` that may have got a snapshot since that comparison
     next_us  shard -> when to compare the data next, for shards that this node leads
     look_us  when to look next whether a comparison is due
@@ -219,8 +219,10 @@ class Digests(Service):
         if replica is None:
             return
         if isinstance(message, DigestAsk):
-            # This message arrives before the replica applies the entry.
-            replica.digest_at = message.index
+            # This message arrives before the replica applies the entry. That of an earlier leader may even
+            # have been sent before a snapshot.
+            if replica.core.leader == peer:
+                replica.digest_at = message.index
         elif isinstance(message, DigestReply):
             self._compare(message.shard, message.index, peer, message.digest, message.copied_index)
         elif replica.core.leader == peer:
@@ -244,7 +246,8 @@ class Digests(Service):
             return
         different = [node for node, other in found.items() if other != found[own]]
         voters, observers = replica.core.members.voters, replica.core.members.observers
-        if all(found.get(voter) == found[own] for voter in voters):
+        is_current = index >= replica.core.term_start
+        if is_current and all(found.get(voter) == found[own] for voter in voters):
             self.agreed[shard] = index
         if not different:
             return
