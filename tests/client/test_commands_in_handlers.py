@@ -1,5 +1,6 @@
 """A signal handler uses a client with a single connection while that client runs a command."""
 
+import signal
 import socket
 import threading
 from contextlib import closing, suppress
@@ -12,7 +13,7 @@ from redis.retry import Retry
 import quoit
 from quoit.client.careful import Careful
 from tests.client.disturbed import during, moments
-from tests.client.fake import FakeNode
+from tests.client.fake import HANG_UP, FakeNode
 
 pytestmark = pytest.mark.skipif(
     isinstance(getattr(redis.Redis(), "single_connection_lock", None), type(threading.Lock())),
@@ -153,3 +154,72 @@ def test_a_handler_cannot_write_before_the_login_has_selected_the_database(monke
         db.set("outer", 1)
     assert Careful.send_command is send
     assert node.asked == [[b"SET", b"outer", b"1"]]
+
+
+def _counting_node():
+    """A node that recognizes repeated writes, and loses the first reply."""
+    node = FakeNode(HANG_UP)
+    node.once = b":1\r\n"
+    return closing(node)
+
+
+def test_a_response_callback_can_run_a_command_after_a_repeated_write():
+    with (
+        _counting_node() as node,
+        quoit.connect(f"redis://{node.address}", single_connection_client=True) as db,
+    ):
+        db.set_response_callback("SET", lambda reply, **_: db.echo("noted"))
+        assert db.set("k", 1) == b"OK"
+    assert node.names == [b"SET", b"SET", b"ECHO"]
+
+
+@pytest.mark.parametrize("is_single", [False, True])
+def test_a_connect_function_can_use_a_client_on_its_connection(is_single):
+    def log_in(connection):
+        connection.on_connect()
+        client = redis.Redis(connection_pool=redis.ConnectionPool(port=node.port))
+        client.connection = connection
+        client.client_setname("mine")
+        client.connection = None
+
+    with _counting_node() as node:
+        options = {"single_connection_client": is_single, "redis_connect_func": log_in}
+        with quoit.connect(f"redis://{node.address}", **options) as db:
+            assert db.set("k", 1)
+    assert node.names == [b"SET", b"SET"]
+    assert node.greetings.count([b"CLIENT", b"SETNAME", b"mine"]) == 2
+
+
+class _Session:
+    """Calls `restore` whenever the single connection of `db` is opened again."""
+
+    def __init__(self, db, restore):
+        self.restore = restore
+        usual = getattr(db.connection, "register_connect_callback", None)  # since 5.0.2
+        (usual or db.connection._register_connect_callback)(self.opened)
+
+    def opened(self, connection):
+        self.restore()
+
+
+def test_a_connect_callback_can_use_its_client_but_a_handler_that_interrupts_it_cannot():
+    def handle(*_):
+        with pytest.raises(redis.ConnectionError, match="nothing was sent"):
+            db.set("inner", 1)
+
+    def restore():
+        signal.raise_signal(signal.SIGUSR1)
+        db.client_setname("mine")
+
+    usual = signal.signal(signal.SIGUSR1, handle)
+    try:
+        with (
+            _counting_node() as node,
+            quoit.connect(f"redis://{node.address}", single_connection_client=True) as db,
+        ):
+            _session = _Session(db, restore)
+            assert db.set("outer", 1)
+    finally:
+        signal.signal(signal.SIGUSR1, usual)
+    assert node.asked == [[b"SET", b"outer", b"1"]] * 2
+    assert [b"CLIENT", b"SETNAME", b"mine"] in node.greetings

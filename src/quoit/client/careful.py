@@ -367,6 +367,7 @@ class Careful(Rule, NewsReader):
             # redis-py's cache also asks for messages that answer no command.
             if not kwargs.get("push_request"):
                 self._count_reply(sock)
+                self.numbers.is_answered = not (self._unread or self._logs_in)
             if self._age_ms:
                 self.note_answer()
             return reply

@@ -2,6 +2,7 @@
 command itself."""
 
 import signal
+from collections.abc import Iterable
 from traceback import walk_stack, walk_tb
 from types import FrameType
 from typing import Any
@@ -63,7 +64,7 @@ def refuse_reentry(caller: FrameType, *, has_doubt: bool) -> None:
     opening again, or on which that has to repeat a write. The new command could run before the login has
     selected its database, or take the number of that write."""
     connection = _connection_of(caller)
-    if connection is None or caller.f_back is None:
+    if connection is None or caller.f_back is None or _is_part_of_login(caller, connection):
         return
     logs_in = False
     for frame, _ in walk_stack(caller.f_back):
@@ -74,6 +75,19 @@ def refuse_reentry(caller: FrameType, *, has_doubt: bool) -> None:
             )
         module = frame.f_globals.get("__name__", "")
         logs_in = logs_in or (frame.f_code.co_name in _LOGIN and module.startswith(_CONNECTIONS))
+
+
+def _is_part_of_login(frame: FrameType, connection: Any) -> bool:
+    """Whether the connection's `redis_connect_func` or one of its connect callbacks runs this frame."""
+    connection = getattr(connection, "_conn", connection)  # The cache has a proxy.
+    hooks = [connection.redis_connect_func, *(weak() for weak in connection._connect_callbacks)]
+    codes = set()
+    while (above := frame.f_back) is not None:
+        codes.add(frame.f_code)
+        if above.f_globals.get("__name__", "").startswith(_CONNECTIONS):
+            return frame.f_code in _code_of(hooks) and codes.isdisjoint(_handlers())
+        frame = above
+    return False
 
 
 def _connection_of(frame: FrameType) -> object:
@@ -100,11 +114,15 @@ def _was_caught_by_a_library(error: BaseException) -> bool:
 
 def _handlers() -> set[Any]:
     """The code of the program's signal handlers."""
+    return _code_of(map(signal.getsignal, signal.valid_signals()))
+
+
+def _code_of(callbacks: Iterable[Any]) -> set[Any]:
+    """The code with which calls of these objects begin."""
     found = set()
-    for number in signal.valid_signals():
-        handler: Any = signal.getsignal(number)
-        if callable(handler):
-            function = getattr(handler, "func", handler)  # functools.partial
+    for callback in callbacks:
+        if callable(callback):
+            function = getattr(callback, "func", callback)  # functools.partial
             found.add(getattr(function, "__code__", None))
             found.add(getattr(type(function).__call__, "__code__", None))
     return found - {None}

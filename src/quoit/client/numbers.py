@@ -53,6 +53,8 @@ class Numbers:
            would take any other command for one of them
     sends  how often something was sent in its present attempt. Libraries may send several commands, of which
            only the first can be recognized in the next attempt
+    is_answered  whether the last reply to what was sent last has been read, and is no error. Only synchronous
+           connections set this
     is_past_write  whether that attempt has gone on after a write, which the next one would run again
     is_shared  whether that attempt belongs to a subscriber, whose tasks and threads share it
     _name      what nodes call the connection. Whoever knows it could read its replies
@@ -76,13 +78,14 @@ class Numbers:
     __slots__ = (
         "_age_ms", "_began_s", "_count", "_depth", "_due_s", "_first", "_lead_s", "_left", "_name",
         "_next", "_pause_s", "_resent_s", "_since_s", "_watched", "blocks_s", "busy", "doubt",
-        "is_past_write", "is_shared", "known", "owed", "sends", "skips", "wait_ms", "waited_s", "waits",
+        "is_answered", "is_past_write", "is_shared", "known", "owed", "sends", "skips", "wait_ms",
+        "waited_s", "waits",
     )  # fmt: skip
 
     def __init__(self) -> None:
         self.wait_ms = 0
         self.blocks_s = 0.0
-        self.is_past_write = self.is_shared = False
+        self.is_answered = self.is_past_write = self.is_shared = False
         self.rename()
 
     def rename(self) -> None:
@@ -109,7 +112,7 @@ class Numbers:
     def begin(self, count: int, depth: int, *, watched: bool) -> None:
         """`count` commands are about to be sent on an open connection. If they were sent before, they keep
         their numbers."""
-        self.owed = False
+        self.owed = self.is_answered = False
         self.sends += 1
         self.waits = self.skips = False
         if self.sends > 1:
@@ -163,6 +166,10 @@ class Numbers:
         """Whether the commands that were sent last can be sent again, and somebody will do so. Libraries that
         use connections without a retry policy would send something else next."""
         return self.busy and self.sends == 1 and self.known and 0 < self._depth <= BATCH_MAX
+
+    def needs_repetition(self) -> bool:
+        """Whether a write is in doubt, and the present attempt has not got its reply."""
+        return self.doubt is not None and not (self.sends and self.is_answered)
 
     def claim(self) -> tuple[Any, ...]:
         """The command that tells a node where the numbers begin."""

@@ -87,7 +87,7 @@ class Retry(RetryBase):
                     raise
 
         if numbers.busy:
-            refuse_reentry(sys._getframe(1), has_doubt=numbers.doubt is not None)
+            refuse_reentry(sys._getframe(1), has_doubt=numbers.needs_repetition())
             with _Nested(numbers, has_written=self.has_written):
                 return super().call_with_retry(do, failed, should_retry, with_failure_count)
         numbers.busy = True
