@@ -3,7 +3,9 @@
 import pytest
 
 from quoit.base import limits
+from quoit.node.services.participant import End, Granted, Prepare
 from tests.unit.node.harness import Client, Cluster
+from tests.unit.node.held_letters import HeldLetters, key_in
 
 MEMBERS = 3000
 GONE = 1200
@@ -138,3 +140,47 @@ def test_a_removal_that_is_refused_midway_is_not_repeated_after_a_later_command(
     assert client.replies[ticket].startswith(b"-UNKNOWN this was applied in part")
     assert client.replies[added] == b":0\r\n"
     assert client.ask("ZSCORE", "z", "member01199") == b"$4\r\n1199\r\n"
+
+
+@pytest.mark.slow
+def test_a_removal_behind_large_replies_tells_all_that_it_has_removed(make_cluster):
+    cluster = make_cluster()
+    client = Client(cluster, cluster.follower())
+    client.ask("SET", "large", "x" * 20_000)
+    # Together with the last read, which shares a batch with the first part, the replies exceed a burst.
+    for _ in range(limits.REPLIES_BYTES_MAX // 20_010):
+        client.send("GET", "large")
+    client.send("INCR", "n")
+    client.send("GET", "large")
+    removal = client.send("ZREMRANGEBYSCORE", "z", "-inf", f"({GONE}")
+    left = client.send("ZCARD", "z")
+    cluster.pass_ms(100)
+    assert client.replies[removal] == b":%d\r\n" % GONE
+    assert client.replies[left] == b":%d\r\n" % (MEMBERS - GONE)
+    assert cluster.idle()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("step", [Granted, Prepare, End])
+def test_a_transaction_and_other_writes_do_not_wait_for_the_end_of_a_removal(make_cluster, step):
+    cluster = make_cluster(shards=4)
+    shard = cluster.nodes[1].commands.router.shard(0, b"z")
+    home = next(one for one in range(4) if cluster.leader(one) != cluster.leader(shard))
+    client, other = (Client(cluster, cluster.leader(shard)) for _ in range(2))
+    key = key_in(cluster, shard)
+    held = HeldLetters(cluster, step)
+    Client(cluster, cluster.leader(home)).ask("MSET", key_in(cluster, home), "1", key, "1")
+    assert cluster.nodes[client.number].replicas[shard].locks.active
+    removal = client.send("ZREMRANGEBYSCORE", "z", "-inf", f"({GONE}")
+    added = client.send("ZADD", "z", "0", "new")
+    cluster.step()
+    writes = [other.send("INCR", one) for one in (key_in(cluster, shard, "n"), key)]
+    cluster.edit = None
+    cluster.frames += held.held
+    while writes[-1] not in other.replies:
+        cluster.step()
+    assert other.replies == dict(zip(writes, [b":1\r\n", b":2\r\n"], strict=True))
+    assert not client.replies
+    cluster.run()
+    assert client.replies == {removal: b":%d\r\n" % GONE, added: b":1\r\n"}
+    assert client.ask("ZCARD", "z") == b":%d\r\n" % (MEMBERS - GONE + 1)
