@@ -155,6 +155,17 @@ LOCK_MUTANTS = [
         + "test_a_leader_goes_on_if_a_lock_ends_but_its_waiting_commands_are_overdue",
     ),
     Mutant(
+        id="xQ8s",
+        what="full batches hide an overdue write, which then runs long after its client has given up",
+        module=_LOCKS,
+        function="Locks.take_overdue",
+        old="self._since_us >= before_us",
+        new="self.waiting[0][0] >= before_us",
+        checks="test",
+        test=_TEST_SPANNING_LOCKS
+        + "test_a_write_that_waits_too_long_for_a_lock_is_refused_although_batches_are_full",
+    ),
+    Mutant(
         id="xQ9",
         what="a transaction leaves its receipt in a shard that has split off its first key",
         module="quoit.node.services.coordinator",

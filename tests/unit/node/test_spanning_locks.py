@@ -295,3 +295,29 @@ def test_a_former_leader_that_learns_of_its_decision_does_not_remember_it():
     cluster.pass_s(3)
     assert client.replies[ticket] == OK
     assert not coordinator.completion.committed
+
+
+def test_a_write_that_waits_too_long_for_a_lock_is_refused_although_batches_are_full(monkeypatch):
+    cluster = Cluster(shards=4, leader_wait_us=300_000)
+    home = another_leaders_shard(cluster)
+    locked, large = key_in(cluster, 0), key_in(cluster, 0, "large")
+    writer, *readers = (Client(cluster, cluster.leader(0)) for _ in range(5))
+    writer.ask("SET", large, "x" * 4000)
+    monkeypatch.setattr(limits, "REPLIES_BYTES_MAX", 3000)
+    held = HeldLetters(cluster, End)
+    Client(cluster, cluster.leader(home)).ask("MSET", key_in(cluster, home), "1", locked, "1")
+    ticket = writer.send("SET", locked, "late")
+    cluster.run()
+    for _ in range(10):
+        # Each reply ends a batch, and the commands behind it go to the front of those that wait.
+        for reader in readers:
+            if not (reader.session.under_way or reader.session.waiting):
+                reader.send("INCR", key_in(cluster, 0, "n"))
+                reader.send("GET", large)
+        cluster.step()
+        cluster.clock.us += 50_000
+        for node in cluster.nodes.values():
+            node.tick()
+    assert writer.replies.get(ticket, b"").startswith(b"-BUSY an unfinished transaction")
+    held.release()
+    assert writer.ask("GET", locked) == b"$1\r\n1\r\n"
