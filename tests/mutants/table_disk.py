@@ -1201,6 +1201,17 @@ DISK_MUTANTS = [
         "test_each_key_of_a_bad_block_gets_an_error_from_a_new_end",
     ),
     Mutant(
+        id="xLIMIT2",
+        what="a salvage silently drops an intact key between two bad blocks",
+        module="quoit.runtime.table_end",
+        function="keys_behind_damage",
+        old="size == _BLOCK_MIN",
+        new="False",
+        checks="test",
+        test="tests/unit/runtime/test_table_end.py::"
+        "test_a_salvage_keeps_the_first_key_behind_a_bad_block_of_a_table_with_a_new_end",
+    ),
+    Mutant(
         id="xPARENTS1",
         what="a power cut can remove a new data directory with acknowledged writes",
         module="quoit.runtime.opening",

@@ -31,11 +31,12 @@ from quoit.runtime.damaged_engine import (
     open_damaged,
     opened_without,
 )
-from quoit.runtime.disk import RealDisk, fault
+from quoit.runtime.disk import RealDisk, fault, patiently
 from quoit.runtime.gaps import Gap, is_in, overlap, readable_pairs
 from quoit.runtime.old_states import advance_states
 from quoit.runtime.own_records import drop_copies, report_outcomes, restore_own
 from quoit.runtime.spares import OWN_RANGES
+from quoit.runtime.table_end import keys_behind_damage
 from quoit.storage.api import Engine, Recovery
 from quoit.storage.engine import RocksEngine
 
@@ -164,6 +165,8 @@ def _keys_of(data: Path, place: Path, name: str, levels: dict[str, int]) -> Iter
             opened_without(data, place, others, levels) as table,
         ):
             yield from (key for key, _ in readable_pairs(table, []))
+        with contextlib.suppress(FileNotFoundError):
+            yield from keys_behind_damage(patiently((place / name).read_bytes))
     except OSError as error:
         raise fault(f"filling {place}", error) from error
 

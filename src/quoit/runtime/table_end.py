@@ -24,6 +24,7 @@ import re
 import struct
 from collections.abc import Iterator
 from contextlib import closing, suppress
+from itertools import pairwise
 from pathlib import Path
 
 from quoit.base.errors import EngineDamaged
@@ -34,7 +35,7 @@ from quoit.runtime.paths import matching
 from quoit.runtime.spares import has_copy, read_around, replace_whole, session_of
 from quoit.storage.engine import RocksEngine
 
-__all__ = ["find_sessions", "renew_ends"]
+__all__ = ["find_sessions", "keys_behind_damage", "renew_ends"]
 
 _MAGIC = 0x88E241B785F4CFF7
 _CONTEXT = 0x007A003E
@@ -139,6 +140,22 @@ def renew_ends(data: Path, sessions: list[bytes]) -> list[str]:
         else:
             replace_whole(path, table)
     return found
+
+
+def keys_behind_damage(table: bytes) -> list[bytes]:
+    """The first key behind each run of lost records, if the table has a new end. A search (gaps.py) can miss
+    such a key, because a scan cannot begin any earlier than at the key itself."""
+    keys = []
+    with suppress(*_UNREADABLE):
+        if _has_new_end(table):
+            number, handles = _end(table)
+            index = _check(table, *handles[b"rocksdb.index"], number)
+            places = [_read_place(value) for _, value in _records(index)]
+            for (_, size), (at, _) in pairwise(places):
+                if size == _BLOCK_MIN:
+                    with suppress(*_UNREADABLE):
+                        keys.append(_first_key(_block(table, at)[1])[:-_KEY_END])
+    return keys
 
 
 def _tables(data: Path) -> tuple[list[tuple[str, bytes, bytes]], set[str]]:
@@ -250,8 +267,7 @@ def _next_block(
             size, block = _block(table, start)
             _check(table, start, size, number)
             if start == at:
-                first, _ = next(_records(block))
-                return at, size, first[:-_KEY_END], _last_key(block)[:-_KEY_END]
+                return at, size, _first_key(block)[:-_KEY_END], _last_key(block)[:-_KEY_END]
             # Behind the records there are other blocks.
             keys = [key for key, _ in _records(block)]
             users = [low, *(key[:-_KEY_END] for key in keys), high]
@@ -323,11 +339,14 @@ def _end(table: bytes) -> tuple[int, dict[bytes, tuple[int, int]]]:
     """The number of a table, and (offset, size) of each block behind its records."""
     number, size = _read_footer(table)
     at = len(table) - _footer.size - _trailer.size - size
-    handles = {}
-    for key, value in _records(_check(table, at, size, number)):
-        begin, next_at = _read_varint(value, 0)
-        handles[key] = begin, _read_varint(value, next_at)[0]
-    return number, handles
+    records = _records(_check(table, at, size, number))
+    return number, {key: _read_place(value) for key, value in records}
+
+
+def _read_place(value: bytes) -> tuple[int, int]:
+    """(offset, size) of the block that a record of an index names."""
+    offset, at = _read_varint(value, 0)
+    return offset, _read_varint(value, at)[0]
 
 
 def _checksum(data: bytes, at: int, number: int) -> int:
@@ -436,6 +455,13 @@ def _records(block: bytes, at: int = 0) -> Iterator[tuple[bytes, bytes]]:
         at += own
         yield key, block[at : at + size]
         at += size
+
+
+def _first_key(block: bytes) -> bytes:
+    """The first key, with the bytes that RocksDB appends."""
+    for key, _ in _records(block):
+        return key
+    raise _Invalid
 
 
 def _last_key(block: bytes) -> bytes:

@@ -10,6 +10,8 @@ import pytest
 from quoit.base.errors import EngineDamaged
 from quoit.data.keys import physical_key
 from quoit.runtime import table_end
+from quoit.runtime.lost import marks_of
+from quoit.runtime.salvage import salvage
 from quoit.runtime.spares import SparedEngine
 from quoit.runtime.table_end import find_sessions, renew_ends
 from quoit.storage.engine import RocksEngine
@@ -190,3 +192,27 @@ def test_each_key_of_a_bad_block_gets_an_error_from_a_new_end(tmp_path: Path) ->
             except EngineDamaged:
                 lost += 1
     assert lost == 4
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("name_bytes", "bad"), [(10, [5, 7]), (1100, [5])], ids=["alone", "long"])
+def test_a_salvage_keeps_the_first_key_behind_a_bad_block_of_a_table_with_a_new_end(
+    tmp_path: Path, name_bytes: int, bad: list[int]
+) -> None:
+    """Nothing would report its loss, because a read of the damaged files succeeds."""
+    rng = random.Random(1)
+    data, fresh = tmp_path / "data", tmp_path / "fresh"
+    keys = sorted(physical_key(0, rng.randbytes(name_bytes)) for _ in range(12))
+    model = {key: rng.randbytes(5000) for key in keys}
+    # These make room for the long keys in the new end.
+    model |= {b"s\0\0\0" + number.to_bytes(13, "big"): b"page" for number in range(5000)}
+    with closing(RocksEngine(str(data))) as engine:
+        engine.write([([], dict(model))])
+        engine.flush()
+    (table,) = data.glob("*.sst")
+    for place in bad:
+        table.write_bytes(table.read_bytes().replace(model[keys[place]][2000:2020], bytes(20)))
+    spoil_end(table)
+    salvage(data, fresh, 1, marks_of(1))
+    kept = read_all(fresh)
+    assert [place for place, key in enumerate(keys) if kept.get(key) != model[key]] == bad
