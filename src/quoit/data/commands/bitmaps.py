@@ -307,6 +307,8 @@ def bitfield(view: View, args: list[bytes], context: Context) -> bytes:
     ends = [field.offset + field.width for field in fields if field.name != b"GET"]
     length = (max(ends, default=0) + 7) >> 3
     if length > len(text):
+        if length > view.value_bytes_max:
+            raise CommandError(_OFFSET)
         text.write(length - 1, b"\0")
     replies: list[bytes] = []
     for field in fields:
