@@ -284,4 +284,15 @@ SPLITTING_MUTANTS = [
         test="tests/unit/cluster/test_manual_merges.py"
         "::test_a_deposed_leader_does_not_cancel_the_merge_of_its_successor",
     ),
+    Mutant(
+        id="xGIVE2",
+        what="a shard gives its slots away although its leader refuses the merge",
+        module=_SPLITTING,
+        function="Splitting._propose",
+        old="and state.epoch == split.epoch",
+        new="",
+        checks="test",
+        test="tests/unit/node/test_splitting.py"
+        "::test_a_merge_that_waits_for_its_lock_ends_when_the_epoch_changes",
+    ),
 ]

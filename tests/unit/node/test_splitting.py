@@ -258,6 +258,37 @@ def test_a_merge_does_not_wait_for_an_epoch_that_the_shard_has_lost(cluster):
     assert state.given and state.epoch == epoch + 1
 
 
+@pytest.mark.slow
+def test_a_merge_that_waits_for_its_lock_ends_when_the_epoch_changes(cluster):
+    """The leader refuses the merge from then on, so the record would keep a shard without slots."""
+    split(cluster)
+    leader = cluster.leader(1)
+    state = cluster.nodes[leader].replicas[1].state
+    splitting = cluster.members[leader].splitting
+    epoch = state.epoch + 1
+    # Two requests each raise the epoch, but only the first entry is committed when the third one comes.
+    cluster.slow |= {(follower, leader) for follower in cluster.followers(1)}
+    splitting.give(1, 0, epoch)
+    cluster.run()
+    first, cluster.waiting = cluster.waiting, []
+    splitting.give(1, 0, epoch)
+    cluster.run()
+    for source, _, payload in first:
+        cluster.nodes[leader].on_frame(source, payload)
+    # The lock waits for this write, so it is granted between two ticks.
+    Client(cluster, leader).send("SET", next(k for k in keys() if slot_of(k.encode()) >= HALF), "v")
+    cluster.run()
+    splitting.give(1, 0, epoch)
+    cluster.pass_ms(20)
+    assert 1 in splitting.splits
+    cluster.release()
+    cluster.run()
+    cluster.pass_ms(100)
+    assert state.given is None
+    assert "have changed" in splitting.give(1, 0, epoch)
+    assert Client(cluster, leader).ask("MSET", *keys()) == OK
+
+
 def test_two_halves_become_one_again(cluster):
     client = Client(cluster, cluster.leader())
     for key in keys():

@@ -410,6 +410,8 @@ class Splitting(Service):
             replica.splitting = True
         ready = (
             replica.splitting
+            # The epoch may have risen since the last tick, and `give` refuses the merge from then on.
+            and state.epoch == split.epoch
             and not replica.inflight
             and not replica.locks.intents
             and not has_decisions
