@@ -417,6 +417,28 @@ LOAD_MUTANTS = [
         test="tests/unit/gateways/test_caching.py::test_a_client_learns_that_the_other_one_has_gone",
     ),
     Mutant(
+        id="xKILLHELD",
+        what="CLIENT KILL drops a reply with an element that waits for the driver's next turn",
+        module="quoit.runtime.driver",
+        function="Driver._deliver_held",
+        old="session.sink.fill(ticket, reply)",
+        new="pass",
+        checks="test",
+        test="tests/unit/runtime/test_killed_clients.py"
+        "::test_a_killed_client_gets_an_element_for_which_the_turn_had_no_time",
+    ),
+    Mutant(
+        id="xKILLINEXEC",
+        what="CLIENT KILL in a transaction drops a later reply of the same turn, and its element",
+        module="quoit.runtime.driver",
+        function="Driver._deliver_held",
+        old="in self._unfilled",
+        new="in ()",
+        checks="test",
+        test="tests/unit/runtime/test_killed_clients.py"
+        "::test_a_client_that_a_transaction_kills_gets_its_element_of_the_same_turn",
+    ),
+    Mutant(
         id="xLINGERS",
         what="a connection stays for ever after a protocol error, and swallows the writes of its client",
         module="quoit.gateways.resp.connection",

@@ -276,6 +276,7 @@ class RespGateway:
     errors   error code -> number of error replies from the gateway itself
     late_ns       if a connection receives data after this time (CLOCK_BOOTTIME), it calls `on_late` first,
                   because the node has read nothing for seconds
+    deliver_held  gives these sessions the replies that the driver still holds. The runtime sets it
     refuses       whether new connections are closed at once, because their clients may have given up
     doubts        while this is above 0, new connections may have waited for seconds, so those whose clients
                   have hung up run no commands
@@ -313,6 +314,7 @@ class RespGateway:
         self.process_id = os.getpid()
         self.late_ns = _NEVER_NS
         self.on_late: Callable[[], object] = lambda: None
+        self.deliver_held: Callable[[set[Session]], None] = lambda sessions: None
         self.refuses = False
         self.doubts = 0
         self.unread_bytes = 0
