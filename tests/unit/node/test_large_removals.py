@@ -5,7 +5,7 @@ import pytest
 from quoit.base import limits
 from quoit.node.services.participant import End, Granted, Prepare
 from tests.unit.node.harness import Client, Cluster
-from tests.unit.node.held_letters import HeldLetters, key_in
+from tests.unit.node.held_letters import HeldLetters, another_leaders_shard, key_in
 
 MEMBERS = 3000
 GONE = 1200
@@ -184,3 +184,28 @@ def test_a_transaction_and_other_writes_do_not_wait_for_the_end_of_a_removal(mak
     cluster.run()
     assert client.replies == {removal: b":%d\r\n" % GONE, added: b":1\r\n"}
     assert client.ask("ZCARD", "z") == b":%d\r\n" % (MEMBERS - GONE + 1)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("has_locks", [False, True])
+def test_a_removal_goes_on_although_each_command_before_it_ends_a_batch(
+    make_cluster, monkeypatch, has_locks
+):
+    cluster = make_cluster(shards=4)
+    shard = cluster.nodes[1].commands.router.shard(0, b"z")
+    client, *others = (Client(cluster, cluster.leader(shard)) for _ in range(9))
+    large = key_in(cluster, shard, "large")
+    client.ask("SET", large, "x" * 4000)
+    monkeypatch.setattr(limits, "REPLIES_BYTES_MAX", 3000)
+    if has_locks:
+        home = another_leaders_shard(cluster, shard)
+        HeldLetters(cluster, End)
+        keys = key_in(cluster, home), key_in(cluster, shard)
+        Client(cluster, cluster.leader(home)).ask("MSET", keys[0], "1", keys[1], "1")
+    removal = client.send("ZREMRANGEBYSCORE", "z", "-inf", f"({GONE}")
+    for step in range(300):
+        cluster.step()
+        for other in others:
+            if not (other.session.under_way or other.session.waiting):
+                other.send("GETEX", large, "EX", str(1000 + step))
+    assert client.replies.get(removal) == b":%d\r\n" % GONE
