@@ -5,8 +5,10 @@ import asyncio
 import pytest
 
 from quoit.base.errors import Corruption, Diverged, EngineDamaged
+from quoit.runtime.dialer import Dialer
 from quoit.runtime.driver import Driver
 from tests.unit.runtime.test_driver import options, run
+from tests.unit.runtime.test_transport import address
 
 
 async def alone(driver):
@@ -91,6 +93,7 @@ def test_an_error_after_a_connection_has_drained_stops_the_node(tmp_path, event,
         driver = Driver(options(tmp_path, ports=(0, 0)))
         await driver.start()
         await alone(driver)
+        driver.connections.dialers[2] = Dialer(driver.connections, address(2))
         break_at(driver, f"on_{event}", ValueError("a bug"))
         try:
             getattr(driver.connections, f"peer_{event}")(*args)
