@@ -614,6 +614,17 @@ DISK_MUTANTS = [
         "test_a_wrong_leader_and_its_new_copy_do_not_replace_the_right_data",
     ),
     Mutant(
+        id="xFORGOTTENCOPY",
+        what="a copy confirms its sender after a restart or a split",
+        module="quoit.quorum.core",
+        function="SharedCore.__init__",
+        old="self.copied_index: Index = last",
+        new="self.copied_index: Index = 0",
+        checks="test",
+        test="tests/unit/node/test_differing_replicas.py::"
+        "test_a_copy_that_has_restarted_does_not_confirm_its_sender",
+    ),
+    Mutant(
         id="xCOMPACTAHEAD",
         what="a replica compacts the entries that follow the snapshot which is arriving",
         module="quoit.quorum.core",

@@ -75,7 +75,7 @@ def test_an_older_release_replaces_marked_data(old, new):
     cluster = led_by_node_1([new, old, old])
     corrupt(cluster, 1)
     with pytest.raises(new.part("base.errors").Diverged, match="node 1 replaces"):
-        compare(cluster)
+        cluster.members[1].digests._stop(cluster.nodes[1].replicas[0], 1, is_confirmed=True)
     cluster.stop(1)
     cluster.start_with(1, old)
     cluster.settle()

@@ -146,8 +146,9 @@ class Agreement(Protocol):
     term_start: Index
     """Leader: the index of the first entry of this leadership."""
     copied_index: Index
-    """Where the log ended when the replica last installed a snapshot, or 0 if it has installed none since the
-    node's start. The snapshot itself may be older than entries that the replica had applied before."""
+    """Where the log ended when the replica may last have got another one's data: at its last snapshot, or at
+    its start, since nobody remembers the snapshots before a restart or a split. The snapshot itself may be
+    older than entries that the replica had applied before."""
     suspended: bool
     """The node's disk hangs, so the replica does not campaign. The node sets this."""
     paused: bool

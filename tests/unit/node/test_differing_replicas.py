@@ -1,5 +1,6 @@
 """When a replica whose digest differs gives its data up, and what that costs."""
 
+import msgspec
 import pytest
 
 from quoit.backup.survivors import Remains
@@ -335,14 +336,44 @@ def test_a_copy_counts_once_all_voters_have_agreed():
         cluster.pass_s(4)
 
 
-# Limits that docs/explanation/storage-and-damage.md states
-
-
-def test_a_wrong_leader_and_its_restarted_copy_replace_the_right_data():
-    cluster, _, right, copy = with_a_new_copy(is_wrong=True)
+def test_a_copy_that_has_restarted_does_not_confirm_its_sender():
+    cluster, _, _, copy = with_a_new_copy(is_wrong=True)
     restart(cluster, copy)
-    with pytest.raises(Diverged, match=f"node {right} replaces"):
+    with pytest.raises(Diverged, match="keeps its data"):
         cluster.pass_s(4)
+
+
+def test_the_half_of_a_copy_does_not_confirm_its_sender():
+    cluster, leader, right, _ = with_a_new_copy(is_wrong=True)
+    cluster.members[leader].splitting.begin(0, 1, 1, 0)
+    cluster.pass_ms(1_000)
+    for member in cluster.members.values():
+        member.digests.next_us[0] = 1 << 60
+    with pytest.raises(Diverged, match="shard 1 .* keeps its data"):
+        cluster.pass_s(5)
+    assert not cluster.nodes[right].replicas[1].state.incomplete
+
+
+def test_a_replica_of_an_older_release_may_be_a_copy():
+    """Its reply does not say."""
+    cluster, leader = with_a_key()
+    for node in cluster.followers():
+        reply = msgspec.msgpack.encode((2, 0, 1, b"other"))
+        cluster.members[leader].digests.received(node, reply, cluster.clock.us)
+    with pytest.raises(Diverged, match="keeps its data"):
+        hear(cluster, leader, {leader: b"own"})
+
+
+def test_a_replica_that_differs_after_a_restart_is_replaced():
+    cluster, _ = with_a_key(digest_interval_us=3_000_000)
+    wrong = cluster.follower()
+    restart(cluster, wrong)
+    corrupt(cluster, wrong)
+    with pytest.raises(Diverged, match=f"node {wrong} replaces"):
+        cluster.pass_s(4)
+
+
+# Limits that docs/explanation/storage-and-damage.md states
 
 
 def test_a_rescue_leaves_out_a_replica_that_differs():

@@ -10,6 +10,7 @@ It first marks them as incomplete, so that it waits for a snapshot after the nex
 two replicas, nobody knows which is right. Then the follower stops, because clients have seen the leader's
 data, but it keeps its own. So does a replica that stops although no majority of the voters is known to agree.
 A snapshot repeats its sender's faults, so its receiver confirms nothing until all voters have agreed again.
+Neither does a replica after a restart or a split, because it may have received one before.
 A missing digest means nothing: the replica may be down, or may have received a snapshot instead.
 
 A replica computes a digest only if the leader asked it since its process started, and since its last
@@ -63,8 +64,8 @@ class DigestReply(msgspec.Struct, frozen=True, array_like=True, tag=2):
     shard: int
     index: int
     digest: bytes
-    copied_index: int = 0
-    """See `Agreement.copied_index`. Older releases do not say."""
+    copied_index: int = 1 << 62
+    """See `Agreement.copied_index`. Older releases do not say, so each of their replicas may be a copy."""
 
 
 class DigestVerdict(msgspec.Struct, frozen=True, array_like=True, tag=3):
