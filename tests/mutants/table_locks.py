@@ -166,6 +166,17 @@ LOCK_MUTANTS = [
         + "test_a_write_that_waits_too_long_for_a_lock_is_refused_although_batches_are_full",
     ),
     Mutant(
+        id="xQ8twoLocks",
+        what="a full batch between two locks restarts a write's wait, so it runs long after UNKNOWN",
+        module=_LOCKS,
+        function="Locks.admit",
+        old="item.locked_us = item.locked_us or since_us",
+        new="item.locked_us = since_us",
+        checks="test",
+        test=_TEST_SPANNING_LOCKS
+        + "test_a_full_batch_between_two_locks_does_not_restart_the_wait_of_a_write",
+    ),
+    Mutant(
         id="xQ9",
         what="a transaction leaves its receipt in a shard that has split off its first key",
         module="quoit.node.services.coordinator",

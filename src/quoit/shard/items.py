@@ -19,6 +19,7 @@ class Item(msgspec.Struct, eq=False):
     size    what it counts for in `Dispatcher.pending_bytes`, which is about the size of its arguments
     has_begun  whether a batch has a part of its changes (Unfinished), so that it cannot be refused any more
     parked_until_us  the deadline with which it last left `Pipeline.waiting`, or 0
+    locked_us  when it first had to wait for a lock in its shard, or 0
     """
 
     origin: Any
@@ -31,6 +32,7 @@ class Item(msgspec.Struct, eq=False):
     size: int = 0
     has_begun: bool = False
     parked_until_us: int = 0
+    locked_us: int = 0
 
     def becomes(self, spec: Spec, args: Any) -> "Item":
         """The same command in another form."""

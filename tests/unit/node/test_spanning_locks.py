@@ -321,3 +321,28 @@ def test_a_write_that_waits_too_long_for_a_lock_is_refused_although_batches_are_
     assert writer.replies.get(ticket, b"").startswith(b"-BUSY an unfinished transaction")
     held.release()
     assert writer.ask("GET", locked) == b"$1\r\n1\r\n"
+
+
+def test_a_full_batch_between_two_locks_does_not_restart_the_wait_of_a_write(monkeypatch):
+    cluster = Cluster(shards=4)
+    home = another_leaders_shard(cluster)
+    locked, large, far = key_in(cluster, 0), key_in(cluster, 0, "large"), key_in(cluster, home)
+    reader, writer = Client(cluster, cluster.leader(0)), Client(cluster, cluster.follower(0))
+    reader.ask("SET", large, "x" * 4000)
+    monkeypatch.setattr(limits, "REPLIES_BYTES_MAX", 3000)
+    held = HeldLetters(cluster, End)
+    Client(cluster, cluster.leader(home)).ask("MSET", far, "1", locked, "1")
+    reader.send("INCR", locked)
+    reader.ask("GET", large)
+    writer.ask("SET", locked, "late")
+    cluster.pass_ms(2700, tick_ms=50)
+    Client(cluster, cluster.leader(home)).ask("MSET", far, "2", locked, "2")
+    # The first lock ends. The large reply ends the batch before the write, and the second lock begins.
+    first, held.held = held.held, []
+    for source, target, payload in first:
+        cluster.nodes[target].on_frame(source, payload)
+    cluster.run()
+    cluster.pass_ms(2500, tick_ms=50)
+    assert writer.replies[1].startswith(b"-BUSY an unfinished transaction")
+    held.release()
+    assert writer.ask("GET", locked) == b"$1\r\n2\r\n"
