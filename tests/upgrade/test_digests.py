@@ -41,12 +41,13 @@ def test_the_verdict_of_an_older_leader_replaces_no_data(old, new):
     assert not any(node.replicas[0].state.incomplete for node in cluster.nodes.values())
 
 
-def test_a_follower_keeps_its_data_if_an_older_leader_stops_it(old, new):
+def test_a_follower_keeps_its_data_unless_an_older_leader_has_a_confirmation(old, new):
     cluster = led_by_node_1([old, old, new])
     corrupt(cluster, 3)
-    with pytest.raises(new.part("base.errors").Diverged, match="keeps its data"):
+    with pytest.raises(new.part("base.errors").Diverged):
         compare(cluster)
-    assert not cluster.nodes[3].replicas[0].state.incomplete
+    confirms = hasattr(old.part("node.services.digests").DigestVerdict, "is_confirmed")
+    assert cluster.nodes[3].replicas[0].state.incomplete == confirms
 
 
 def test_an_older_follower_understands_a_verdict(old, new):

@@ -297,6 +297,8 @@ def test_a_new_member_does_not_confirm_a_leader_that_was_behind(has_slow_digest,
     for node in (wrong, leaving, copy):
         cluster.disconnect(right, node)
     sender = cluster.nodes[wrong]
+    # As with build 9b11187e. Otherwise its restart alone would keep it from confirming.
+    sender.replicas[0].core.copied_index = 0
 
     def commit_nothing_before_the_snapshot(source, target, frame):
         is_early = sender.replicas[0].core.is_leader and not sender.counters["snapshots_sent"]
