@@ -1,4 +1,5 @@
-"""A connection whose MONITOR or SUBSCRIBE is refused goes on serving ordinary commands."""
+"""A connection goes on serving ordinary commands after a refused MONITOR or SUBSCRIBE, and after an
+UNSUBSCRIBE without subscriptions."""
 
 import asyncio
 import inspect
@@ -8,6 +9,8 @@ import pytest
 import redis
 
 import quoit
+from quoit.client.simulated import SimulatedCluster
+from quoit.client.simulated_lines import _Channel
 from tests.client.fake import HANG_UP, FakeNode
 
 _REFUSAL = b"-NOPERM User app has no permissions\r\n"
@@ -41,3 +44,43 @@ def test_that_write_is_repeated_in_the_database_that_a_pipeline_has_selected():
                 db.execute_command("MONITOR")
             assert db.incr("n") == 1
     assert node.greetings.count([b"SELECT", b"1"]) == 2
+
+
+@pytest.fixture
+def cluster(monkeypatch):
+    """A cluster that applies the first INCRBY, and loses its reply."""
+    cluster, send, lost = SimulatedCluster(nodes=1), _Channel.sendall, []
+
+    def sendall(channel, data):
+        send(channel, data)
+        if b"INCRBY" in data and not lost:
+            lost.append(data)
+            cluster.run(0.3)
+            channel.close()
+            channel.pipe.replies.clear()
+
+    monkeypatch.setattr(_Channel, "sendall", sendall)
+    yield cluster
+    assert lost
+
+
+@pytest.mark.parametrize("kind", ["client", "async_client"])
+@pytest.mark.parametrize("single", [False, True])
+@pytest.mark.parametrize(
+    "command", ["UNSUBSCRIBE", "PUNSUBSCRIBE a*", "SUNSUBSCRIBE a", "UNSUBSCRIBE a b"]
+)
+def test_a_write_is_repeated_after_a_needless_unsubscribe(cluster, kind, single, command):
+    async def run(db):
+        assert (await _done(db.execute_command(*command.split())))[-1] == 0
+        assert await _done(db.incr("n")) == 1
+        assert await _done(db.get("n")) == b"1"
+
+    asyncio.run(run(getattr(cluster, kind)(protocol=2, single_connection_client=single)))
+
+
+def test_an_unsubscribe_with_several_replies_has_one_number(cluster):
+    db = cluster.client(protocol=2, single_connection_client=True)
+    db.execute_command("UNSUBSCRIBE", "a", "b")
+    assert db.connection.read_response() == [b"unsubscribe", b"b", 0]
+    assert db.incr("n") == 1
+    assert db.get("n") == b"1"

@@ -892,6 +892,17 @@ CLIENT_MUTANTS = [
         "test_that_write_is_repeated_in_the_database_that_a_pipeline_has_selected",
     ),
     Mutant(
+        id="xCunsubreplies",
+        what="a write gets the second reply to an UNSUBSCRIBE",
+        module="quoit.client.rule",
+        function="Rule._note",
+        old="len(words[2:])",
+        new="0",
+        checks="test",
+        test="tests/client/test_refused_listeners.py::"
+        "test_a_write_is_repeated_after_a_needless_unsubscribe",
+    ),
+    Mutant(
         id="xCauthority",
         what="a command trusts the system's authorities besides the given one",
         module="quoit.cli.clients",

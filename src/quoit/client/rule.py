@@ -508,7 +508,16 @@ class Rule(_Connection):
                         self.usual_db = None
             case listening if listening in LISTENING:
                 self._before_listening = self._unread, self._selection
-                self._listen()
+                if listening.endswith("UNSUBSCRIBE") and self._awaits_reply():
+                    # No messages will come, but each channel gets a reply.
+                    self._unread += len(words[2:])
+                    self._may_block = False
+                else:
+                    self._listen()
+
+    def _awaits_reply(self) -> bool:
+        """Whether the command that was just sent is an ordinary one of a client that does not listen."""
+        return self._unread == 1 and self.numbers.busy and not has_subscriber(self)
 
     def _listen(self) -> None:
         """Stop counting the replies, because nobody waits for them."""
