@@ -183,6 +183,19 @@ def test_the_size_of_a_page_counts_for_the_deadline():
     assert client.ask("SMISMEMBER", "set", *names[:20]).startswith(OVERDUE)
 
 
+@pytest.mark.parametrize(
+    ("value", "consumer"), [("v" * 100_000, "me"), ("v", "c" * 100_000)], ids=["entry", "consumer"]
+)
+def test_the_size_of_a_streams_only_entry_counts_for_the_deadline(value, consumer):
+    """It is in no page, and XCLAIM decodes it again for each ID, even if it claims nothing."""
+    client = Client(Cluster(size=1), 1)
+    client.transact(f"XADD key 1 field {value}", "XGROUP CREATE key group 0")
+    client.ask("XREADGROUP", "GROUP", "group", consumer, "STREAMS", "key", ">")
+    slow(client.cluster, 6_000_000)
+    assert client.ask("XCLAIM", "key", "group", consumer, "1000", "1").startswith(b"*0")
+    assert client.ask("XCLAIM", "key", "group", consumer, "1000", *["1"] * 20).startswith(OVERDUE)
+
+
 @pytest.mark.parametrize("shards", [1, 2])
 @pytest.mark.parametrize("option", ["BY", "GET"])
 def test_the_length_of_a_pattern_of_sort_counts_for_the_deadline(option, shards):
