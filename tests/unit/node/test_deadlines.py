@@ -5,7 +5,9 @@ from zlib import crc32
 
 import pytest
 
+from quoit.data.commands import keyspace
 from quoit.data.deadline import Overdue, sorted_in_runs
+from quoit.data.glob import Glob
 from quoit.data.view import View
 from tests.unit.node.harness import Client, Cluster
 from tests.unit.node.test_batches import key_of
@@ -194,6 +196,16 @@ def test_the_size_of_a_streams_only_entry_counts_for_the_deadline(value, consume
     slow(client.cluster, 6_000_000)
     assert client.ask("XCLAIM", "key", "group", consumer, "1000", "1").startswith(b"*0")
     assert client.ask("XCLAIM", "key", "group", consumer, "1000", *["1"] * 20).startswith(OVERDUE)
+
+
+@pytest.mark.parametrize("command", ["SCAN", "SSCAN set", "ZSCAN sorted"])
+def test_a_scan_compiles_only_its_last_pattern(client, command, monkeypatch):
+    """One with many classes takes milliseconds, and a command has room for thousands."""
+    compiled = []
+    monkeypatch.setattr(keyspace, "Glob", lambda text: compiled.append(text) or Glob(text))
+    reply = client.ask(*command.split(), "0", "MATCH", "*", "MATCH", "[a-z]*", "MATCH", "none")
+    assert reply.endswith(b"*0\r\n")
+    assert compiled == [b"none"]
 
 
 @pytest.mark.parametrize("shards", [1, 2])

@@ -106,7 +106,7 @@ def scan_options(args: list[bytes], special: bytes = b"") -> tuple[Glob | None, 
 
     special  TYPE for SCAN, which returns the name of the type, or NOVALUES for HSCAN, which returns itself
     """
-    glob: Glob | None = None
+    pattern: bytes | None = None
     count = _SCAN_COUNT_DEFAULT
     found: bytes | None = None
     rest = iter(args)
@@ -123,14 +123,14 @@ def scan_options(args: list[bytes], special: bytes = b"") -> tuple[Glob | None, 
             if count < 1:
                 raise CommandError(SYNTAX)
         elif name == b"MATCH":
-            glob = Glob(value)
-            if glob.everything:
-                glob = None
+            pattern = value
         elif name == b"TYPE" == special:
             found = value.lower()
         else:
             raise CommandError(SYNTAX)
-    return glob, min(count, _SCAN_COUNT_MAX), found
+    # Only the last pattern counts, and compiling thousands of them would take minutes.
+    glob = None if pattern is None else Glob(pattern)
+    return None if glob is None or glob.everything else glob, min(count, _SCAN_COUNT_MAX), found
 
 
 @command(
