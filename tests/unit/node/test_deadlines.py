@@ -5,7 +5,9 @@ from zlib import crc32
 
 import pytest
 
+from quoit.data.commands import keyspace
 from quoit.data.deadline import Overdue, sorted_in_runs
+from quoit.data.glob import Glob
 from quoit.data.view import View
 from tests.unit.node.harness import Client, Cluster
 from tests.unit.node.test_batches import key_of
@@ -181,6 +183,29 @@ def test_the_size_of_a_page_counts_for_the_deadline():
     client.ask("SADD", "set", *names)
     slow(client.cluster, 6_000_000)
     assert client.ask("SMISMEMBER", "set", *names[:20]).startswith(OVERDUE)
+
+
+@pytest.mark.parametrize(
+    ("value", "consumer"), [("v" * 100_000, "me"), ("v", "c" * 100_000)], ids=["entry", "consumer"]
+)
+def test_the_size_of_a_streams_only_entry_counts_for_the_deadline(value, consumer):
+    """It is in no page, and XCLAIM decodes it again for each ID, even if it claims nothing."""
+    client = Client(Cluster(size=1), 1)
+    client.transact(f"XADD key 1 field {value}", "XGROUP CREATE key group 0")
+    client.ask("XREADGROUP", "GROUP", "group", consumer, "STREAMS", "key", ">")
+    slow(client.cluster, 6_000_000)
+    assert client.ask("XCLAIM", "key", "group", consumer, "1000", "1").startswith(b"*0")
+    assert client.ask("XCLAIM", "key", "group", consumer, "1000", *["1"] * 20).startswith(OVERDUE)
+
+
+@pytest.mark.parametrize("command", ["SCAN", "SSCAN set", "ZSCAN sorted"])
+def test_a_scan_compiles_only_its_last_pattern(client, command, monkeypatch):
+    """One with many classes takes milliseconds, and a command has room for thousands."""
+    compiled = []
+    monkeypatch.setattr(keyspace, "Glob", lambda text: compiled.append(text) or Glob(text))
+    reply = client.ask(*command.split(), "0", "MATCH", "*", "MATCH", "[a-z]*", "MATCH", "none")
+    assert reply.endswith(b"*0\r\n")
+    assert compiled == [b"none"]
 
 
 @pytest.mark.parametrize("shards", [1, 2])
