@@ -185,4 +185,9 @@ SALVAGE_MUTANTS = [
         "inherited.get(shard)", "None",
         _SPARE, "test_halves_that_have_inherited_peers_get_their_data_from_them",
     ),
+    _mutant(
+        83, "a start takes the ended log of a half for lost changes", "runtime.old_states:advance_states",
+        "_note_ended_halves(engine, recovery, first)", "pass",
+        _SPARE, "test_a_sole_voter_repeats_a_split_whose_half_it_has_taken_back",
+    ),
 ]  # fmt: skip

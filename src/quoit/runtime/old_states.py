@@ -10,6 +10,7 @@ from types import SimpleNamespace
 from typing import cast
 
 from quoit.base.seams import Disk
+from quoit.base.slots import META_SHARD
 from quoit.node.inventory import stored_states
 from quoit.placement.shard_map import ShardRange
 from quoit.quorum.agreement import CONFIG, GIVE, SPLIT, TAKE, Agreement, Entry
@@ -53,6 +54,7 @@ def advance_states(
 ) -> None:
     """Advance the records of the shards whose only voter is `node`. `recovery` is what the `log` has. The
     cluster began with the `first` shards."""
+    _note_ended_halves(engine, recovery, first)
     givers = _note_givers(engine, recovery, first)
     # A record that has passed a split or a merge can show that another one is old, too.
     while True:
@@ -84,6 +86,19 @@ def advance_states(
 def _whole(stored: dict[int, ShardState]) -> list[ShardState]:
     """An incomplete replica may claim slots that it lost long ago."""
     return [one for one in stored.values() if not (one.removed or one.incomplete)]
+
+
+def _note_ended_halves(engine: Engine, recovery: Recovery, first: Sequence[ShardRange]) -> None:
+    """Record again that the replica of a split's half was removed, if only its log still shows that.
+    Otherwise a start would report the entries of that log as missing."""
+    stored = stored_states(engine)
+    # The index of the removal is unknown, so any announcement may create the replica again.
+    removed = encode_state(ShardState(config_index=-1, removed=True))
+    for shard, log in recovery.shards.items():
+        is_half = len(first) <= shard < META_SHARD
+        # The log of a replica that waits for its first copy has no term either, but it begins at 0.
+        if is_half and shard not in stored and has_ended(log) and log.compacted[0]:
+            engine.write([([], {state_key(shard): removed})])
 
 
 def _note_givers(engine: Engine, recovery: Recovery, first: Sequence[ShardRange]) -> list[int]:

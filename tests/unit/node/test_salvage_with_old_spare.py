@@ -8,6 +8,7 @@ import pytest
 
 from quoit.base.errors import Corruption, DataLost, EngineDamaged
 from quoit.base.slots import META_DB, META_SHARD
+from quoit.cluster.changes import BeginMerge, BeginSplit
 from quoit.data.keys import physical_key
 from quoit.node.config import NodeConfig, PeerAddress
 from quoit.node.first_placement import first_shards
@@ -282,6 +283,23 @@ def merged(size=1, **settings):
     return cluster, spare
 
 
+@pytest.mark.parametrize("tail", [0, 100], ids=["compacted", "whole log"])
+@pytest.mark.parametrize("lost", [(0,), (0, 1)], ids=["parent", "parent and child"])
+def test_a_sole_voter_repeats_a_split_whose_half_it_has_taken_back(lose, lost, tail):
+    """Only the cluster's record can tell the node that the half has ended."""
+    cluster = Cluster(1, replication_factor=1, log_tail_entries=tail, meta_shard=True)
+    put(cluster, "first")
+    spare, record = records_of(cluster), cluster.members[1].cluster
+    for change, shards in ((BeginSplit(0, HALF), 2), (BeginMerge(1), 1)):
+        put(cluster, "old")
+        record.propose(change, lambda outcome: None)
+        cluster.pass_s(3)
+        assert len(record.state.shards) == shards
+    put(cluster, "v")
+    restart(cluster, lose, spare, *lost)
+    assert_current(cluster)
+
+
 def test_a_removed_replica_stays_removed(lose):
     cluster, spare = merged()
     end(cluster, 1)
@@ -493,18 +511,6 @@ def test_a_new_sole_voter_with_peers_waits_if_its_log_does_not_go_back_to_the_co
     cluster.start(2)
     restart(cluster, lose, spare, 0)
     assert first_words(cluster) == [VALUE, b"-CLUSTERDOWN"]
-
-
-def test_a_sole_voter_cannot_pass_a_split_whose_half_it_has_taken_back(lose):
-    cluster = Cluster(1, replication_factor=1)
-    spare = records_of(cluster)
-    split_alone(cluster)
-    put(cluster, "v")
-    give(cluster, 1, 0)
-    cluster.pass_ms(300)
-    end(cluster, 1)
-    restart(cluster, lose, spare, 0)
-    assert first_words(cluster) == [b"-CLUSTERDOWN"] * 2
 
 
 def test_a_former_follower_cannot_pass_a_merge_if_a_later_half_has_only_taken_slots(lose):
