@@ -159,8 +159,8 @@ LOCK_MUTANTS = [
         what="full batches hide an overdue write, which then runs long after its client has given up",
         module=_LOCKS,
         function="Locks.take_overdue",
-        old="self._since_us >= before_us",
-        new="self.waiting[0][0] >= before_us",
+        old="not self._has_waited(before_us)",
+        new="not self.waiting or self.waiting[0][0] >= before_us",
         checks="test",
         test=_TEST_SPANNING_LOCKS
         + "test_a_write_that_waits_too_long_for_a_lock_is_refused_although_batches_are_full",

@@ -428,6 +428,16 @@ TRANSACTION_MUTANTS = [
         test="tests/unit/node/test_crowded_locks.py::test_a_crowd_of_transactions_makes_progress",
     ),
     Mutant(
+        id="xSP6f",
+        what="full batches hide the stale requests for locks, so each transaction of a crowd is too late",
+        module="quoit.shard.locks",
+        function="Locks.take_stale",
+        old="not self._has_waited(before_us)",
+        new="not self.waiting or self.waiting[0][0] >= before_us",
+        checks="test",
+        test="tests/unit/node/test_crowded_locks.py::test_an_old_request_for_locks_gives_way_although_batches_are_full",
+    ),
+    Mutant(
         id="xSP7",
         what="the end of its time lets a blocking pop go on that was unblocked",
         module="quoit.node.services.waiting",

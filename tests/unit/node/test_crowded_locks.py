@@ -2,6 +2,7 @@
 
 import pytest
 
+from quoit.base import limits
 from quoit.node.services.participant import Prepare
 from tests.unit.node.harness import Client, Cluster
 from tests.unit.node.held_letters import HeldLetters, key_in
@@ -49,3 +50,34 @@ def test_an_old_request_for_locks_keeps_its_place_if_it_holds_up_nobody(behind, 
     cluster.pass_s(1)
     assert old.replies[ticket] == b"+OK\r\n"
     assert cluster.idle()
+
+
+def test_an_old_request_for_locks_gives_way_although_batches_are_full(monkeypatch):
+    cluster = Cluster(shards=2)
+    busy, far = key_in(cluster, 0, "busy"), key_in(cluster, 1)
+    large, counter = key_in(cluster, 0, "large"), key_in(cluster, 0, "counter")
+    first, old, *crowd = [Client(cluster, cluster.leader(0)) for _ in range(12)]
+    readers = [Client(cluster, cluster.leader(0)) for _ in range(4)]
+    first.ask("SET", large, "x" * 4000)
+    monkeypatch.setattr(limits, "REPLIES_BYTES_MAX", 3000)
+    held = HeldLetters(cluster, Prepare)
+    first.send("MSET", busy, "1", far, "1")
+    old.send("MSET", busy, "2", far, "2")
+    cluster.pass_ms(400)
+    tickets = [client.send("MSET", busy, "3", far, "3") for client in crowd]
+    cluster.run()
+    for _ in range(9):
+        # Each reply ends a batch, and the commands behind it go to the front of those that wait.
+        for reader in readers:
+            if not (reader.session.under_way or reader.session.waiting):
+                reader.send("INCR", counter)
+                reader.send("GET", large)
+        cluster.step()
+        cluster.clock.us += 50_000
+        for node in cluster.nodes.values():
+            node.tick()
+    held.release()
+    assert [one.replies for one in crowd] == [{ticket: b"+OK\r\n"} for ticket in tickets]
+    assert not old.replies
+    cluster.pass_s(1)
+    assert list(old.replies.values()) == [b"+OK\r\n"]
