@@ -166,6 +166,17 @@ LOCK_MUTANTS = [
         + "test_a_write_that_waits_too_long_for_a_lock_is_refused_although_batches_are_full",
     ),
     Mutant(
+        id="xQ8v",
+        what="a transaction overtakes a write that a full batch has left, which then waits anew",
+        module=_LOCKS,
+        function="Locks.put_back",
+        old="self._revoke(items)",
+        new="pass",
+        checks="test",
+        test=_TEST_SPANNING_LOCKS
+        + "test_a_transaction_does_not_overtake_a_write_that_a_full_batch_has_left",
+    ),
+    Mutant(
         id="xQ9",
         what="a transaction leaves its receipt in a shard that has split off its first key",
         module="quoit.node.services.coordinator",
