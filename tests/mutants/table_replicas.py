@@ -100,6 +100,17 @@ REPLICA_MUTANTS = [
         scenario="copied-between-merge-and-split",
     ),
     Mutant(
+        id="xHeal7a",
+        what="a heartbeat's reply says that a replica has healed before its log does",
+        module="quoit.quorum.core",
+        function="SharedCore.heal",
+        old="self.promises_handed + 1",
+        new="0",
+        checks="test",
+        test="tests/unit/node/test_new_voters.py::"
+        "test_a_new_replica_gets_its_vote_when_its_log_says_that_it_is_whole",
+    ),
+    Mutant(
         id="xV7",
         what="Paxos: a replica that begins again needs a dead one before it counts",
         module="quoit.paxos.acceptor",

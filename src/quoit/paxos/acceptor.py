@@ -84,9 +84,7 @@ def _check_healed(core: Core, heal: Index, match: Index) -> None:
     if core.keeps_promises:
         heal = match
     if heal and core.term >= core.must_term and core.must_reach <= heal <= match:
-        core.damaged = False
-        core.wake()
-        core.trace("healed", node=core.id, term=core.term, commit=core.commit_index)
+        core.heal()
 
 
 def on_beat(core: Core, sender: NodeId, message: Beat, now_us: int) -> None:
@@ -101,7 +99,7 @@ def on_beat(core: Core, sender: NodeId, message: Beat, now_us: int) -> None:
             # The leader may believe that this log is complete, and so send no entries.
             _ask_for_snapshot(core, sender, message.round)
     index = core.commit_index
-    reply = BeatReply(core.term, round_number, index, core.log.term(index) or 0, not core.damaged)
+    reply = BeatReply(core.term, round_number, index, core.log.term(index) or 0, core.is_sound)
     if core.term == core.durable_term:
         # Nothing in the reply depends on the disk, and a slow disk must not cost the leader its lease.
         core.send_beat(sender, reply)

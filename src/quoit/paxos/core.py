@@ -32,8 +32,6 @@ class Core(SharedCore):
     groups          (voters, quorums) for each list of members that has to agree. There are two while the
                     leader's or candidate's log has a change that is not applied
     electors        the peers that a candidate asks: all except observers
-    promises_handed, promises_durable
-                    how many writes with a hard state were handed out, and how many are durable
     members_promise the number of the write that records that the newest change is chosen
 
     Reads with write-all (see Paxos.readable)
@@ -59,15 +57,14 @@ class Core(SharedCore):
     __slots__ = (
         "after_removal", "asked", "asked_us", "backlogs", "config_pending", "contact", "electors", "groups",
         "harmless", "keeps_promises", "leaving", "looked_at", "members_promise", "now_us", "prepare",
-        "promised_us", "promises_durable", "promises_handed", "refused", "removal_us", "round_seen",
-        "votes", "willing",
+        "promised_us", "refused", "removal_us", "round_seen", "votes", "willing",
     )  # fmt: skip
 
     def begin(self, entries: list[Entry], now_us: int) -> None:
         """Use the members from the engine's state record."""
         self.now_us = self.promised_us = now_us
         self.round_seen = round_of(self.term)
-        self.promises_handed = self.promises_durable = self.members_promise = 0
+        self.members_promise = 0
         self.looked_at: tuple[Index, Index, Term] = (0, 0, 0)
         self.harmless = True
         self.keeps_promises = False

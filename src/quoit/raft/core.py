@@ -165,8 +165,7 @@ class Core(SharedCore):
             and self.commit_index >= self.must_reach
             and self.log.term(self.commit_index) == self.term
         ):
-            self.damaged = False
-            self.trace("healed", node=self.id, term=self.term, commit=self.commit_index)
+            self.heal()
 
     @property
     def answered_us(self) -> int:

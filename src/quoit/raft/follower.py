@@ -92,7 +92,7 @@ def on_heartbeat(core: Core, sender: NodeId, message: Heartbeat, now_us: int) ->
         if message.commit > core.commit_index:
             core.commit_to(min(message.commit, core.log.last_index))
     # See on_append for the round.
-    reply = HeartbeatReply(core.term, message.round if current else 0, not core.damaged)
+    reply = HeartbeatReply(core.term, message.round if current else 0, core.is_sound)
     if core.term == core.durable_term:
         # Nothing in the reply depends on the disk, and a slow disk must not cost the leader its lease.
         core.send_beat(sender, reply)

@@ -117,6 +117,7 @@ class Raft(Core):
 
     def promised(self, hard_state: HardState, took_us: int = 0) -> None:
         """`hard_state` is durable."""
+        self.promises_durable += 1
         self.durable_term = max(self.durable_term, hard_state.term)
         if self.may_apply:
             self.wake()
