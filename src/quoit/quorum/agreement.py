@@ -289,6 +289,10 @@ class Agreement(Protocol):
         """Leader: send the next heartbeat at this time. Call it only just after `tick`."""
         ...
 
+    def send_heartbeats(self, now_us: int) -> None:
+        """Leader: tell the followers now how far the log is committed."""
+        ...
+
     def share_beat(self, beat: SharedBeat, leader: NodeId, term: Term) -> bool:
         """Follower: let the beats of `leader` stand for its heartbeats in `term`, if that is possible."""
         ...

@@ -150,6 +150,22 @@ def test_a_key_that_is_read_all_the_time_does_not_stay_with_the_leader(cluster):
     assert cluster.idle()
 
 
+@pytest.mark.parametrize(("quorum", "voters"), [("majority", 3), ("majority", 1), ("all", 3)])
+def test_a_read_that_waits_for_a_proof_does_not_wait_for_the_next_heartbeat(quorum, voters):
+    """Only a leader that needs a majority sends heartbeats to prove a read."""
+    protocol = {"consensus": "paxos"} if quorum == "all" else {}
+    cluster = Cluster(quorum=quorum, replication_factor=voters, **protocol)
+    leader, node = cluster.leader(), cluster.follower()
+    if voters == 1:
+        core = cluster.nodes[leader].replicas[0].core
+        core.change(core.members.with_observers((node,)), cluster.clock.us)
+        cluster.pass_ms(500)
+    client = reader(cluster, node)
+    Client(cluster, leader).ask("SET", "a", "1")
+    assert Client(cluster, node).ask("GET", "a") == ONE
+    assert client.ask("GET", "a") == ONE
+
+
 def test_a_pipeline_keeps_its_order(cluster):
     client = reader(cluster)
     lines = ["GET a", "SET a 2", "GET a", "DEL a", "GET a"]

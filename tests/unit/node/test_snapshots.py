@@ -746,7 +746,7 @@ def test_a_late_request_for_a_snapshot_does_not_cost_a_follower_the_entries_afte
     write()
     cluster.edit = without_entries_for(node)
     if late:
-        cluster.nodes[leader].replicas[0].send_heartbeats(cluster.clock.us)
+        cluster.nodes[leader].replicas[0].core.send_heartbeats(cluster.clock.us)
     cluster.still = set()
     cluster.run()
     assert installed(cluster, node) == 1

@@ -265,4 +265,4 @@ class Freshness(Service):
                 answer = Reached(ask.life, ask.asked_us, shard, index, replica.now_ms())
                 _Question(self, peer, answer).begin(replica)
                 if ask.waits and peer != self.links.own:
-                    replica.send_heartbeats(now_us)
+                    replica.core.send_heartbeats(now_us)
