@@ -69,3 +69,16 @@ def test_a_log_in_with_an_empty_name_is_not_blamed_on_another_user(admin, audit)
     assert entry[entry.index(b"username") + 1] == b""
     audit.close()
     assert json.loads(audit.read(audit.files()[0]))["by"] == "unknown"
+
+
+@pytest.mark.parametrize(("trusted", "address"), [(True, "directory"), (False, "unknown")])
+def test_a_client_without_an_address_is_described_in_words(cluster, admin, audit, trusted, address):
+    admin.connection.trusted = trusted
+    cluster.member(1).commands.flushing = admin.connection.gateway.access.note_flush
+    assert admin("FLUSHALL") == admin("ACL SETUSER shop") == b"OK"
+    assert admin("AUTH shop wrong").startswith("WRONGPASS")
+    audit.close()
+    events = map(json.loads, audit.read(audit.files()[0]).splitlines())
+    assert {one["what"]: one["address"] for one in events} == dict.fromkeys(
+        ("acl.setuser", "flushall", "login.failed"), address
+    )

@@ -199,6 +199,14 @@ class Access:
             )
         return resp.error(f"NOPERM No permissions to access a {denial.reason}")
 
+    @staticmethod
+    def origin(connection: "RespConnection") -> str:
+        """The client's address and port for the audit log, or a word if it has none."""
+        address = connection.address("peername")
+        if address != ":0":
+            return address
+        return "directory" if connection.trusted else "unknown"
+
     def note(
         self,
         connection: "RespConnection",
@@ -448,5 +456,5 @@ def _seen(rights: Rights, encoded: bytes) -> bool:
 
 
 def _host(connection: "RespConnection") -> str:
-    """The client's address without its port."""
-    return connection.address("peername").rpartition(":")[0]
+    """The client's origin without its port."""
+    return Access.origin(connection).rsplit(":", 1)[0]

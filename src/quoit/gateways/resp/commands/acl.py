@@ -196,7 +196,7 @@ def _change(connection: "RespConnection", ticket: int, plan: Callable[[], _Plan]
     copy of the record, so it is called when that has all earlier changes."""
     access = connection.gateway.access
     users, audit, by = access.users, access.logins.audit, connection.user
-    address = connection.address("peername")
+    address = access.origin(connection)
     is_owner = connection.trusted and by == DEFAULT
     if users is None or not users.can_change:
         raise CommandError("ERR a store in memory has no users; use a directory or a cluster")
