@@ -135,6 +135,20 @@ def test_new_options_do_not_forget_what_was_read_before(reader: Client, writer: 
     assert reader.taken() == changed(b"a")
 
 
+@pytest.mark.parametrize(
+    ("before", "caching", "after"), [("OPTIN", "YES", "OPTIN"), ("OPTOUT", "NO", "NOLOOP")]
+)
+def test_client_caching_outlasts_new_options_only_in_the_same_mode(
+    reader: Client, writer: Client, before: str, caching: str, after: str
+) -> None:
+    reader.run("CLIENT", "TRACKING", "ON", before)
+    reader.run("CLIENT", "CACHING", caching)
+    reader.run("CLIENT", "TRACKING", "ON", after)
+    reader.run("GET", "a")
+    writer.run("SET", "a", "1")
+    assert reader.taken() == changed(b"a")
+
+
 def test_another_client_can_hear_of_the_changes(place: Place, writer: Client) -> None:
     listener, reader = place.client(), place.client()
     number = listener.run("CLIENT", "ID")[1:-2].decode()

@@ -84,8 +84,9 @@ class Caching:
 
     def change(self, options: Options) -> None:
         """The client has asked for something else. What it has read before stays in its cache."""
+        if options.opt != self.options.opt:
+            self.next = None
         self.options = options
-        self.next = None
         self.broken = False
         self.begin()
 
