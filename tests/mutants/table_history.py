@@ -175,6 +175,17 @@ HISTORY_MUTANTS = [
         "test_a_target_that_loses_its_data_during_the_last_pass_is_compared_again",
     ),
     Mutant(
+        id="xHSR1",
+        what="a comparison trusts a scan during which the source has restarted",
+        module="quoit.copying.move",
+        function="_Work._last_pass",
+        old="self._copier.source_may_have_lost_data()",
+        new="False",
+        checks="PAST",
+        test="tests/real/test_copy_target.py::"
+        "test_a_source_that_restarts_during_the_comparison_is_compared_again",
+    ),
+    Mutant(
         id="xBAH1",
         what="a full backup that another run has overtaken is not continued",
         module="quoit.backup.create",

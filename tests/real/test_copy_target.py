@@ -263,6 +263,28 @@ def test_a_target_that_loses_its_data_during_the_last_pass_is_compared_again(
     assert tally.examples == ["'early' in database 0: the target lacks it"]
 
 
+@pytest.mark.parametrize(("options", "code"), [(["--check"], 1), ([], 5)])
+def test_a_source_that_restarts_during_the_comparison_is_compared_again(
+    old, new, monkeypatch, options, code
+):
+    old.play("SET key 1")
+    new.play("SET key 2")
+    everything, info = copier.Copier.everything, Store.info
+
+    def info_after_a_restart(self, *sections):
+        return info(self, *sections) | ({"run_id": "another"} if self.role == "source" else {})
+
+    def skip_the_key_once(self, tally):
+        if self.writes or Store.info is not info:
+            return everything(self, tally)
+        # A new process orders its keys differently, so an old cursor of SCAN skips some by chance.
+        monkeypatch.setattr(Store, "info", info_after_a_restart)
+        return iter(())
+
+    monkeypatch.setattr(copier.Copier, "everything", skip_the_key_once)
+    assert copy(old.url, new.url, *options) == code
+
+
 def test_deletions_are_not_reported_as_writes(old, new, capsys):
     old.play("MSET a 1 b 2")
     new.play("MSET a 0 x 1 y 1 z 1")

@@ -202,6 +202,10 @@ class Copier:
         """Whether a write to the target may have deleted other keys there."""
         return patiently(self._target.has_evicted)
 
+    def source_may_have_lost_data(self) -> bool:
+        """Whether the source has restarted or was replaced since the copy began."""
+        return patiently(self._source.may_have_lost_data)
+
     def target_may_have_lost_data(self) -> bool:
         """Whether the target has restarted or was replaced since the copy began."""
         return patiently(self._target.may_have_lost_data)

@@ -380,8 +380,9 @@ class _Work:
 
     def _last_pass(self) -> Tally:
         tally = self._pass()
-        # The target may no longer have the keys that were compared first.
-        if self._copier.target_may_have_lost_data():
+        # The target may no longer have the keys that were compared first. A Redis that has restarted orders
+        # its keys differently, so the scan of the source may have skipped some.
+        if self._copier.target_may_have_lost_data() or self._copier.source_may_have_lost_data():
             self._copier.writes = False
             repaired, tally = tally.written, self._pass()
             tally.written = repaired
