@@ -843,14 +843,15 @@ def test_the_ring_says_for_which_database_it_finds_a_key(tab):
 
 
 @pytest.mark.parametrize(
-    ("state", "buttons"),
+    ("state", "heard", "buttons"),
     [
-        ("live", ["Drain", "Decommission"]),
-        ("draining", ["Decommission", "Recommission"]),
-        ("decommissioning", ["Decommission", "Recommission"]),
+        ("live", "live", ["Drain", "Decommission"]),
+        ("draining", "live", ["Decommission", "Recommission"]),
+        ("decommissioning", "live", ["Decommission", "Recommission"]),
+        ("decommissioning", "unreachable", ["Decommission", "Recommission"]),
     ],
 )
-def test_a_node_can_be_decommissioned_after_a_drain_or_a_cancelled_job(tab, state, buttons):
+def test_a_node_can_be_decommissioned_after_a_drain_or_a_cancelled_job(tab, state, heard, buttons):
     script = """
     answers['/v1/session'].may.operate = true;
     await connect();
@@ -858,7 +859,7 @@ def test_a_node_can_be_decommissioned_after_a_drain_or_a_cancelled_job(tab, stat
     await draw(NodeView);
     """
     frame = large_frame(4, 1)
-    frame.nodes[2].state = state
+    frame.nodes[2].state, frame.nodes[2].seen = state, heard
     (page,) = tab(script, frame)
     assert [
         one for one in ("Drain", "Decommission", "Recommission") if f"{one}…" in page

@@ -113,7 +113,7 @@ export function NodeView(f) {
   const offset = n.id === f.asked || n.clock == null ? '–' : `${ms(Math.abs(n.clock))} ${n.clock < 0 ? 'behind' : 'ahead of'} ${f.node(f.asked).name}`;
   const Task = (title, text, command, ...acts) => html`<h2>${title}</h2><p>${text}</p>${command && Command(`quoit node ${command} ${quoted(node)}`)}<p class="pager">${acts}</p>`;
   return html`${Head(head)}<div class="two"><div>
-      ${Facts({ 'commands a second': whole(n.ops), writes: whole(n.writes), reads: whole(n.reads), 'slowest 1 %': ms(n.p99), clients: whole(n.clients) }, n.up ? 'line figures' : 'gone')}
+      ${n.up && Facts({ 'commands a second': whole(n.ops), writes: whole(n.writes), reads: whole(n.reads), 'slowest 1 %': ms(n.p99), clients: whole(n.clients) }, 'line figures')}
       ${NodeLane(time, n, 'state')}${Ticks(time)}<h2>Its shards</h2>
       ${Paged(n.shards, (page) => html`<ul class="chips">${page.map((s) => html`<li class=${s.stuck ? 'bad' : s.leader === n.id ? 'leads' : null}><a href=${link('shard', s.id)}>${s.id}</a></li>`)}</ul>`, 120)}
       <p class="soft">${held ? 'Filled: it leads the shard. Dashed: the shard has stopped.' : 'None.'}</p>
@@ -122,7 +122,7 @@ export function NodeView(f) {
     memory: bytes(n.memory), 'log sync': ms(n.fsync), clock: offset, 'suspicion (phi)': n.phi?.toFixed(1) ?? '–' })}
       ${isNow() && [
     !n.up && Task('To bring it back', 'Start it with the data directory that it had. It catches up by itself.'),
-    !n.up && !n.observer && held > 0 && !cut && f.record && n.state !== 'decommissioning' && Task('If its data are lost',
+    !n.up && !n.observer && held > 0 && !cut && f.record && Task('If its data are lost',
       'Turn rebalance off, join a new node, decommission this one, and turn rebalance on again.', 'decommission',
       Act('Decommission', { action: 'decommission', node }, `Decommission ${node}`)),
     n.state === 'dead' && Task('To forget it', 'Do this only if it will not return.', 'remove'),
