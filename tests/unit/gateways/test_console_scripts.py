@@ -412,6 +412,18 @@ def test_three_nodes_with_missing_copies_get_advice(tab):
     assert "rebalance" in tab(script, frame_at(60))[0]
 
 
+def test_a_shard_without_a_leader_is_not_shown_as_empty(tab):
+    """After a restart, a replica applies its log only when a leader tells it what is committed."""
+    script = """
+    await connect();
+    for (const n of given.nodes) if (n.id !== given.asked) n.seen = 'unreachable';
+    Object.assign(given.shards[0], { leader: 0, keys: 0 });
+    Object.assign(ui, { live: prepare(given), id: String(given.shards[0].id) });
+    await draw(ShardView);
+    """
+    assert "keys–" in tab(script, frame_at(60))[0]
+
+
 def test_without_a_majority_the_console_names_the_rescue(tab):
     script = """
     for (const n of given.nodes) if (n.id !== given.asked) n.seen = 'unreachable';

@@ -58,6 +58,8 @@ export function prepare(f) {
     s.standing = s.voters.length - s.gone.length;
     // A leader that has fallen silent, or is the asked node and has lost its quorum, serves nobody.
     if (!f.node(s.leader).up || (s.leader === f.asked && s.standing < s.needs && !f.all)) s.leader = 0;
+    // After a restart, a replica counts too few keys until a leader tells it what is committed.
+    if (!s.leader) s.keys = null;
     // Just after a split, no voter is known.
     const lacks = s.voters.length ? s.standing < s.needs : f.nodes.some((n) => !n.up);
     // A shard is cut if too few voters answer, and thin if it works although one does not.
