@@ -47,6 +47,23 @@ def test_queues_are_read_within_bounds_and_rights(tmp_path):
         assert db.acl_log() == []
 
 
+def test_the_id_of_a_queue_opens_a_key_with_its_jobs(tmp_path):
+    long = b"l" * 2000
+    with Cluster(tmp_path).started(1) as cluster, client_at(port_of(cluster.nodes[0])) as db:
+        browser = Browser(cluster.nodes[0]["admin"])
+        for name in (b"\xff", long, b"urgent", b"idle"):
+            db.sadd("_kombu.binding.celery", b"%b\x06\x16\x06\x16%b" % (name, name))
+        db.sadd("rq:queues", b"rq:queue:\xff", "rq:queue:idle")
+        for key in (b"\xff", long, b"urgent\x06\x163", b"rq:queue:\xff"):
+            db.rpush(key, "job")
+        db.zadd(b"arq:queue\xff", {"job": "inf"})
+        db.set("arq:result:a", arq_result(True, None, {}))
+        queues = browser.get("/v1/queues")["queues"]
+        assert [one["name"] for one in queues if not one["id"]] == ["idle", "idle", "mail"]
+        values = [browser.get(f"/v1/keys/{one['id']}") for one in queues if one["id"]]
+        assert [one["count"] for one in values] == [1] * 5
+
+
 def test_a_result_with_many_false_beginnings_counts_for_its_queue(tmp_path):
     """A search that began again at each of them stopped the node for seconds."""
     result = arq_result(False, b"\x8c\x01q\x94\x8c" * 300, {})

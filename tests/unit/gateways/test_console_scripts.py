@@ -1086,6 +1086,19 @@ def test_the_dash_of_a_lost_queue_is_not_blamed_on_the_users_rights(tab):
     assert "or that cannot be read" in text and "you may not" not in text
 
 
+def test_a_queue_links_to_the_key_that_the_node_names(tab):
+    (links,) = tab("""
+    answers['/v1/queues'] = { queues: [{ key: 'a', name: 'a', id: '_w' }, { key: 'b', name: 'b', id: null }] };
+    const { QueuesView } = await import('./data.js');
+    const links = (part) => (Array.isArray(part) ? part.flatMap(links)
+      : part?.shape?.name === 'a' ? [part.props.href] : links(part?.children ?? []));
+    QueuesView();
+    await answered();
+    say(links(QueuesView()));
+    """)
+    assert links == ["#/data/0._w", None]
+
+
 def test_an_event_that_comes_while_the_list_is_on_its_way_is_fetched_too(tab):
     script = """
     const listeners = {};

@@ -18,7 +18,7 @@ from quoit.gateways.admin.answers import Wrong, error
 from quoit.gateways.admin.data_client import DATA_ERRORS, DataClient, DataClients, number
 from quoit.gateways.admin.routes import Route
 
-__all__ = ["data_routes", "shown"]
+__all__ = ["data_routes", "key_id", "shown"]
 
 _KEYS, _KEYS_MAX = 100, 1000
 _TEXT_BYTES, _TEXT_BYTES_MAX = 16 * 1024, 256 * 1024
@@ -130,7 +130,7 @@ async def _described(client: DataClient, names: list[bytes]) -> list[KeyView]:
     types = await client.each([("TYPE", key) for key in names])
     ttls = await client.each([("PTTL", key) for key in names])
     views = [
-        KeyView(shown(key), _id(key), kind and kind.decode(), client.shard(key), _seconds(ttl))
+        KeyView(shown(key), key_id(key), kind and kind.decode(), client.shard(key), _seconds(ttl))
         for key, kind, ttl in zip(names, types, ttls, strict=True)
     ]
     known = [(key, view) for key, view in zip(names, views, strict=True) if view.type in _LENGTHS]
@@ -144,7 +144,8 @@ def _seconds(ttl_ms: int | None) -> float | None:
     return None if ttl_ms is None else -1 if ttl_ms < 0 else ttl_ms / 1000
 
 
-def _id(key: bytes) -> str | None:
+def key_id(key: bytes) -> str | None:
+    """The name of a key in the path `/v1/keys/ID`, or None if it is too long for that."""
     if len(key) > _ID_BYTES_MAX:
         return None
     return base64.urlsafe_b64encode(key).decode().rstrip("=") or "="

@@ -14,7 +14,7 @@ from typing import Any
 import msgspec
 from aiohttp import web
 
-from quoit.gateways.admin.data import shown
+from quoit.gateways.admin.data import key_id, shown
 from quoit.gateways.admin.data_client import DATA_ERRORS, Command, DataClient, DataClients
 from quoit.gateways.admin.routes import Route
 
@@ -82,6 +82,8 @@ class Queue(msgspec.Struct):
                longer if the user may not read that key, or if its queue has more workers than 500 divided
                by the number of queues.
     oldest_s   How long the next job has waited.
+    id         The id for `/v1/keys/{id}` of the queue's key, or for Celery of its first list with jobs. Null
+               if the queue is empty, because its key does not exist then.
     """
 
     system: str
@@ -93,6 +95,7 @@ class Queue(msgspec.Struct):
     failed: int | None = None
     workers: int | None = None
     oldest_s: float | None = None
+    id: str | None = None
 
 
 class Queues(msgspec.Struct):
@@ -230,6 +233,9 @@ class _Survey:
             waiting = None if lengths[0] is None else sum(filter(None, lengths))
             self.complete &= waiting is None or all(self._client.may("LLEN", key) for key in lists)
             found[name] = Queue("celery", shown(name), shown(name), waiting)
+            if waiting != 0:
+                filled = (key for key, n in zip((name, *lists), lengths, strict=True) if n)
+                found[name].id = key_id(next(filled, name))
         if found:
             await self._celery_fetched(found, routes)
             await self._celery_failed(found, by_key)
@@ -297,6 +303,8 @@ class _Survey:
                 ]
             )  # fmt: skip
             queue = Queue("rq", shown(name), shown(key), *counts)
+            if queue.waiting != 0:
+                queue.id = key_id(key)
             if queue.failed and expired:  # They stay listed until RQ cleans up.
                 queue.failed = max(0, queue.failed - expired)
             if queue.workers:
@@ -369,6 +377,8 @@ class _Survey:
         due, queue.scheduled = await self._each(
             [("ZCOUNT", name, "-inf", now_ms), ("ZCOUNT", name, f"({now_ms}", "+inf")]
         )
+        if (due, queue.scheduled) != (0, 0):
+            queue.id = key_id(name)
         if not due:
             queue.waiting = queue.running = due
             return queue, running

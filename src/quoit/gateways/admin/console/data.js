@@ -85,7 +85,7 @@ export function QueuesView() {
   const say = !data ? 'Task queues.' : !queues.length ? `No task queue was found in database ${+db || 0}.`
     : waiting ? `${count(waiting, 'task')} ${verb(waiting, 'waits', 'wait')} in ${count(busy, 'queue')}.`
       : unread ? `${count(unread, 'queue')} cannot be read.` : 'No task is waiting.';
-  const row = (q) => ({ key: q.system + q.key, cells: [html`<a class="id" href=${link('data', `${+db || 0}.${idOf(q.key)}`)}><bdi>${q.name}</bdi></a>`, q.system,
+  const row = (q) => ({ key: q.system + q.key, cells: [html`<a class="id" href=${q.id && link('data', `${+db || 0}.${q.id}`)}><bdi>${q.name}</bdi></a>`, q.system,
     whole(q.waiting), span(q.oldest_s), whole(q.running), whole(q.scheduled), q.failed ? html`<span class="no">${whole(q.failed)}</span>` : whole(q.failed), whole(q.workers)] });
   return html`${Head({ timeless: true, say, rest: failed ? `${whole(failed)} ${verb(failed, 'has', 'have')} failed.` : '',
     more: `${past() || 'Read from the keys of Celery, RQ and arq.'}${data?.complete === false ? ' Not all keys were searched, so there may be more.' : ''}` })}
