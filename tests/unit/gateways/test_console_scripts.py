@@ -421,7 +421,7 @@ def test_a_shard_without_a_leader_is_not_shown_as_empty(tab):
     Object.assign(ui, { live: prepare(given), id: String(given.shards[0].id) });
     await draw(ShardView);
     """
-    assert "keys–" in tab(script, frame_at(60))[0]
+    assert "keys\N{EN DASH}" in tab(script, frame_at(60))[0]
 
 
 def test_without_a_majority_the_console_names_the_rescue(tab):
@@ -1088,7 +1088,7 @@ def test_the_dash_of_a_lost_queue_is_not_blamed_on_the_users_rights(tab):
 
 def test_a_queue_links_to_the_key_that_the_node_names(tab):
     (links,) = tab("""
-    answers['/v1/queues'] = { queues: [{ key: 'a', name: 'a', id: '_w' }, { key: 'b', name: 'b', id: null }] };
+    answers['/v1/queues'] = { queues: [{ key: 'a', id: '_w' }, { key: 'b', id: null }] };
     const { QueuesView } = await import('./data.js');
     const links = (part) => (Array.isArray(part) ? part.flatMap(links)
       : part?.shape?.name === 'a' ? [part.props.href] : links(part?.children ?? []));
