@@ -412,6 +412,18 @@ def test_three_nodes_with_missing_copies_get_advice(tab):
     assert "rebalance" in tab(script, frame_at(60))[0]
 
 
+def test_a_shard_without_a_leader_is_not_shown_as_empty(tab):
+    """After a restart, a replica applies its log only when a leader tells it what is committed."""
+    script = """
+    await connect();
+    for (const n of given.nodes) if (n.id !== given.asked) n.seen = 'unreachable';
+    Object.assign(given.shards[0], { leader: 0, keys: 0 });
+    Object.assign(ui, { live: prepare(given), id: String(given.shards[0].id) });
+    await draw(ShardView);
+    """
+    assert "keys\N{EN DASH}" in tab(script, frame_at(60))[0]
+
+
 def test_without_a_majority_the_console_names_the_rescue(tab):
     script = """
     for (const n of given.nodes) if (n.id !== given.asked) n.seen = 'unreachable';
@@ -843,14 +855,15 @@ def test_the_ring_says_for_which_database_it_finds_a_key(tab):
 
 
 @pytest.mark.parametrize(
-    ("state", "buttons"),
+    ("state", "heard", "buttons"),
     [
-        ("live", ["Drain", "Decommission"]),
-        ("draining", ["Decommission", "Recommission"]),
-        ("decommissioning", ["Decommission", "Recommission"]),
+        ("live", "live", ["Drain", "Decommission"]),
+        ("draining", "live", ["Decommission", "Recommission"]),
+        ("decommissioning", "live", ["Decommission", "Recommission"]),
+        ("decommissioning", "unreachable", ["Decommission", "Recommission"]),
     ],
 )
-def test_a_node_can_be_decommissioned_after_a_drain_or_a_cancelled_job(tab, state, buttons):
+def test_a_node_can_be_decommissioned_after_a_drain_or_a_cancelled_job(tab, state, heard, buttons):
     script = """
     answers['/v1/session'].may.operate = true;
     await connect();
@@ -858,7 +871,7 @@ def test_a_node_can_be_decommissioned_after_a_drain_or_a_cancelled_job(tab, stat
     await draw(NodeView);
     """
     frame = large_frame(4, 1)
-    frame.nodes[2].state = state
+    frame.nodes[2].state, frame.nodes[2].seen = state, heard
     (page,) = tab(script, frame)
     assert [
         one for one in ("Drain", "Decommission", "Recommission") if f"{one}…" in page
@@ -1071,6 +1084,19 @@ def test_the_dash_of_a_lost_queue_is_not_blamed_on_the_users_rights(tab):
     await draw((await import('./data.js')).QueuesView);
     """)
     assert "or that cannot be read" in text and "you may not" not in text
+
+
+def test_a_queue_links_to_the_key_that_the_node_names(tab):
+    (links,) = tab("""
+    answers['/v1/queues'] = { queues: [{ key: 'a', id: '_w' }, { key: 'b', id: null }] };
+    const { QueuesView } = await import('./data.js');
+    const links = (part) => (Array.isArray(part) ? part.flatMap(links)
+      : part?.shape?.name === 'a' ? [part.props.href] : links(part?.children ?? []));
+    QueuesView();
+    await answered();
+    say(links(QueuesView()));
+    """)
+    assert links == ["#/data/0._w", None]
 
 
 def test_an_event_that_comes_while_the_list_is_on_its_way_is_fetched_too(tab):
