@@ -297,7 +297,9 @@ def _progress(shard: dict[str, Any]) -> tuple[str, str, str]:
     """The shard's term, applied index and number of keys. A node without a replica does not know them."""
     if shard["role"] == "none":
         return "-", "-", "-"
-    return str(shard["term"]), str(shard["applied_index"]), f"{sum(shard['keys'].values()):,}"
+    # After a restart, a replica counts too few keys until a leader tells it what is committed.
+    keys = f"{sum(shard['keys'].values()):,}" if shard["leader"] else "-"
+    return str(shard["term"]), str(shard["applied_index"]), keys
 
 
 def main(argv: list[str]) -> int:

@@ -48,3 +48,11 @@ def test_long_names_do_not_break_a_row_of_shards_in_two(capsys, monkeypatch):
     name = "ip-10-0-12-131.ec2.internal"
     rows = [line.split()[:4] for line in shown(capsys, name=name).splitlines()]
     assert any(row[:2] == ["1", "8192-16383"] and name in row for row in rows)
+
+
+@pytest.mark.parametrize(("leader", "keys"), [(0, "-"), (1, "0")])
+def test_a_shard_without_a_leader_is_not_shown_as_empty(capsys, leader, keys):
+    shard = {"id": 0, "slot_low": 0, "slot_high": 9, "role": "follower", "leader": leader}
+    shard |= {"replicas": [1], "learners": [], "term": 1, "applied_index": 0, "keys": {}}
+    status._show({"peers": [], "shards": [shard], "consensus": "raft"}, "", [])
+    assert capsys.readouterr().out.split()[-1] == keys
