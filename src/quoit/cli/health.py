@@ -146,6 +146,7 @@ def sentence(status: dict[str, Any]) -> tuple[bool, str]:
         up = {peer["id"] for peer in peers if answers(peer)}
         if any(2 * len(up.intersection(one["replicas"])) <= len(one["replicas"]) for one in shards):
             text += (
+                " Leave a node that has lost its disk stopped for now."
                 " Keep the remaining data directories. Only if a shard has lost its majority for good, "
                 "build a new store from them with `quoit rescue`, or restore a backup."
             )

@@ -47,6 +47,11 @@ def test_without_a_quorum_the_nodes_to_bring_back_are_named() -> None:
     )
 
 
+def test_without_a_quorum_the_operator_is_warned_of_a_start_on_an_empty_directory() -> None:
+    text = status.sentence(_status("live", "down", "down", leader=0))[1]
+    assert "Leave a node that has lost its disk stopped for now." in text
+
+
 @pytest.mark.parametrize(
     ("voters", "consensus", "advice"),
     [
