@@ -176,6 +176,17 @@ LOAD_MUTANTS = [
         "::test_a_client_that_has_sent_during_a_long_script_is_not_idle",
     ),
     Mutant(
+        id="xKERNELREADER",
+        what="a client that reads less than a megabyte between two looks is disconnected as idle",
+        module="quoit.gateways.resp.outlet",
+        function="Outlet.progress",
+        old="self._left_in_kernel() if self._congested else 0",
+        new="0",
+        checks="test",
+        test="tests/unit/gateways/test_room.py"
+        "::test_a_client_that_reads_only_from_the_kernels_buffer_is_not_idle",
+    ),
+    Mutant(
         id="xH71",
         what="a busy worker or subscriber is disconnected as idle, because it always holds the same",
         module="quoit.gateways.resp.room",

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from quoit.gateways.resp import room
+from quoit.gateways.resp import outlet, room
 from tests.unit.gateways.harness import Client, Place, encode
 
 MB = 1024 * 1024
@@ -133,6 +133,25 @@ def test_a_client_that_reads_its_replies_slowly_is_not_idle(node: Node) -> None:
     assert not node.evicted and not waits.transport.reading
     node.wait()
     assert node.evicted == 1 and slow.transport.aborted
+
+
+def test_a_client_that_reads_only_from_the_kernels_buffer_is_not_idle(
+    node: Node, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    in_kernel = 4 * MB
+    monkeypatch.setattr(outlet, "unsent_bytes", lambda descriptor: in_kernel)
+    node.client().run("SET", "big", b"x" * 9 * MB)
+    slow, sender, waits = (node.client() for _ in range(3))
+    slow.transport.jammed = True
+    slow.send(encode("GET", "big"))
+    more = _begin(sender, 5 * MB, left=MB)
+    _begin(waits, 3 * MB)
+    in_kernel -= MB // 2
+    sender.send(more[: MB // 2])
+    node.wait()
+    assert not node.evicted and not waits.transport.reading
+    node.wait()
+    assert slow.transport.aborted
 
 
 def test_room_that_a_slow_reader_makes_lets_others_go_on(node: Node) -> None:

@@ -136,7 +136,9 @@ class Outlet:
     @property
     def progress(self) -> int:
         """See Holder."""
-        return self.next_ticket + self._base + self._pushed
+        # The kernel takes more from the transport only after the client has read a megabyte or so.
+        in_kernel = self._left_in_kernel() if self._congested else 0
+        return self.next_ticket + self._base + self._pushed - in_kernel
 
     def unanswered(self, ticket: int) -> list[int]:
         """The tickets before this one that have no reply."""

@@ -50,7 +50,7 @@ class Holder(Protocol):
 
     @property
     def progress(self) -> int:
-        """A number that grows with each of the client's commands, replies and messages."""
+        """A number that changes with each of the client's commands, replies and messages, and as it reads."""
         ...
 
     def measure(self) -> int:
