@@ -187,6 +187,17 @@ LOAD_MUTANTS = [
         "::test_a_client_that_reads_only_from_the_kernels_buffer_is_not_idle",
     ),
     Mutant(
+        id="xENDLESSTURN",
+        what="a client with an endless pipeline keeps its turn, and no other large request is read",
+        module="quoit.gateways.resp.room",
+        function="Room._sends_slowly",
+        old="sender.waits and progress.get(sender) == sender.progress",
+        new="sender.waits",
+        checks="test",
+        test="tests/unit/gateways/test_room.py"
+        "::test_a_client_that_waits_keeps_its_turn_unless_it_goes_on_with_small_commands",
+    ),
+    Mutant(
         id="xH71",
         what="a busy worker or subscriber is disconnected as idle, because it always holds the same",
         module="quoit.gateways.resp.room",

@@ -236,6 +236,26 @@ def test_a_client_that_sends_slowly_lets_others_go_first(node: Node) -> None:
     assert slow.raw(more[2:]) == OK
 
 
+@pytest.mark.parametrize("is_busy", [True, False])
+def test_a_client_that_waits_keeps_its_turn_unless_it_goes_on_with_small_commands(
+    node: Node, is_busy: bool
+) -> None:
+    stays, first, waits = (node.client() for _ in range(3))
+    stays.run("CLIENT", "NO-EVICT", "ON")
+    _begin(stays, 12 * MB - 100_000)
+    # The subscriptions keep it large after its request is complete.
+    first.run("HELLO", 3)
+    first.run("SUBSCRIBE", *(f"{number:01000}" for number in range(300)))
+    first.send(_begin(first, MB))
+    _begin(waits, MB)
+    assert not waits.transport.reading
+    if is_busy:
+        node.host.turn()
+        first.send(encode("INCR", "count"))
+    node.wait()
+    assert waits.transport.reading == is_busy and not node.evicted
+
+
 def test_nobody_overtakes_those_who_wait(node: Node) -> None:
     _begin(node.client(), 12 * MB - 100_000)
     first, second, newcomer = (node.client() for _ in range(3))

@@ -180,7 +180,7 @@ class Room:
             and seen.get(client) == size
             and progress.get(client) == client.progress
         ]
-        if self._sender in idle or self._sends_slowly(seen):
+        if self._sender in idle or self._sends_slowly(seen, progress):
             self._sender = None
         self._disconnect(idle, self.limit * 3 // 4, "others wait for the memory that it holds")
         # A client that reads slowly may have made room without a word.
@@ -195,10 +195,13 @@ class Room:
         # A long command may take all of this time, and the timer then fires before any socket is served.
         self.later(_LOOK_S, partial(self.later, _POLL_S, self._look))
 
-    def _sends_slowly(self, seen: dict[Holder, int]) -> bool:
+    def _sends_slowly(self, seen: dict[Holder, int], progress: dict[Holder, int]) -> bool:
         """Whether the client that has the turn has hardly used it since the last look."""
         sender = self._sender
-        if sender is None or sender is not self._seen_sender or sender.waits:
+        if sender is None or sender is not self._seen_sender:
+            return False
+        # A client with an endless pipeline waits at each look, too, although nothing holds it up.
+        if sender.waits and progress.get(sender) == sender.progress:
             return False
         return abs(self._sizes.get(sender, 0) - seen.get(sender, 0)) < _SLOW_BYTES
 
