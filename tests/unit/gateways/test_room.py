@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from quoit.gateways.resp import room
+from quoit.gateways.resp import outlet, room
 from tests.unit.gateways.harness import Client, Place, encode
 
 MB = 1024 * 1024
@@ -135,6 +135,25 @@ def test_a_client_that_reads_its_replies_slowly_is_not_idle(node: Node) -> None:
     assert node.evicted == 1 and slow.transport.aborted
 
 
+def test_a_client_that_reads_only_from_the_kernels_buffer_is_not_idle(
+    node: Node, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    in_kernel = 4 * MB
+    monkeypatch.setattr(outlet, "unsent_bytes", lambda descriptor: in_kernel)
+    node.client().run("SET", "big", b"x" * 9 * MB)
+    slow, sender, waits = (node.client() for _ in range(3))
+    slow.transport.jammed = True
+    slow.send(encode("GET", "big"))
+    more = _begin(sender, 5 * MB, left=MB)
+    _begin(waits, 3 * MB)
+    in_kernel -= MB // 2
+    sender.send(more[: MB // 2])
+    node.wait()
+    assert not node.evicted and not waits.transport.reading
+    node.wait()
+    assert slow.transport.aborted
+
+
 def test_room_that_a_slow_reader_makes_lets_others_go_on(node: Node) -> None:
     node.client().run("SET", "big", b"x" * 11 * MB)
     slow, sender, waits = (node.client() for _ in range(3))
@@ -215,6 +234,26 @@ def test_a_client_that_sends_slowly_lets_others_go_first(node: Node) -> None:
         assert client.raw(rest) == OK
         node.go_on()
     assert slow.raw(more[2:]) == OK
+
+
+@pytest.mark.parametrize("is_busy", [True, False])
+def test_a_client_that_waits_keeps_its_turn_unless_it_goes_on_with_small_commands(
+    node: Node, is_busy: bool
+) -> None:
+    stays, first, waits = (node.client() for _ in range(3))
+    stays.run("CLIENT", "NO-EVICT", "ON")
+    _begin(stays, 12 * MB - 100_000)
+    # The subscriptions keep it large after its request is complete.
+    first.run("HELLO", 3)
+    first.run("SUBSCRIBE", *(f"{number:01000}" for number in range(300)))
+    first.send(_begin(first, MB))
+    _begin(waits, MB)
+    assert not waits.transport.reading
+    if is_busy:
+        node.host.turn()
+        first.send(encode("INCR", "count"))
+    node.wait()
+    assert waits.transport.reading == is_busy and not node.evicted
 
 
 def test_nobody_overtakes_those_who_wait(node: Node) -> None:
