@@ -167,14 +167,14 @@ LOCK_MUTANTS = [
     ),
     Mutant(
         id="xQ8v",
-        what="a transaction overtakes a write that a full batch has left, which then waits anew",
+        what="a transaction waits behind all slow scripts of a shard, and never gets its locks in time",
         module=_LOCKS,
         function="Locks.put_back",
-        old="self._revoke(items)",
-        new="pass",
+        old="self.waiting[:0] =",
+        new="self.revoke(items); self.waiting[:0] =",
         checks="test",
-        test=_TEST_SPANNING_LOCKS
-        + "test_a_transaction_does_not_overtake_a_write_that_a_full_batch_has_left",
+        test="tests/unit/node/test_crowded_locks.py::"
+        "test_a_transaction_gets_its_locks_although_slow_scripts_wait_for_seconds",
     ),
     Mutant(
         id="xQ8twoLocks",

@@ -4,6 +4,7 @@ import pytest
 
 from quoit.base import limits
 from quoit.node.services.participant import Prepare
+from quoit.shard.batch import Runner
 from tests.unit.node.harness import Client, Cluster
 from tests.unit.node.held_letters import HeldLetters, key_in
 
@@ -81,3 +82,38 @@ def test_an_old_request_for_locks_gives_way_although_batches_are_full(monkeypatc
     assert not old.replies
     cluster.pass_s(1)
     assert list(old.replies.values()) == [b"+OK\r\n"]
+
+
+def beside_slow_scripts(monkeypatch):
+    """Thirty clients each send a script of 100 ms, and another one sends transactions until these have ended.
+    Returns the replies of both kinds."""
+    cluster = Cluster(shards=2, election_timeout_us=1_000_000)
+    near, far, counter = key_in(cluster, 0), key_in(cluster, 1), key_in(cluster, 1, "counter")
+    spanning = Client(cluster, cluster.leader(0))
+    workers = [Client(cluster, cluster.leader(1)) for _ in range(30)]
+    run = Runner._run
+
+    def slowly(runner, spec, *more):
+        cluster.clock.us += 100_000 if spec.name == "EVAL" else 0
+        return run(runner, spec, *more)
+
+    monkeypatch.setattr(Runner, "_run", slowly)
+    workers[0].node.commands.scripts.now_us = cluster.clock.now_us
+    for worker in workers:
+        worker.send("EVAL", "return redis.call('INCR', KEYS[1])", "1", counter)
+    for _ in range(1000):
+        if all(worker.replies for worker in workers):
+            break
+        if len(spanning.replies) == spanning.ticket:
+            spanning.send("MSET", near, "1", far, "1")
+        cluster.step()
+        cluster.clock.us += 3000
+        for node in cluster.nodes.values():
+            node.tick()
+    return [worker.replies[1] for worker in workers], list(spanning.replies.values())
+
+
+def test_a_transaction_gets_its_locks_although_slow_scripts_wait_for_seconds(monkeypatch):
+    _, transactions = beside_slow_scripts(monkeypatch)
+    assert len(transactions) > 10
+    assert set(transactions) == {b"+OK\r\n"}

@@ -324,7 +324,6 @@ def test_a_write_that_waits_too_long_for_a_lock_is_refused_although_batches_are_
 
 
 def test_a_full_batch_between_two_locks_does_not_restart_the_wait_of_a_write(monkeypatch):
-    monkeypatch.setattr("quoit.shard.locks._REVOKE_ITEMS_MAX", 0)  # As if many commands waited.
     cluster = Cluster(shards=4)
     home = another_leaders_shard(cluster)
     locked, large, far = key_in(cluster, 0), key_in(cluster, 0, "large"), key_in(cluster, home)
@@ -347,21 +346,3 @@ def test_a_full_batch_between_two_locks_does_not_restart_the_wait_of_a_write(mon
     assert writer.replies[1].startswith(b"-BUSY an unfinished transaction")
     held.release()
     assert writer.ask("GET", locked) == b"$1\r\n2\r\n"
-
-
-def test_a_transaction_does_not_overtake_a_write_that_a_full_batch_has_left(monkeypatch):
-    cluster = Cluster(shards=4)
-    home = another_leaders_shard(cluster)
-    locked, large, far = key_in(cluster, 0), key_in(cluster, 0, "large"), key_in(cluster, home)
-    reader, writer = (Client(cluster, cluster.leader(0)) for _ in range(2))
-    spanning = Client(cluster, cluster.leader(home))
-    reader.ask("SET", large, "x" * 4000)
-    monkeypatch.setattr(limits, "REPLIES_BYTES_MAX", 3000)
-    held = HeldLetters(cluster, End)
-    assert spanning.ask("MSET", far, "1", locked, "first") == OK
-    assert reader.ask("MGET", large, locked) is None
-    assert writer.ask("SET", locked, "second") is None
-    assert spanning.ask("MSET", far, "3", locked, "third") is None
-    held.release()
-    assert writer.ask("GET", locked) == b"$5\r\nthird\r\n"
-    assert settled(cluster)
