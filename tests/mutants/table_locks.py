@@ -188,6 +188,17 @@ LOCK_MUTANTS = [
         + "test_a_full_batch_between_two_locks_does_not_restart_the_wait_of_a_write",
     ),
     Mutant(
+        id="xQ8brief",
+        what="scripts that wait for each other get BUSY, although no lock lasts long",
+        module=_LOCKS,
+        function="Locks.take_overdue",
+        old="min(wait_us, _BRIEF_US)",
+        new="0",
+        checks="test",
+        test="tests/unit/node/test_crowded_locks.py::"
+        "test_scripts_that_wait_for_each_other_are_not_refused_because_of_brief_locks",
+    ),
+    Mutant(
         id="xQ9",
         what="a transaction leaves its receipt in a shard that has split off its first key",
         module="quoit.node.services.coordinator",

@@ -117,3 +117,8 @@ def test_a_transaction_gets_its_locks_although_slow_scripts_wait_for_seconds(mon
     _, transactions = beside_slow_scripts(monkeypatch)
     assert len(transactions) > 10
     assert set(transactions) == {b"+OK\r\n"}
+
+
+def test_scripts_that_wait_for_each_other_are_not_refused_because_of_brief_locks(monkeypatch):
+    scripts, _ = beside_slow_scripts(monkeypatch)
+    assert scripts == [b":%d\r\n" % number for number in range(1, 31)]
