@@ -167,14 +167,14 @@ LOCK_MUTANTS = [
     ),
     Mutant(
         id="xQ8v",
-        what="a transaction overtakes a write that a full batch has left, which then waits anew",
+        what="a transaction waits behind all slow scripts of a shard, and never gets its locks in time",
         module=_LOCKS,
         function="Locks.put_back",
-        old="self._revoke(items)",
-        new="pass",
+        old="self.waiting[:0] =",
+        new="self.revoke(items); self.waiting[:0] =",
         checks="test",
-        test=_TEST_SPANNING_LOCKS
-        + "test_a_transaction_does_not_overtake_a_write_that_a_full_batch_has_left",
+        test="tests/unit/node/test_crowded_locks.py::"
+        "test_a_transaction_gets_its_locks_although_slow_scripts_wait_for_seconds",
     ),
     Mutant(
         id="xQ8twoLocks",
@@ -186,6 +186,17 @@ LOCK_MUTANTS = [
         checks="test",
         test=_TEST_SPANNING_LOCKS
         + "test_a_full_batch_between_two_locks_does_not_restart_the_wait_of_a_write",
+    ),
+    Mutant(
+        id="xQ8brief",
+        what="scripts that wait for each other get BUSY, although no lock lasts long",
+        module=_LOCKS,
+        function="Locks.take_overdue",
+        old="min(wait_us, _BRIEF_US)",
+        new="0",
+        checks="test",
+        test="tests/unit/node/test_crowded_locks.py::"
+        "test_scripts_that_wait_for_each_other_are_not_refused_because_of_brief_locks",
     ),
     Mutant(
         id="xQ9",
