@@ -290,3 +290,22 @@ def test_a_signal_ends_a_pop_whose_socket_cannot_be_shut_down(is_single: bool) -
         asyncio.run(check())
     finally:
         signal.signal(signal.SIGUSR1, previous)
+
+
+@pytest.mark.parametrize("is_awaited", [False, True])
+def test_a_cancelled_pop_in_memory_ends_when_its_task_runs_again(
+    quoit_memory: MemoryStore, is_awaited: bool
+) -> None:
+    async def run() -> int:
+        db: Any = quoit_memory.async_client()
+        pop = asyncio.create_task(db.blpop("jobs", 0))
+        while not (await db.info("clients"))["blocked_clients"]:
+            await asyncio.sleep(0)
+        pop.cancel()
+        if is_awaited:
+            await asyncio.wait([pop])
+        quoit_memory.client().rpush("jobs", "a")
+        await asyncio.wait([pop])
+        return int(await db.llen("jobs"))
+
+    assert asyncio.run(run()) == (1 if is_awaited else 0)
