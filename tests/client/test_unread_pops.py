@@ -293,7 +293,7 @@ def test_a_signal_ends_a_pop_whose_socket_cannot_be_shut_down(is_single: bool) -
 
 
 @pytest.mark.parametrize("is_awaited", [False, True])
-def test_a_cancelled_pop_in_memory_ends_when_its_task_runs_again(
+def test_a_cancelled_pop_in_memory_ends_before_its_task_runs_again(
     quoit_memory: MemoryStore, is_awaited: bool
 ) -> None:
     async def run() -> int:
@@ -308,4 +308,4 @@ def test_a_cancelled_pop_in_memory_ends_when_its_task_runs_again(
         await asyncio.wait([pop])
         return int(await db.llen("jobs"))
 
-    assert asyncio.run(run()) == (1 if is_awaited else 0)
+    assert asyncio.run(run()) == 1

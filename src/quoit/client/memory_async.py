@@ -3,7 +3,7 @@
 import asyncio
 import contextlib
 import math
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Any
 
 import redis
@@ -18,6 +18,23 @@ from quoit.client.signals import uninterrupted
 from quoit.client.versions import AsyncConnectionBase
 
 __all__ = ["AsyncMemoryConnection"]
+
+
+class _Arrival(asyncio.Future[None]):
+    """What a task waits for. `on_cancel` is called within `task.cancel()`. The task itself learns of that
+    only later, and a push in between would give its pop an element for nobody."""
+
+    on_cancel: Callable[[], None] | None = None
+
+    def cancel(self, msg: Any = None) -> bool:
+        is_cancelled = super().cancel(msg)
+        if is_cancelled and self.on_cancel is not None:
+            self.on_cancel()
+        return is_cancelled
+
+    def wake(self) -> None:
+        if not self.done():
+            self.set_result(None)
 
 
 class AsyncMemoryConnection(Common, AsyncConnectionBase, AsyncAbstractConnection):
@@ -57,12 +74,18 @@ class AsyncMemoryConnection(Common, AsyncConnectionBase, AsyncAbstractConnection
         self._channel.ready = True
 
     async def disconnect(self, *args: Any, **options: Any) -> None:
+        if asyncio._get_running_loop() is None:
+            # The garbage collector ends a task of a closed loop, and redis-py would raise RuntimeError.
+            self._hang_up()
+            return
         if self._writer is not None:
             self._keep_state(self._channel)
-        if asyncio._get_running_loop() is not None:
-            await super().disconnect(*args, **options)
-        elif self._writer is not None:
-            # The garbage collector ends a task of a closed loop, and redis-py would raise RuntimeError.
+        await super().disconnect(*args, **options)
+
+    def _hang_up(self) -> None:
+        """Disconnect without the event loop."""
+        if self._writer is not None:
+            self._keep_state(self._channel)
             self._channel.close()
             self._reader = self._writer = None
 
@@ -167,7 +190,7 @@ class AsyncMemoryConnection(Common, AsyncConnectionBase, AsyncAbstractConnection
                 if timeout is None and channel.is_monitor():
                     if not await self._wait(self._monitor_s):
                         raise redis.TimeoutError(SILENT)
-                elif not await self._wait(timeout):
+                elif not await self._wait(timeout, ends_pop=disconnect_on_error):
                     return None
             except BaseException:
                 # As above. Tasks are often cancelled while they wait.
@@ -183,20 +206,26 @@ class AsyncMemoryConnection(Common, AsyncConnectionBase, AsyncAbstractConnection
                 return None
         return channel.next_reply(self._replies, decode)
 
-    async def _wait(self, seconds: float | None) -> bool:
-        """Let other tasks run until there is something to read. Returns False if the time is over."""
+    async def _wait(self, seconds: float | None, *, ends_pop: bool = False) -> bool:
+        """Let other tasks run until there is something to read. Returns False if the time is over. With
+        `ends_pop`, cancelling the task ends its blocking command at once."""
         store, pipe, served = self._channel.store, self._channel.pipe, self._channel.served
         loop = asyncio.get_running_loop()
 
         def notify() -> None:
             # If the loop was closed, nobody waits any more.
             with contextlib.suppress(RuntimeError):
-                loop.call_soon_threadsafe(arrived.set)
+                loop.call_soon_threadsafe(arrived.wake)
+
+        def end_pop() -> None:
+            if served.is_waiting and not pipe.closed:
+                self._hang_up()
 
         end_s = math.inf if seconds is None else store.now_s() + seconds
         try:
             while not (pipe.replies or pipe.closed):
-                arrived = asyncio.Event()
+                arrived = _Arrival(loop=loop)
+                arrived.on_cancel = end_pop if ends_pop else None
                 pipe.notify = notify
                 left_s = min(end_s - store.now_s(), store.pass_time(served))
                 if pipe.replies or pipe.closed:
@@ -205,10 +234,13 @@ class AsyncMemoryConnection(Common, AsyncConnectionBase, AsyncAbstractConnection
                     # A subscriber that asks in a loop would otherwise stop all other tasks.
                     await asyncio.sleep(0)
                     return False
-                # In Python 3.11, asyncio.wait_for can swallow the cancellation of the task.
-                with contextlib.suppress(TimeoutError), store.awaited(served, loop):
-                    async with asyncio.timeout(None if left_s == math.inf else left_s):
-                        await arrived.wait()
+                timer = None if left_s == math.inf else loop.call_later(left_s, arrived.wake)
+                try:
+                    with store.awaited(served, loop):
+                        await arrived
+                finally:
+                    if timer is not None:
+                        timer.cancel()
             return True
         finally:
             pipe.notify = None

@@ -351,7 +351,7 @@ def test_the_half_of_a_copy_does_not_confirm_its_sender():
     cluster.pass_ms(1_000)
     for member in cluster.members.values():
         member.digests.next_us[0] = 1 << 60
-    with pytest.raises(Diverged, match="shard 1 .* keeps its data"):
+    with pytest.raises(Diverged, match=r"shard 1 .* keeps its data"):
         cluster.pass_s(5)
     assert not cluster.nodes[right].replicas[1].state.incomplete
 
