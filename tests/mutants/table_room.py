@@ -336,4 +336,15 @@ ROOM_MUTANTS = [
         test="tests/unit/node/test_room_for_commits.py::"
         "test_a_repeated_pop_that_finds_nothing_on_a_full_disk_still_stops_its_original",
     ),
+    Mutant(
+        id="xGxfs1",
+        what="the holes of a sparse file count as reserved room",
+        module="quoit.runtime.disk",
+        function="RealFile.allocate",
+        old="held >= found.st_size",
+        new="True",
+        checks="test",
+        test="tests/unit/runtime/test_no_room.py::"
+        "test_the_length_of_a_sparse_file_does_not_count_as_reserved",
+    ),
 ]

@@ -143,20 +143,25 @@ class RealFile:
     def allocate(self, size: int) -> None:
         """Reserve space, so that a full disk is noticed here and not in the middle of a record."""
         with _translated(f"reserving {size} bytes for {self._name}"):
+            found = os.fstat(self._fd)
+            held = found.st_blocks * 512
+            # XFS wants free space for the whole range, even for the part that the file has already.
+            begin = found.st_size if held >= found.st_size else 0
+            if size <= begin:
+                return
             # Some file systems would first take what is left, and others may need just that.
-            free = usable_bytes(os.fstatvfs(self._fd))
-            if size - os.fstat(self._fd).st_blocks * 512 > free:
+            if size - held > usable_bytes(os.fstatvfs(self._fd)):
                 raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
             waiting = _unclosed.copy()
             try:
-                os.posix_fallocate(self._fd, 0, size)
+                os.posix_fallocate(self._fd, begin, size - begin)
             except OSError as error:
                 if error.errno not in _NO_ROOM or not waiting:
                     raise
                 # The free space does not show a quota, and removed files count for it until they are closed.
                 for closed in waiting:
                     closed.wait()
-                os.posix_fallocate(self._fd, 0, size)
+                os.posix_fallocate(self._fd, begin, size - begin)
 
     def truncate(self, size: int) -> None:
         """Cut or extend to `size` bytes."""

@@ -1,12 +1,15 @@
-"""A write can find no room although `df` shows plenty. The message must name the limit."""
+"""What a real file does, and says, when it finds no room."""
 
 import errno
 import os
+from contextlib import closing
 
 import pytest
 
 from quoit.base.errors import DiskFull
-from quoit.runtime.disk import fault
+from quoit.runtime.disk import RealDisk, fault
+from quoit.storage.log import Log
+from tests.unit.storage.helpers import SEGMENT_BYTES, entries, update, write
 
 
 @pytest.mark.parametrize(
@@ -14,6 +17,47 @@ from quoit.runtime.disk import fault
     [(errno.ENOSPC, "the disk is full"), (errno.EDQUOT, "quota"), (errno.EFBIG, "ulimit -f")],
 )
 def test_the_error_names_the_limit(code, words):
+    """A write can find no room although `df` shows plenty."""
     error = fault("writing the log", OSError(code, os.strerror(code)))
     assert isinstance(error, DiskFull)
     assert words in str(error)
+
+
+def fill_xfs(monkeypatch, free=0):
+    """XFS wants free space for the whole range, even for the part that the file has already."""
+    fallocate = os.posix_fallocate
+
+    def reserve(descriptor, offset, size):
+        if size > free:
+            raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
+        fallocate(descriptor, offset, size)
+
+    monkeypatch.setattr(os, "posix_fallocate", reserve)
+
+
+def test_the_log_goes_on_in_its_spare_segment_on_a_full_xfs(tmp_path, monkeypatch):
+    log, _ = Log.open(RealDisk(str(tmp_path)), SEGMENT_BYTES)
+    with closing(log):
+        assert log.reserve()
+        fill_xfs(monkeypatch)
+        log.end_segment()
+        made = write(log, update(0, entries(1, 2)))
+        assert made.new_segment
+        assert log.left_bytes == SEGMENT_BYTES - len(made.data)
+
+
+def test_a_file_needs_room_only_for_its_growth_on_xfs(tmp_path, monkeypatch):
+    with closing(RealDisk(str(tmp_path)).open("a", create=True)) as file:
+        file.allocate(8192)
+        fill_xfs(monkeypatch, free=4096)
+        file.allocate(12288)
+        assert file.size() == 12288
+
+
+def test_the_length_of_a_sparse_file_does_not_count_as_reserved(tmp_path, monkeypatch):
+    """A copy of the directory can have holes in place of the reserved room."""
+    with closing(RealDisk(str(tmp_path)).open("a", create=True)) as file:
+        file.truncate(1 << 20)
+        fill_xfs(monkeypatch)
+        with pytest.raises(DiskFull):
+            file.allocate(1 << 20)
