@@ -242,3 +242,19 @@ def test_a_leader_stays_ahead_although_nothing_was_written_under_the_wrong_clock
     clock.ahead_ms = 0
     assert client.ask("SET", "k", "v", "PXAT", str(clock.wall_ms() + HOUR_MS // 2)) == OK
     assert client.ask("EXISTS", "k") == b":0\r\n"
+
+
+def test_a_clock_in_1970_changes_no_idle_time_of_a_stream():
+    cluster = Cluster(shards=4)
+    keys = key_in(cluster, 0), key_in(cluster, another_leaders_shard(cluster))
+    client, clock = Client(cluster, cluster.leader(0)), cluster.clocks[cluster.leader(0)]
+    for key in keys:
+        client.transact(f"XADD {key} 1 f v", f"XADD {key} 2 f v", f"XGROUP CREATE {key} g 0")
+        client.ask("XREADGROUP", "GROUP", "g", "old", "COUNT", "1", "STREAMS", key, ">")
+    cluster.pass_ms(500)
+    clock.ahead_ms = 60_000 - cluster.clock.wall_ms()
+    client.ask("XREADGROUP", "GROUP", "g", "new", "STREAMS", *keys, ">", ">")
+    clock.ahead_ms = 0
+    for key in keys:
+        reply = client.ask("XAUTOCLAIM", key, "g", "other", "400", "0", "JUSTID")
+        assert b"*1\r\n$3\r\n1-0\r\n" in reply
