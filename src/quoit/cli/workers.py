@@ -242,6 +242,12 @@ class _Supervisor:
         """The workers that were not removed or refused, and have not failed to join."""
         return [process for process in self.processes if not process.shut_out]
 
+    @property
+    def _needed(self) -> list[_Process]:
+        """The workers for which the machine goes on. Without members, these are the removed ones that have
+        not failed yet, because the cluster may have taken one of them back."""
+        return self._members or [one for one in self.processes if one.is_kept and not one.is_late]
+
     def _is_being_added(self, process: _Process) -> bool:
         """Whether the worker has yet to join, and other workers of this machine already have data."""
         joins = bool(self.settings.join) and not (process.has_data or process.up.is_set())
@@ -280,7 +286,8 @@ class _Supervisor:
             if self.stop.is_set():
                 break
             process.shut_out = self._is_shut_out(process)
-            if code == OK or (process.shut_out and self._members):
+            has_others = any(other is not process for other in self._needed)
+            if code == OK or (process.shut_out and has_others):
                 logger.warning("worker_stopped", worker=process.name)
                 break
             if code > 0 and (process.is_late or self._is_being_added(process)):
@@ -337,7 +344,7 @@ class _Supervisor:
 
     async def _greet(self) -> None:
         def awaited() -> list[_Process]:
-            return self._members or self.processes
+            return self._needed or self.processes
 
         while not all(process.up.is_set() for process in awaited()):
             await asyncio.sleep(_POLL_S)

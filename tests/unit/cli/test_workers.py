@@ -313,6 +313,34 @@ def test_a_machine_whose_workers_were_all_removed_does_not_start(
     assert not ready
 
 
+@pytest.mark.parametrize("is_taken_back", [True, False])
+def test_one_worker_can_be_taken_back_after_all_were_removed(
+    is_taken_back: bool, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    monkeypatch.setattr(workers, "_POLL_S", 0.001)
+    machine = [removed_worker(tmp_path / name) for name in "12"]
+    supervisor = workers._Supervisor(machine, machine[0].config, Output(io.StringIO()))
+    ready = []
+
+    async def runs(process: Any, log_format: str) -> int:
+        if process is supervisor.processes[0] or not is_taken_back:
+            return FAILED
+        process._started(b"")
+        await supervisor.stop.wait()
+        return 0
+
+    def say_ready(file: str) -> None:
+        ready.append(file)
+        supervisor.stop.set()
+
+    monkeypatch.setattr(workers._Process, "run", runs)
+    monkeypatch.setattr(workers._Process, "ready", property(lambda one: one.up.is_set()))
+    monkeypatch.setattr(workers, "machine_banner", lambda *args: "")
+    monkeypatch.setattr(workers, "say_ready", say_ready)
+    code = asyncio.run(asyncio.wait_for(supervisor.run(), 120))
+    assert (code, len(ready)) == ((0, 1) if is_taken_back else (FAILED, 0))
+
+
 def test_a_worker_that_was_told_to_stop_stays_down_beside_the_others(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
