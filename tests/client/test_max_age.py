@@ -129,6 +129,29 @@ def test_a_client_returns_to_its_first_address(cluster, monkeypatch):
     assert is_old(cluster, 1, db)
 
 
+@pytest.mark.slow
+def test_a_client_returns_to_its_first_address_even_if_that_is_cut_off(cluster, monkeypatch):
+    """This limit is documented."""
+    aged, current = cluster.client(max_age=5), cluster.client()
+    cluster.partition(1)
+    cluster.run(7)
+    subscriber = cluster.client(2).pubsub()
+    subscriber.subscribe("news")
+    assert subscriber.get_message(timeout=None)["type"] == "subscribe"
+    for db in (aged, current):
+        db.set("k", "1")
+        assert db.publish("news", "hello") == 1
+    monkeypatch.setattr(nodes, "_RETURN_S", 0)
+    assert current.publish("news", "hello") == 1
+    assert aged.publish("news", "hello") == 0
+    late = aged.pubsub()
+    late.subscribe("late")
+    assert late.get_message(timeout=None)["type"] == "subscribe"
+    assert current.publish("late", "hello") == 0
+    with pytest.raises(redis.exceptions.ClusterDownError):
+        aged.pipeline(transaction=False).incr("k").get("k").execute()
+
+
 def logins(cluster):
     return sum(served.gateway.connections_received for served in cluster.served.values())
 
