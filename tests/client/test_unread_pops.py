@@ -309,3 +309,23 @@ def test_a_cancelled_pop_in_memory_ends_before_its_task_runs_again(
         return int(await db.llen("jobs"))
 
     assert asyncio.run(run()) == 1
+
+
+def test_a_pop_in_memory_ends_if_its_task_is_cancelled_just_after_it_was_woken(
+    quoit_memory: MemoryStore,
+) -> None:
+    async def run() -> int:
+        db, pusher = quoit_memory.async_client(), quoit_memory.client()
+        pops = db.pipeline(transaction=False).blpop("first", 0).blpop("jobs", 0)
+        task = asyncio.create_task(pops.execute())
+        while not pusher.info()["blocked_clients"]:
+            await asyncio.sleep(0)
+        # The timer of a waiting XREADGROUP wakes its task in the same way, ten times a second.
+        pusher.rpush("first", "job")
+        await asyncio.sleep(0)
+        assert task.cancel()
+        pusher.rpush("jobs", "job")
+        await asyncio.wait([task])
+        return int(await db.llen("jobs"))
+
+    assert asyncio.run(run()) == 1

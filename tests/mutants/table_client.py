@@ -653,6 +653,17 @@ CLIENT_MUTANTS = [
         "test_writes_are_not_taken_for_the_reads_of_a_cancelled_pipeline",
     ),
     Mutant(
+        id="xCwokenpop",
+        what="a pop in memory goes on if its task is cancelled just after it was woken",
+        module="quoit.client.memory_async",
+        function="AsyncMemoryConnection._wait",
+        old="if served.is_waiting and not pipe.closed:",
+        new="if served.is_waiting and not pipe.closed and arrived.cancelled():",
+        checks="test",
+        test="tests/client/test_unread_pops.py::"
+        "test_a_pop_in_memory_ends_if_its_task_is_cancelled_just_after_it_was_woken",
+    ),
+    Mutant(
         id="xBCCLIENT2",
         what="a long transaction in memory runs again if another task closes its client",
         module="quoit.client.memory_async",

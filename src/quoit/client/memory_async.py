@@ -28,7 +28,8 @@ class _Arrival(asyncio.Future[None]):
 
     def cancel(self, msg: Any = None) -> bool:
         is_cancelled = super().cancel(msg)
-        if is_cancelled and self.on_cancel is not None:
+        # A task that was woken and has not run yet is cancelled, too, although this future is done.
+        if self.on_cancel is not None:
             self.on_cancel()
         return is_cancelled
 
