@@ -284,4 +284,15 @@ USER_MUTANTS = [
         test="tests/users/test_far_console.py"
         "::test_the_search_for_queues_takes_small_steps_and_leaves_time_to_count",
     ),
+    Mutant(
+        id="xTLSOVERTAKE",
+        what="the end of a TLS client's input overtakes the commands that were read ahead",
+        module="quoit.runtime.tls",
+        function="Tls.eof_received",
+        old="if self._ahead:",
+        new="if False:",
+        checks="test",
+        test="tests/unit/runtime/test_tls_goodbye.py"
+        "::test_the_end_of_the_input_does_not_overtake_what_was_read_ahead",
+    ),
 ]  # fmt: skip

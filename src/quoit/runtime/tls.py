@@ -205,7 +205,9 @@ class Tls(asyncio.Protocol, asyncio.Transport):
 
     def eof_received(self) -> bool:
         if self._ahead:
-            self._inner.data_received(self._content(b""))
+            # The inner protocol may pause when it gets these data, so `_catch_up` has to report the end.
+            self._ended = True
+            return True
         if self._stays is None:
             self._stays = bool(self._inner.eof_received())
         return self._stays

@@ -110,6 +110,24 @@ async def test_two_bytes_that_look_like_an_alert_keep_their_place(tmp_path, is_p
 
 
 @in_loop
+async def test_the_end_of_the_input_does_not_overtake_what_was_read_ahead(tmp_path):
+    async with connected(tmp_path) as (client, reader, writer, run):
+        postponed = []
+        client.gateway.intake.must_wait = lambda go_on: not postponed.append(go_on)
+        # redis-py also sends the last two bytes of a large value in a record of their own.
+        writer.write(b"SET a " + b"x" * 3000)
+        writer.write(b"\r\n")
+        while not has_examined(client, 3006 + 2 + 2 * 22):
+            await_input(client)
+        # The client has shut down its socket, and the event loop reads that first.
+        assert client._transport.eof_received()
+        await until(lambda: postponed)
+        postponed.pop()()
+        assert await reader.read() == b"+OK\r\n"
+        assert await run(b"STRLEN a") == b":3000"
+
+
+@in_loop
 async def test_an_alert_behind_too_much_input_goes_unnoticed(tmp_path, monkeypatch):
     monkeypatch.setattr(tls, "_AHEAD_BYTES_MAX", 100)
     async with connected(tmp_path) as (client, _, writer, run):
