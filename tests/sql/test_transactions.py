@@ -755,6 +755,17 @@ def test_a_forked_child_writes_but_cannot_commit_its_parents_transaction(
     assert column(con) == ["child", "parent"]
 
 
+def test_a_forked_child_keeps_the_size_of_the_cache(
+    process: Connect, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    con = process(cache_mb=1)
+    parent = con._open().shared
+    monkeypatch.setattr(os, "getpid", lambda: parent.process + 1)
+    assert not con.in_transaction
+    child = con._open().shared
+    assert child is not parent and child.cache.pages_max == 256
+
+
 def test_threads_of_several_processes_lose_no_update(url: str, con: Connection) -> None:
     con.executescript("insert into t values(0)")
     clients = [quoit.connect(url), quoit.connect(url)]

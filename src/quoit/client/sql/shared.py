@@ -96,7 +96,11 @@ class Shared:
 
     def in_child(self) -> "Shared":
         """The same database for a forked process, even if that has another working directory."""
-        return _find(self.key, lambda: self.remote.client, self.remote.name)
+        is_new = (os.getpid(), self.key) not in _open
+        shared = _find(self.key, lambda: self.remote.client, self.remote.name)
+        if is_new:
+            shared.cache.pages_max = self.cache.pages_max
+        return shared
 
     def begin(self, writer: Writer, until_s: float, *, alone: bool) -> bool:
         """Wait until `writer` may run statements, and give it a snapshot. It is `alone` if it is a statement
