@@ -30,7 +30,7 @@ from quoit.cluster.state import DECOMMISSIONING, LIVE, REMOVED, ClusterState, No
 from quoit.gateways.admin.answers import Wrong, as_json, asked, error, not_leader
 from quoit.gateways.admin.audit import USER
 from quoit.gateways.admin.guard import Guard, needed_right
-from quoit.gateways.admin.health import leaderless
+from quoit.gateways.admin.health import leaderless, losses
 from quoit.gateways.admin.nodes import NodeChange, change_for, find_record, settings_change
 from quoit.gateways.admin.relay import Relay
 from quoit.gateways.admin.ring import observed
@@ -181,8 +181,12 @@ class _Planner:
 
     def _after(self, change: Plain) -> ClusterState:
         after = change_cluster(self._state, change, self._member.clock.wall_ms())
-        if META_SHARD in leaderless(self._member.status()):
+        status = self._member.status()
+        if META_SHARD in leaderless(status):
             raise Refused("the cluster's record has no leader now, so it cannot be changed")
+        # Only with write-all does a leader stay although it cannot write.
+        if status.consensus.endswith("/all") and (short := losses(status).get(META_SHARD)):
+            raise Refused(f"{short}, so it cannot be changed now")
         return after
 
     def _change(self, node: NodeRecord, verb: str) -> Iterator[str]:
