@@ -7,6 +7,7 @@ Names and patterns may be any bytes, which are kept as Latin-1 text.
 import re
 from collections.abc import Iterable, Iterator
 from functools import reduce
+from string import ascii_lowercase, ascii_uppercase
 
 import msgspec
 from msgspec.structs import replace
@@ -43,6 +44,7 @@ _AFTER_ALL = (
     "Adding a pattern after the * pattern (or the 'all{0}' flag) is not valid and does not have any effect. "
     "Try 'reset{0}' to start with an empty list of {1}"
 )
+_ASCII_LOWER = str.maketrans(ascii_uppercase, ascii_lowercase)
 _KEY_RULE = re.compile(r"(?:%(R|W|RW|WR))?~([^\s\0]*)", re.IGNORECASE | re.ASCII)
 _CHANNEL_RULE = re.compile(r"&[^\s\0]*", re.ASCII)
 _ALIASES = {
@@ -189,7 +191,7 @@ def _with_rule(selector: Selector, rule: str) -> Selector:
 def _applied(selector: Selector, rule: str) -> Selector:
     rule = _ALIASES.get(rule.lower(), rule)
     # The other characters stand for bytes, which are usually parts of UTF-8.
-    low = "".join(one.lower() if one.isascii() else one for one in rule)
+    low = rule.translate(_ASCII_LOWER)
     if low == "resetkeys":
         return replace(selector, keys=())
     if low == "resetchannels":
@@ -213,12 +215,13 @@ def _with_keys(have: tuple[str, ...], rule: str) -> tuple[str, ...]:
     if found is None:
         raise RuleError(_SYNTAX)
     access, pattern = (found[1] or "RW").upper(), found[2]
-    rules = {old.partition("~")[2]: old for old in have}
-    same = f"%{access}~{pattern}"
-    rules[pattern] = (
-        same if len(access) == 1 and rules.get(pattern, same) == same else f"~{pattern}"
-    )
-    return tuple(rules.values())
+    both = f"~{pattern}"
+    new = f"%{access}{both}" if len(access) == 1 else both
+    for old in (both, f"%R{both}", f"%W{both}"):
+        if old in have:
+            at = have.index(old)
+            return (*have[:at], new if new == old else both, *have[at + 1 :])
+    return (*have, new)
 
 
 def _with_channels(have: tuple[str, ...], rule: str) -> tuple[str, ...]:
