@@ -186,6 +186,17 @@ HISTORY_MUTANTS = [
         "test_a_source_that_restarts_during_the_comparison_is_compared_again",
     ),
     Mutant(
+        id="xHSR2",
+        what="a source that restarts empty clears the differences that a comparison has found",
+        module="quoit.copying.move",
+        function="_Work._last_pass",
+        old="not (tally.different or tally.conflicts)",
+        new="True",
+        checks="PAST",
+        test="tests/real/test_copy_target.py::"
+        "test_a_source_that_restarts_empty_does_not_clear_the_differences_of_a_check",
+    ),
+    Mutant(
         id="xBAH1",
         what="a full backup that another run has overtaken is not continued",
         module="quoit.backup.create",

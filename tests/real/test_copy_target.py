@@ -285,6 +285,24 @@ def test_a_source_that_restarts_during_the_comparison_is_compared_again(
     assert copy(old.url, new.url, *options) == code
 
 
+def test_a_source_that_restarts_empty_does_not_clear_the_differences_of_a_check(
+    old, new, monkeypatch
+):
+    old.play("SET key 1")
+    everything, info = copier.Copier.everything, Store.info
+
+    def info_after_a_restart(self, *sections):
+        return info(self, *sections) | ({"run_id": "another"} if self.role == "source" else {})
+
+    def restart_at_the_end(self, tally):
+        yield from everything(self, tally)
+        old.play("FLUSHALL")
+        monkeypatch.setattr(Store, "info", info_after_a_restart)
+
+    monkeypatch.setattr(copier.Copier, "everything", restart_at_the_end)
+    assert copy(old.url, new.url, "--check") == 1
+
+
 def test_deletions_are_not_reported_as_writes(old, new, capsys):
     old.play("MSET a 1 b 2")
     new.play("MSET a 0 x 1 y 1 z 1")

@@ -384,8 +384,11 @@ class _Work:
         # its keys differently, so the scan of the source may have skipped some.
         if self._copier.target_may_have_lost_data() or self._copier.source_may_have_lost_data():
             self._copier.writes = False
-            repaired, tally = tally.written, self._pass()
-            tally.written = repaired
+            again = self._pass()
+            again.written = tally.written
+            # A source that has lost its keys differs from no target, so earlier differences still count.
+            if again.different or again.conflicts or not (tally.different or tally.conflicts):
+                return again
         return tally
 
     def _pass(self) -> Tally:
