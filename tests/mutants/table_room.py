@@ -347,4 +347,15 @@ ROOM_MUTANTS = [
         test="tests/unit/runtime/test_no_room.py::"
         "test_the_length_of_a_sparse_file_does_not_count_as_reserved",
     ),
+    Mutant(
+        id="xGstk1",
+        what="the entries of a stuck shard are written again although the disk has no room for them",
+        module="quoit.node.disk",
+        function="Disk._move_stuck",
+        old="self.space.takes(",
+        new="bool(",
+        checks="test",
+        test="tests/unit/node/test_full_disk.py::"
+        "test_entries_without_a_quorum_are_written_again_only_if_they_fit",
+    ),
 ]

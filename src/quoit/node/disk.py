@@ -21,6 +21,7 @@ from quoit.quorum.agreement import Entry, HardState, Ready
 from quoit.shard.replica import Replica
 from quoit.storage.api import Engine, ShardUpdate
 from quoit.storage.log import Log, Write
+from quoit.storage.log_format import ITEM_HEAD
 
 __all__ = ["Disk"]
 
@@ -177,20 +178,21 @@ class Disk:
         if self.write is not None:
             return self._hand_out(self.write) if self.is_withheld else None
         space = self.space
-        space.end_claims()
         # On a small disk, entries may have counted on the rest of the present segment.
         ends = self.ends_segment and space.has_room and (space.is_ample or not self.updates)
         if not (self.updates or ends or self._removes) and (
             space.is_ample or not self._asks_for_room()
         ):
+            space.end_claims()
             return None
         self._removes = False
         if ends:
             self.ends_segment = False
             self.log.end_segment()
         updates, self.updates = self.updates, []
-        if self.stuck:
+        if self.stuck and not ends:
             updates = self._move_stuck(updates) + updates
+        space.end_claims()
         self.write = write = self.log.prepare(updates)
         self._started_us = self._submitted_us = self.clock.now_us()
         self.write_marks, self.marks = self.marks, []
@@ -211,13 +213,19 @@ class Disk:
 
     def _move_stuck(self, updates: list[ShardUpdate]) -> list[ShardUpdate]:
         """Write the entries of stuck shards again. Otherwise a shard without a quorum would keep the segments
-        of all others, until the disk is full."""
+        of all others, until the disk is full. Entries that do not fit stay where they are, because the write
+        would wait for room that only later writes can make."""
         stuck, self.stuck = self.stuck, []
         if not self.space.has_room:
             return []
         changed = {update.shard for update in updates}
-        moved = [self.log.move(one, limits.FRAME_BYTES_MAX) for one in stuck if one not in changed]
-        return [update for update in moved if update is not None]
+        moved = (self.log.move(one, limits.FRAME_BYTES_MAX) for one in stuck if one not in changed)
+        return [
+            update
+            for update in moved
+            if update is not None
+            and self.space.takes(sum(ITEM_HEAD + len(entry.data) for entry in update.entries))
+        ]
 
     def _asks_for_room(self) -> bool:
         """On a full disk the node takes no new work, so nothing would ask for room again: an empty write

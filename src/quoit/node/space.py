@@ -79,9 +79,10 @@ class Space:
         self._owed = sum([locks.owed_bytes(size_max) for locks in active])
 
     def takes(self, size: int, *, elects: bool = False) -> bool:
-        """Whether the log can take entries of so many bytes from a leader. If not, treat them as lost on
-        their way. The leader sends them again, and this node does not have to stop. If they end with
-        the entry that a new leader needs before it serves reads, they may use the last room."""
+        """Whether the log can take entries of so many bytes, which are then claimed. If it cannot take a
+        leader's, treat them as lost on their way. The leader sends them again, and this node does not have to
+        stop. If they end with the entry that a new leader needs before it serves reads, they may use the last
+        room."""
         left = self._unclaimed
         # This must be more than the share that a leader takes, or it would wait for ever.
         kept = 0 if self.has_room or elects else self.log.scarce_bytes // 4

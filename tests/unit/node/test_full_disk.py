@@ -9,6 +9,7 @@ from quoit.cluster.overview import frame_of
 from quoit.gateways.admin.health import losses
 from quoit.storage.segments import size_of
 from tests.unit.node.harness import Client, Cluster
+from tests.unit.node.held_letters import key_in
 
 OK = b"+OK\r\n"
 
@@ -303,6 +304,68 @@ def test_deletions_do_not_reach_a_full_follower_that_has_left_out_entries():
     cluster.disks[follower].full(False)
     cluster.pass_s(5)
     assert not has_value()
+
+
+def test_deletions_do_not_reach_a_full_follower_that_needs_a_snapshot():
+    """This is a documented limit, too."""
+    cluster = Cluster(flush_log_bytes=1 << 14, log_tail_bytes=1 << 14)
+    client = Client(cluster, cluster.leader())
+    follower, other = cluster.followers()
+
+    def has_value():
+        return any(b"early" in value for _, value in cluster.engines[follower].scan(b"", b"\xff"))
+
+    assert client.ask("SET", "k", "early") == OK
+    cluster.pass_ms(100)
+    fill(cluster, follower)
+    for peer in (client.number, other):
+        cluster.disconnect(follower, peer)
+    assert client.ask("FLUSHALL") == OK
+    for _ in range(8):
+        assert client.ask("SET", "k", "v" * 10_000) == OK
+    for peer in (client.number, other):
+        cluster.connect(follower, peer)
+    cluster.pass_s(5)
+    assert has_value()
+    cluster.disks[follower].full(False)
+    cluster.pass_s(5)
+    assert not has_value()
+
+
+@pytest.mark.parametrize(("shards", "size"), [(2, 1_500_000), (4, 500_000)])
+def test_entries_without_a_quorum_are_written_again_only_if_they_fit(monkeypatch, shards, size):
+    """A log write without room would wait for ever, and so would the other shards of the node."""
+    monkeypatch.setattr(limits, "DISK_RESERVE_BYTES", 1 << 16)
+    cluster = Cluster(shards=shards, flush_log_bytes=30_000, segment_bytes=1 << 16)
+    number = cluster.leader(1)
+    for shard in range(2, shards):
+        if (leader := cluster.leader(shard)) != number:
+            cluster.nodes[leader].replicas[shard].core.transfer(number, cluster.clock.us)
+            cluster.pass_ms(100)
+    cluster.edit = lambda source, target, frame: msgspec.structs.replace(
+        frame, core=[one for one in frame.core if one[0] == 0]
+    )
+    for shard in range(1, shards):
+        Client(cluster, number).send("SET", key_in(cluster, shard), "v" * size)
+    cluster.run()
+    disk, node = cluster.disks[number], cluster.nodes[number]
+    client = Client(cluster, cluster.leader())
+
+    def used_bytes():
+        return sum(size_of(disk, name) for name in disk.list())
+
+    def write(count):
+        for _ in range(count):
+            assert client.ask("SET", key_in(cluster, 0), "v" * 20_000) == OK
+            cluster.pass_ms(10)
+            assert not node.disk.is_withheld
+
+    room = used_bytes() + 1_400_000
+    disk.free_bytes = lambda: max(0, room - used_bytes())
+    write(25)
+    room += 10_000_000
+    write(5)
+    assert node.disk.log.segments <= 6
 
 
 def test_groups_and_consumers_can_be_created_on_a_full_disk():
