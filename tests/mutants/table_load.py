@@ -191,11 +191,22 @@ LOAD_MUTANTS = [
         what="a client with an endless pipeline keeps its turn, and no other large request is read",
         module="quoit.gateways.resp.room",
         function="Room._sends_slowly",
-        old="sender.waits and progress.get(sender) == sender.progress",
+        old="sender.waits and sender.next_ticket == self._seen_ticket",
         new="sender.waits",
         checks="test",
         test="tests/unit/gateways/test_room.py"
         "::test_a_client_that_waits_keeps_its_turn_unless_it_goes_on_with_small_commands",
+    ),
+    Mutant(
+        id="xTRICKLETURN",
+        what="a client loses its turn while its large command waits, so that the next ones exceed the limit",
+        module="quoit.gateways.resp.room",
+        function="Room._look_later",
+        old="self._sender.next_ticket",
+        new="-1",
+        checks="test",
+        test="tests/unit/gateways/test_room.py"
+        "::test_a_client_keeps_its_turn_while_the_replies_before_its_large_command_trickle_in",
     ),
     Mutant(
         id="xH71",

@@ -256,6 +256,28 @@ def test_a_client_that_waits_keeps_its_turn_unless_it_goes_on_with_small_command
     assert waits.transport.reading == is_busy and not node.evicted
 
 
+def test_a_client_keeps_its_turn_while_the_replies_before_its_large_command_trickle_in(
+    node: Node,
+) -> None:
+    stays, first, waits = (node.client() for _ in range(3))
+    stays.run("CLIENT", "NO-EVICT", "ON")
+    _begin(stays, 12 * MB - 100_000)
+    # The gateway keeps the message until the earlier commands have their replies.
+    request = encode("INCR", "count") * 2 + encode("PUBLISH", "news", b"x" * MB)
+    first.send(request[:-1])
+    first.send(request[-1:])
+    _begin(waits, MB)
+    slow = node.host.commands.queue.pop()
+    node.host.turn()
+    assert first.taken() == b":1\r\n"
+    node.wait()
+    assert not waits.transport.reading
+    node.host.commands.queue.append(slow)
+    node.host.turn()
+    node.go_on()
+    assert first.taken() == b":2\r\n:0\r\n" and waits.transport.reading
+
+
 def test_nobody_overtakes_those_who_wait(node: Node) -> None:
     _begin(node.client(), 12 * MB - 100_000)
     first, second, newcomer = (node.client() for _ in range(3))

@@ -53,6 +53,11 @@ class Holder(Protocol):
         """A number that changes with each of the client's commands, replies and messages, and as it reads."""
         ...
 
+    @property
+    def next_ticket(self) -> int:
+        """The number of the client's commands that have begun."""
+        ...
+
     def measure(self) -> int:
         """The bytes that this client holds now."""
         ...
@@ -79,7 +84,7 @@ class Room:
     _called  whether `later` will call `_let_go_on`
     _seen    what the clients held at the last look, while some are waiting; else None
     _seen_progress  their `progress` at that time. A busy client may hold the same at each look
-    _seen_sender  the client that had the turn at the last look
+    _seen_sender  the client that had the turn at the last look; _seen_ticket: its `next_ticket` then
     """
 
     def __init__(self, limit: int) -> None:
@@ -94,6 +99,7 @@ class Room:
         self._seen: dict[Holder, int] | None = None
         self._seen_progress: dict[Holder, int] = {}
         self._seen_sender: Holder | None = None
+        self._seen_ticket = 0
 
     def change_limit(self, limit: int, percent: int = 0) -> None:
         """Change the limit to a number of bytes, or to a part of the machine's memory, and enforce it."""
@@ -180,7 +186,7 @@ class Room:
             and seen.get(client) == size
             and progress.get(client) == client.progress
         ]
-        if self._sender in idle or self._sends_slowly(seen, progress):
+        if self._sender in idle or self._sends_slowly(seen):
             self._sender = None
         self._disconnect(idle, self.limit * 3 // 4, "others wait for the memory that it holds")
         # A client that reads slowly may have made room without a word.
@@ -192,16 +198,18 @@ class Room:
         self._seen = dict(self._sizes)
         self._seen_progress = {client: client.progress for client in self._sizes}
         self._seen_sender = self._sender
+        self._seen_ticket = 0 if self._sender is None else self._sender.next_ticket
         # A long command may take all of this time, and the timer then fires before any socket is served.
         self.later(_LOOK_S, partial(self.later, _POLL_S, self._look))
 
-    def _sends_slowly(self, seen: dict[Holder, int], progress: dict[Holder, int]) -> bool:
+    def _sends_slowly(self, seen: dict[Holder, int]) -> bool:
         """Whether the client that has the turn has hardly used it since the last look."""
         sender = self._sender
         if sender is None or sender is not self._seen_sender:
             return False
         # A client with an endless pipeline waits at each look, too, although nothing holds it up.
-        if sender.waits and progress.get(sender) == sender.progress:
+        # Only new commands show that: replies also reach a client whose large command waits behind them.
+        if sender.waits and sender.next_ticket == self._seen_ticket:
             return False
         return abs(self._sizes.get(sender, 0) - seen.get(sender, 0)) < _SLOW_BYTES
 
