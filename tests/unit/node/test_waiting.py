@@ -1008,6 +1008,21 @@ def test_commands_that_need_a_shard_without_a_leader_are_not_in_the_way(line):
     assert len(last.replies) == 1
 
 
+def test_a_new_pop_passes_a_stuck_command_at_once():
+    cluster = Cluster(shards=3, replication_factor=1)
+    cluster.pass_ms(300)
+    shard = another_leaders_shard(cluster)
+    lost, key = key_in(cluster, shard), key_in(cluster, 0)
+    stuck, worker = (Client(cluster, cluster.leader()) for _ in range(2))
+    stuck.ask("BLPOP", lost, key, "0")
+    cluster.stop(cluster.leader(shard))
+    worker.ask("RPUSH", key, *"xyz")
+    cluster.pass_s(2)
+    for job in "xyz":
+        assert worker.ask("BLPOP", key, "0.5") == pair(key, job)
+    assert not stuck.replies
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize("counts", [False, True])
 def test_a_writer_whose_leader_does_not_answer_is_told_to_ask_again(cluster, counts):

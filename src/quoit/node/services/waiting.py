@@ -150,6 +150,10 @@ class Waiting(Service):
             and not item.origin.ended
         ):
             self.lines.join(wait)
+            for line in wait.lines:
+                first = next(iter(line.waits), wait)
+                if self._is_held_up(line) and self._shards_of(first) - self._shards_of(wait):
+                    self._wake(line)
         else:
             self._try_first(wait)
 
