@@ -3,7 +3,7 @@
 import pytest
 
 from quoit.base import limits
-from quoit.node.services.participant import Lock
+from quoit.node.services.participant import End, Lock
 from tests.unit.node.harness import Client, Cluster
 from tests.unit.node.held_letters import HeldLetters, another_leaders_shard, key_in
 from tests.unit.node.test_receipts import count
@@ -89,3 +89,32 @@ def test_a_repeated_read_sees_later_writes_only_if_it_runs_again_outside_a_trans
         cluster.pass_ms(50)
         assert client.replies[depth].endswith(b":1\r\n")
     assert (first.replies != second.replies) == (runs_again and not in_transaction)
+
+
+def test_a_line_waits_until_the_second_key_of_its_first_command_is_unlocked():
+    cluster = Cluster(shards=4)
+    shard = another_leaders_shard(cluster)
+    a, b = key_in(cluster, shard, "a"), key_in(cluster, shard, "b")
+    first, second, other = (Client(cluster, cluster.leader(shard)) for _ in range(3))
+    first.ask("BLPOP", a, b, "0")
+    second.ask("BLPOP", a, "0")
+    ends = HeldLetters(cluster, End)
+    Client(cluster, cluster.leader(0)).ask("DEL", key_in(cluster, 0), b)
+    other.send("RPUSH", a, "x", "y")
+    cluster.pass_s(2)
+    assert other.replies and not second.replies
+    ends.release()
+    assert [first.replies, second.replies] == [{1: pair(a, "x")}, {1: pair(a, "y")}]
+
+
+def test_a_pop_behind_another_times_out_before_its_node_hears_of_a_push():
+    cluster = Cluster()
+    first, second = (Client(cluster, cluster.follower()) for _ in range(2))
+    first.ask("BLPOP", "q", "0")
+    cluster.slow.add((cluster.leader(), first.number))
+    assert Client(cluster, cluster.leader()).ask("RPUSH", "q", "x", "y") == b":2\r\n"
+    second.send("BLPOP", "q", "0.02")
+    cluster.pass_ms(60)
+    cluster.release()
+    assert second.replies == {1: b"*-1\r\n"}
+    assert second.ask("BLPOP", "q", "0") == pair("q", "y")
