@@ -358,4 +358,15 @@ ROOM_MUTANTS = [
         test="tests/unit/node/test_full_disk.py::"
         "test_entries_without_a_quorum_are_written_again_only_if_they_fit",
     ),
+    Mutant(
+        id="xGseg1",
+        what="an entry counts on both the rest of the present segment and the room for a new one",
+        module="quoit.node.space",
+        function="Space._measure_growth",
+        old="max(keep, unusable)",
+        new="keep",
+        checks="test",
+        test="tests/unit/node/test_full_disk.py::"
+        "test_an_entry_must_fit_into_the_present_segment_or_into_a_new_one",
+    ),
 ]

@@ -66,10 +66,16 @@ class Space:
         self.has_room = self.log.has_room and free >= needed
         self.can_delete = self.has_room or not self.log.is_scarce
         self.can_renew = self.has_room or self.log.left_bytes >= 3 * self.log.scarce_bytes
-        self._growth = max(0, free - keep) if self.has_room else 0
+        self._measure_growth(free, keep)
         self.is_ample = self.has_room and self._left >= limits.LOG_SEGMENT_BYTES
         self._count_owed(replicas)
         return free
+
+    def _measure_growth(self, free: int, keep: int) -> None:
+        """A write that begins a new segment cannot use the rest of the present one. It may take what the log
+        leaves to the engine instead, but never more than the disk has."""
+        unusable = self.log.left_bytes - self.log.spare_bytes
+        self._growth = max(0, free - max(keep, unusable)) if self.has_room else 0
 
     def _count_owed(self, replicas: dict[int, Replica]) -> None:
         """Keep no room for a COMMIT that does not fit anyway. It would hold back all shards of this node,
@@ -131,7 +137,7 @@ class Space:
         """Note that a new segment with so many claimed bytes has taken free space. More entries may come
         before the next `measure`."""
         keep = self.engine_bytes
-        self._growth = max(0, self.log.free_bytes(keep) - keep) if self.has_room else 0
+        self._measure_growth(self.log.free_bytes(keep), keep)
         self._claimed -= size
 
     def entry_bytes_max(self, *, ends: bool) -> int:

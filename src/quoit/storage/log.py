@@ -609,6 +609,11 @@ class Log:
         return self._segments.left(self._offset)
 
     @property
+    def spare_bytes(self) -> int:
+        """How many bytes are reserved for the next segment."""
+        return self._segments.spare_bytes
+
+    @property
     def scarce_bytes(self) -> int:
         """The log needs so many of its last bytes for elections and the like."""
         return self._segment_bytes // 64

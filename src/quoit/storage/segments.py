@@ -110,6 +110,11 @@ class Segments:
         return max(self.capacity - offset, self._spare)
 
     @property
+    def spare_bytes(self) -> int:
+        """The size of the spare segment, or 0."""
+        return self._spare
+
+    @property
     def free_bytes(self) -> int:
         """The free space on the disk."""
         return self._disk.free_bytes()

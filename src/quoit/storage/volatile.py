@@ -14,7 +14,7 @@ class VolatileLog:
 
     has_room = True
     is_scarce = False
-    left_bytes = 1 << 62
+    left_bytes = spare_bytes = 1 << 62
     dead = ""
     amnesia = False
     volatile = True

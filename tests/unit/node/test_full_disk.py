@@ -368,6 +368,23 @@ def test_entries_without_a_quorum_are_written_again_only_if_they_fit(monkeypatch
     assert node.disk.log.segments <= 6
 
 
+def test_an_entry_must_fit_into_the_present_segment_or_into_a_new_one(monkeypatch):
+    """Both together would have room for it. Its log write would wait for ever, and so would deletions."""
+    monkeypatch.setattr(limits, "DISK_RESERVE_BYTES", 1 << 16)
+    monkeypatch.setattr(limits, "LOG_SEGMENT_BYTES", 1 << 20)
+    cluster = Cluster(1)
+    client, disk = Client(cluster, 1), cluster.disks[1]
+    assert client.ask("SET", "k", "v" * 400_000) == OK
+    cluster.nodes[1].disk.compaction.want_flush()
+    cluster.pass_ms(50)
+    disk.free_bytes = lambda: 600_000
+    cluster.pass_ms(50)
+    reply = client.ask("SET", "large", "v" * 700_000)
+    assert not cluster.nodes[1].disk.is_withheld
+    assert reply.startswith(b"-DISKFULL")
+    assert client.ask("DEL", "k") == b":1\r\n"
+
+
 def test_groups_and_consumers_can_be_created_on_a_full_disk():
     """This is a documented difference: Redis refuses both when its memory is full."""
     cluster = Cluster(1)
