@@ -5,6 +5,7 @@ import gc
 import os
 import signal
 import sys
+from collections.abc import Callable
 from importlib import import_module
 from io import TextIOWrapper
 
@@ -116,13 +117,12 @@ def dispatch(argv: list[str]) -> int:
     as_json = argv[:1] == ["--json"]
     words = argv[1:] if as_json else argv
     if not words or words[0] in ("-h", "--help", "help"):
-        print(_help())
-        return 0
+        return _exit_code(_show_help)
     name, rest = words[0], words[1:]
     if name in ("--version", "-V", "version"):
         from quoit.cli.version import show_version
 
-        return show_version(as_json or "--json" in rest)
+        return _exit_code(lambda: show_version(as_json or "--json" in rest))
     if name not in COMMANDS:
         near = did_you_mean(name, COMMANDS)
         print(f"quoit: there is no command {name!r}.{near}", file=sys.stderr)
@@ -134,9 +134,19 @@ def dispatch(argv: list[str]) -> int:
     # Programs parse the errors of --json and the log of a node, and shells run `completion` at each start.
     if "--json" not in rest and name not in ("serve", "completion"):
         _warn_of_user_without_password()
-    code: int = 0
+    return _exit_code(lambda: import_module(COMMANDS[name][0]).main(rest))
+
+
+def _show_help() -> int:
+    print(_help())
+    return 0
+
+
+def _exit_code(command: Callable[[], int]) -> int:
+    """The exit code of `command`. Neither Ctrl-C nor a reader that has gone causes a traceback."""
+    code = 0
     try:
-        code = import_module(COMMANDS[name][0]).main(rest)
+        code = command()
         sys.stdout.flush()
     except KeyboardInterrupt:
         return INTERRUPTED

@@ -183,3 +183,14 @@ def test_a_closed_pipe_does_not_hide_a_failure(
 
     monkeypatch.setattr(sys, "stdout", types.SimpleNamespace(flush=flush))
     assert main.dispatch(["fake"]) == 5
+
+
+@pytest.mark.parametrize("word", ["--help", "--version"])
+def test_help_and_version_end_quietly_in_a_closed_pipe(
+    word: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def write(text: str) -> None:
+        raise BrokenPipeError
+
+    monkeypatch.setattr(sys, "stdout", types.SimpleNamespace(write=write))
+    assert main.dispatch([word]) == 0
