@@ -1,5 +1,6 @@
 """Finding the command, the rules that hold for all of them, and the time it takes to say a version."""
 
+import io
 import json
 import os
 import re
@@ -189,8 +190,9 @@ def test_a_closed_pipe_does_not_hide_a_failure(
 def test_help_and_version_end_quietly_in_a_closed_pipe(
     word: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    def write(text: str) -> None:
-        raise BrokenPipeError
+    class Closed(io.StringIO):
+        def write(self, text: str) -> int:
+            raise BrokenPipeError
 
-    monkeypatch.setattr(sys, "stdout", types.SimpleNamespace(write=write))
+    monkeypatch.setattr(sys, "stdout", Closed())
     assert main.dispatch([word]) == 0
