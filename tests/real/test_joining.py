@@ -300,3 +300,28 @@ def test_a_new_worker_does_not_join_another_cluster_with_the_same_secret(
     nodes.wait_ready("db")
     names = [one["record"]["name"] for one in ask_cluster(other, "/v1/nodes")]
     assert "db-3" not in names
+
+
+@pytest.mark.parametrize("workers", ["1", "2"])
+def test_a_member_whose_disk_is_not_mounted_creates_no_store(nodes: Nodes, workers: str) -> None:
+    def flags(resp: int, admin: int, peer: int) -> list[str]:
+        return ["--resp-port", str(resp), "--admin-port", str(admin), "--peer-port", str(peer)]
+
+    first, second, _ = choose(3, 0)
+    settings = [*flags(*second), "--workers", workers]
+    nodes.launch("a", *flags(*first))
+    nodes.wait_ready("a")
+    nodes.launch("b", *settings, "--join", f"127.0.0.1:{first[1]}")
+    nodes.wait_ready("b")
+    assert sure(lambda: client_at(first[0]).set("k", "v"))
+    nodes.running["b"].terminate()
+    nodes.running["b"].wait()
+    (nodes.place / "b").rename(nodes.place / "disk")
+    nodes.launch("b", *settings)
+    assert nodes.running["b"].wait(PATIENCE_S) == 1
+    assert "b has no data, but node 1 on 127.0.0.1 expects" in (nodes.place / "b.out").read_text()
+    assert not (nodes.place / "b").exists()
+    (nodes.place / "disk").rename(nodes.place / "b")
+    nodes.launch("b", *settings, "--if-empty", "refuse")
+    nodes.wait_ready("b")
+    assert sure(lambda: client_at(second[0]).get("k")) == b"v"

@@ -13,6 +13,7 @@ import typer
 from quoit.base.errors import QuoitError
 from quoit.cli.auto_join import placed
 from quoit.cli.config import SECRET_CHARACTERS_MIN, WORKER, ServeConfig, is_exposed, merged, settled
+from quoit.cli.empty_directory import check_empty
 from quoit.cli.join import NotNow, joined, must_refuse_plain
 from quoit.cli.key import unsealed
 from quoit.cli.listening import Unusable, known_cluster, open_ports
@@ -85,10 +86,13 @@ def serve(
             check_files({**named, "config": config}, _warn)
             machine = workers_of(passed, values, _warn)
             check_free(machine)
+            check_empty([worker.config for worker in machine], settings.data_dir, {})
             protection.save()
         else:
             check_directory(settings)
             settings, sockets = open_ports(settings, values)
+            if WORKER not in os.environ:
+                check_empty([settings], settings.data_dir, sockets)
             keep_foreign_data(Path(settings.data_dir), _warn)
             protection.save()
             # Ask first, because the node that lets this one join may fail right afterwards.

@@ -35,6 +35,13 @@ class ServeConfig(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
     cluster is created."""
     data_dir: Annotated[str, Option(help="[default: quoit-data]")] = "quoit-data"
     """The directory for the node's data. It always belongs to the same node of the same cluster."""
+    if_empty: Annotated[
+        Literal["check", "create", "refuse"],
+        Option(help="Without data and --join: check, create or refuse. [default: check]"),
+    ] = "check"
+    """What a node without `join` does if its directory has no data. With `create`, it creates a new store.
+    With `check`, it does so unless [members of a cluster look for
+    it](../how-to/run-a-cluster.md#a-directory-without-data). With `refuse`, it does not start."""
     key: str = ""
     """The master key, of at least 32 characters, that
     [encrypts the data directory](../how-to/audit-and-erase.md#encrypt-a-data-directory)."""

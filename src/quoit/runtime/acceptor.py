@@ -11,14 +11,13 @@ from quoit.base import limits
 from quoit.base.errors import PeerFault
 from quoit.cluster.fields import NODE_ID_MAX
 from quoit.runtime.descriptors import others_possible
-from quoit.runtime.transport import HANDSHAKE_S, PeerEvents, check_certificate, tune
+from quoit.runtime.transport import HANDSHAKE_S, TLS_START, PeerEvents, check_certificate, tune
 from quoit.wire import handshake
 from quoit.wire.fence import Fence
 from quoit.wire.frames import FrameReader, frame
 
 __all__ = ["Accepted", "Acceptor"]
 
-_TLS_START = b"\x16\x03"
 _encode = msgspec.msgpack.Encoder().encode
 
 
@@ -106,7 +105,7 @@ class Acceptor(asyncio.Protocol):
 
     def _tls_mismatch(self) -> str:
         """What is wrong if the peer has sent the beginning of TLS in place of a hello; otherwise ""."""
-        if self.hello is not None or not self.reader.buffer.startswith(_TLS_START):
+        if self.hello is not None or not self.reader.buffer.startswith(TLS_START):
             return ""
         why = self.events.options.why_no_tls
         return (

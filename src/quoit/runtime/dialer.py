@@ -25,14 +25,13 @@ from quoit.base.errors import PeerFault
 from quoit.node.config import PeerAddress
 from quoit.runtime.names import Names, Resolver, look_up
 from quoit.runtime.tls import SharedTls
-from quoit.runtime.transport import HANDSHAKE_S, PeerEvents, check_certificate, tune
+from quoit.runtime.transport import BACKOFF_MAX_S, HANDSHAKE_S, PeerEvents, check_certificate, tune
 from quoit.wire import handshake
 from quoit.wire.frames import FrameReader, frame
 
 __all__ = ["Dialer"]
 
 _BACKOFF_FIRST_S = 0.05
-_BACKOFF_MAX_S = 1.0
 _ADDRESS_S = 1.0
 """How long a node tries one of several addresses of a peer."""
 _encode = msgspec.msgpack.Encoder().encode
@@ -259,7 +258,7 @@ class Dialer:
             found = await self._connect()
             if found is None:
                 await asyncio.sleep(backoff)
-                backoff = min(backoff * 2, _BACKOFF_MAX_S)
+                backoff = min(backoff * 2, BACKOFF_MAX_S)
                 continue
             transport, protocol = found
             timer = loop.call_later(HANDSHAKE_S, self._check_ready, transport, protocol)
@@ -285,7 +284,7 @@ class Dialer:
                 self._reset()
                 self.events.peer_connected(self.address.id, False)
             await asyncio.sleep(backoff)
-            backoff = min(backoff * 2, _BACKOFF_MAX_S)
+            backoff = min(backoff * 2, BACKOFF_MAX_S)
 
     def _context(self) -> ssl.SSLContext | None:
         """The context for the next attempt, or None if that is plain."""

@@ -120,7 +120,7 @@ def test_addresses_at_which_another_node_answers_keep_nobody_apart(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """A name may also have an old address, or one that every machine has, such as that of Docker's bridge."""
-    monkeypatch.setattr("quoit.runtime.dialer._BACKOFF_MAX_S", 0.001)
+    monkeypatch.setattr("quoit.runtime.dialer.BACKOFF_MAX_S", 0.001)
     port = free_port()
     nodes = {"127.0.0.8": Events(2), "127.0.0.9": Events(3), "127.0.0.1": Events(1)}
 

@@ -16,7 +16,7 @@ from tests.unit.runtime.test_transport import in_loop
 
 @pytest.fixture(autouse=True)
 def _dial_often_and_patiently(monkeypatch):
-    monkeypatch.setattr("quoit.runtime.dialer._BACKOFF_MAX_S", 0.01)
+    monkeypatch.setattr("quoit.runtime.dialer.BACKOFF_MAX_S", 0.01)
     for name in ("dialer._ADDRESS_S", "dialer.HANDSHAKE_S", "tls._PATIENCE_S"):
         monkeypatch.setattr(f"quoit.runtime.{name}", PATIENCE_S)
     # A node that takes itself for frozen hangs up, too.

@@ -1,0 +1,124 @@
+"""Keeps a member that has lost its disk from creating an empty store at its old address.
+
+Such a node has the settings of a single node, because it knew its cluster only from its directory. Programs
+would take the new store for the cluster. The other members still try to connect to the address, so a node
+listens for them before it creates anything.
+
+It cannot authenticate them, because the secret may have been in the lost directory. So whoever reaches the
+peer port can keep a new store from being created, but not an existing one from starting.
+"""
+
+import selectors
+import socket
+import time
+from collections.abc import Iterable, Sequence
+from contextlib import ExitStack, suppress
+from pathlib import Path
+from typing import cast
+
+from quoit.base.errors import PeerFault
+from quoit.cli.config import ServeConfig, is_exposed, parse_peer
+from quoit.cli.listening import Unusable, bind_ports, close_all
+from quoit.runtime.former_peers import has_log
+from quoit.runtime.paths import may_exist
+from quoit.runtime.ports import Sockets
+from quoit.runtime.transport import BACKOFF_MAX_S, HANDSHAKE_S, TLS_START
+from quoit.wire import handshake
+from quoit.wire.frames import FrameReader
+
+__all__ = ["check_empty"]
+
+_MARGIN_S = 0.3
+_CALLERS_MAX = 64
+
+
+def check_empty(nodes: Sequence[ServeConfig], data_dir: str, sockets: Sockets) -> None:
+    """Raise Unusable if these nodes of one machine would create a store in `data_dir`, and must not.
+    `sockets` are their ports that are already open."""
+    first = nodes[0]
+    if first.if_empty == "create" or first.join or any(map(_has_data, nodes)):
+        return
+    if first.if_empty == "refuse":
+        raise Unusable(
+            f"{data_dir} has no data, and if_empty is refuse, so no store was created. {_advice('')}"
+        )
+    own = {node.node_id or 1 for node in nodes}
+    # Other founders refuse an emptied directory themselves (node/rollback_guard.py).
+    if first.auto_join or any(parse_peer(peer).id not in own for peer in first.peers):
+        return
+    with ExitStack() as stack:
+        ports: list[socket.socket] = []
+        for node in nodes:
+            if not (opened := sockets):
+                opened = bind_ports(node, ("resp_port", "admin_port", "peer_port"))[1]
+                stack.callback(close_all, opened)
+            ports += opened[node.peer_port]
+        # If the address has only just appeared, an attempt from before may have to time out first.
+        caller = _caller(ports, (HANDSHAKE_S if is_exposed(first) else BACKOFF_MAX_S) + _MARGIN_S)
+    if caller:
+        raise Unusable(
+            f"{data_dir} has no data, but {caller} expects a member of its cluster at this address. "
+            "Programs would take an empty store for that cluster, so none was created. "
+            + _advice(" all the same")
+        )
+
+
+def _advice(though: str) -> str:
+    return (
+        "If the disk is not mounted or data_dir is wrong, correct that. If the data are lost, replace the "
+        "node: quoit serve --join ANY_NODE (docs/how-to/change-a-cluster.md). To create a new "
+        f"store{though}: --if-empty create"
+    )
+
+
+def _has_data(node: ServeConfig) -> bool:
+    place = Path(node.data_dir)
+    return may_exist(place / "node.json") or may_exist(place / "nodes.json") or has_log(place)
+
+
+def _caller(ports: Iterable[socket.socket], seconds: float) -> str:
+    """Describes the first node that connects to one of these sockets in this time; "" if none does."""
+    end_s = time.monotonic() + seconds
+    callers: dict[socket.socket, tuple[str, FrameReader]] = {}
+    with selectors.DefaultSelector() as selector, ExitStack() as stack:
+        for port in ports:
+            port.setblocking(False)
+            selector.register(port, selectors.EVENT_READ)
+        stack.callback(lambda: [one.close() for one in callers])
+
+        def drop(one: socket.socket) -> None:
+            selector.unregister(one)
+            del callers[one]
+            one.close()
+
+        while (left_s := end_s - time.monotonic()) > 0:
+            # One at a time, because accepting a connection may close another one.
+            for key, _ in selector.select(left_s)[-1:]:
+                ready = cast(socket.socket, key.fileobj)
+                if ready in callers:
+                    if (who := _read(ready, *callers[ready])) is None:
+                        drop(ready)
+                    elif who:
+                        return who
+                    continue
+                if len(callers) >= _CALLERS_MAX:
+                    drop(next(iter(callers)))
+                with suppress(OSError):
+                    one, address = ready.accept()
+                    callers[one] = address[0], FrameReader(handshake.HELLO_BYTES_MAX)
+                    selector.register(one, selectors.EVENT_READ)
+    return ""
+
+
+def _read(connection: socket.socket, host: str, reader: FrameReader) -> str | None:
+    """Describes the node at the other end; "" if more bytes are needed, and None if it is no node."""
+    try:
+        data = connection.recv(handshake.HELLO_BYTES_MAX, socket.MSG_DONTWAIT)
+        if (bytes(reader.buffer) + data).startswith(TLS_START):
+            return f"a node on {host}"
+        for payload in reader.feed(data, 1):
+            hello = handshake.decode(payload)
+            return f"node {hello.sender} on {host}" if isinstance(hello, handshake.Hello) else None
+    except (OSError, PeerFault):
+        return None
+    return "" if data else None

@@ -1,0 +1,87 @@
+"""A node without data does not create a store at an address where a cluster expects a member."""
+
+import socket
+import ssl
+from contextlib import ExitStack, suppress
+
+import msgspec
+import pytest
+
+from quoit.cli import empty_directory
+from quoit.cli.config import ServeConfig
+from quoit.cli.listening import Unusable
+from quoit.wire import handshake
+from quoit.wire.frames import frame
+
+HELLO = frame(
+    msgspec.msgpack.encode(handshake.Hello(9, "shop", 2, 3, bytes(16), "raft", "", (1, 1, 1), 6))
+)
+
+
+def tls_hello():
+    sent = ssl.MemoryBIO()
+    tls = ssl.create_default_context().wrap_bio(ssl.MemoryBIO(), sent, server_hostname="db1")
+    with suppress(ssl.SSLWantReadError):
+        tls.do_handshake()
+    return sent.read()
+
+
+@pytest.fixture
+def check(tmp_path, monkeypatch):
+    """Runs the check with one waiting connection for each of `calls`, which has sent those bytes."""
+
+    def run(*calls, patient=True, **settings):
+        monkeypatch.setattr(empty_directory, "BACKOFF_MAX_S", 60 if patient else 0)
+        with ExitStack() as stack:
+            port = stack.enter_context(socket.create_server(("127.0.0.1", 0), backlog=128))
+            for data in calls:
+                stack.enter_context(socket.create_connection(port.getsockname())).sendall(data)
+            number = port.getsockname()[1]
+            config = ServeConfig(data_dir=str(tmp_path), peer_port=number, **settings)
+            empty_directory.check_empty([config], config.data_dir, {number: [port]})
+
+    return run
+
+
+@pytest.mark.parametrize("settings", [{}, {"peers": ["1=127.0.0.1:7401"]}])
+def test_a_member_that_calls_prevents_a_new_store(check, settings):
+    with pytest.raises(Unusable, match=r"node 2 on 127\.0\.0\.1 expects .* --if-empty create"):
+        check(HELLO, **settings)
+
+
+def test_so_does_one_that_uses_tls(check):
+    with pytest.raises(Unusable, match=r"a node on 127\.0\.0\.1 expects"):
+        check(tls_hello())
+
+
+def test_silent_connections_do_not_hide_a_member(check):
+    with pytest.raises(Unusable):
+        check(*[b""] * 100, HELLO[:9], HELLO)
+
+
+def test_probes_and_other_programs_do_not_prevent_it(check):
+    check(b"", b"GET / HTTP/1.1\r\n\r\n", b"PING\r\n", frame(b"\x01"), HELLO[:9], patient=False)
+
+
+@pytest.mark.parametrize(
+    "settings",
+    [
+        {"if_empty": "create"},
+        {"join": "127.0.0.1:7400", "if_empty": "refuse"},
+        {"peers": ["1=127.0.0.1:7401", "2=127.0.0.1:7411"]},
+    ],
+)
+def test_the_check_is_only_for_a_node_that_would_begin_alone(check, settings):
+    check(HELLO, **settings)
+
+
+@pytest.mark.parametrize("name", ["node.json", "nodes.json"])
+def test_a_node_with_data_starts(check, tmp_path, name):
+    (tmp_path / name).touch()
+    check(HELLO)
+    check(if_empty="refuse")
+
+
+def test_refuse_needs_no_caller(check):
+    with pytest.raises(Unusable, match="if_empty is refuse"):
+        check(if_empty="refuse")
