@@ -84,12 +84,16 @@ def _caller(ports: Iterable[socket.socket], seconds: float) -> str:
         for port in ports:
             port.setblocking(False)
             selector.register(port, selectors.EVENT_READ)
-        stack.callback(lambda: [one.close() for one in callers])
 
         def drop(one: socket.socket) -> None:
             selector.unregister(one)
             del callers[one]
             one.close()
+
+        @stack.callback
+        def drop_all() -> None:
+            for one in list(callers):
+                drop(one)
 
         while (left_s := end_s - time.monotonic()) > 0:
             # One at a time, because accepting a connection may close another one.
