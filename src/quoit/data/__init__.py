@@ -37,7 +37,8 @@ Where it deviates from Redis 7.2, on purpose:
   - ZREMRANGEBYSCORE, ZREMRANGEBYLEX, and ZREMRANGEBYRANK with a last rank like -1001 remove more than about
     70,000 members in several steps, and other clients may see a part of it. Not in a script or a MULTI.
     If the shard fails in between, the error is `UNKNOWN`. After any error, some members may be gone.
-    Send the command again. If the leader changes in between, the reply can be too low.
+    Send the command again. If the leader changes in between, or a split or merge moves the key to another
+    shard, the reply can be too low.
   - INCRBYFLOAT, HINCRBYFLOAT and time-outs do not take hexadecimal numbers. A score of -0 is 0.
     A zero byte does not end a number. SORT takes a number such as 1e-999 for 0, where Redis refuses it.
   - Where Redis leaves the order of SORT open, it may differ: with ALPHA and equal weights, and for a set with

@@ -129,6 +129,24 @@ def test_a_removal_that_is_sent_back_ends_before_the_next_command(make_cluster, 
     assert cluster.idle()
 
 
+def test_a_leader_that_returns_does_not_count_a_part_that_was_never_committed(make_cluster):
+    cluster = make_cluster()
+    old, others = cluster.leader(), cluster.followers()
+    client = Client(cluster, old)
+    for other in others:
+        cluster.disconnect(old, other)
+    ticket = remove_a_part(cluster, client)
+    while 0 in cluster.nodes[old].serving or not any(cluster.nodes[one].serving for one in others):
+        cluster.pass_ms(10)
+    new = cluster.nodes[cluster.leader()].replicas[0]
+    for other in others:
+        cluster.connect(old, other)
+    new.core.transfer(old, cluster.clock.us)
+    cluster.pass_ms(500)
+    assert cluster.leader() == old
+    assert client.replies[ticket] == b":%d\r\n" % GONE
+
+
 def test_a_removal_that_is_refused_midway_is_not_repeated_after_a_later_command(make_cluster):
     cluster = make_cluster()
     client = Client(cluster, cluster.follower())
