@@ -385,6 +385,32 @@ def test_an_entry_must_fit_into_the_present_segment_or_into_a_new_one(monkeypatc
     assert client.ask("DEL", "k") == b":1\r\n"
 
 
+def test_a_large_write_holds_up_its_shard_if_only_the_leader_has_room_for_it(monkeypatch):
+    """This is a documented limit. The followers' disks do not count as full."""
+    monkeypatch.setattr(limits, "DISK_RESERVE_BYTES", 1 << 16)
+    monkeypatch.setattr(limits, "LOG_SEGMENT_BYTES", 1 << 18)
+    cluster = Cluster(segment_bytes=1 << 18)
+    client, followers = Client(cluster, cluster.leader()), cluster.followers()
+    assert client.ask("SET", "k", "v" * 100_000) == OK
+    for number in followers:
+        cluster.nodes[number].disk.compaction.want_flush()
+    cluster.pass_ms(50)
+    for number in followers:
+        cluster.disks[number].free_bytes = lambda: 100_000
+    cluster.pass_ms(50)
+    client.send("SET", "large", "v" * 200_000)
+    cluster.pass_s(12)
+    deleting = Client(cluster, client.number)
+    ticket = deleting.send("DEL", "k")
+    cluster.pass_s(12)
+    assert deleting.replies[ticket].startswith(b"-CLUSTERDOWN")
+    assert all(node.disk.space.has_room for node in cluster.nodes.values())
+    assert not losses(cluster.members[client.number].status(), needs_room=True)
+    del cluster.disks[followers[0]].free_bytes
+    cluster.pass_s(2)
+    assert deleting.ask("DEL", "k") == b":1\r\n"
+
+
 def test_groups_and_consumers_can_be_created_on_a_full_disk():
     """This is a documented difference: Redis refuses both when its memory is full."""
     cluster = Cluster(1)
