@@ -1,5 +1,6 @@
 """`quoit status` shows in one sentence whether the cluster is healthy, then lists its nodes and shards."""
 
+import re
 import time
 from functools import partial
 from operator import itemgetter
@@ -37,6 +38,8 @@ _ANSWERS_S = 0.25
 _CLOCKS_APART_MS = 10_000
 """Clocks that differ by more get a warning. A slow answer can look like a smaller difference."""
 _LINKS_NAMED = 5
+_PARAGRAPH_MAX = 240
+"""A longer summary gets a line for each sentence."""
 _UNLIMITED = 10_000
 """More columns and lines than a table needs."""
 
@@ -256,7 +259,7 @@ def _show(status: dict[str, Any], text: str, warnings: list[str]) -> None:
     console = Console(markup=False, emoji=False)
     # In a pipe, line breaks would cut the commands that people search for or copy.
     say = partial(console.print, highlight=False, soft_wrap=not console.is_terminal)
-    say(text)
+    say(text if len(text) <= _PARAGRAPH_MAX else re.sub(r"(?<=\.) (?=[A-Z])", "\n", text))
     if idle := idle_nodes(status):
         say(_idle_text(status, idle))
     for line in warnings:

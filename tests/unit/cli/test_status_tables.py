@@ -56,3 +56,10 @@ def test_a_shard_without_a_leader_is_not_shown_as_empty(capsys, leader, keys):
     shard |= {"replicas": [1], "learners": [], "term": 1, "applied_index": 0, "keys": {}}
     status._show({"peers": [], "shards": [shard], "consensus": "raft"}, "", [])
     assert capsys.readouterr().out.split()[-1] == keys
+
+
+def test_a_long_summary_has_a_line_for_each_sentence(capsys) -> None:
+    short, long = ["No leader.", "Start n2."], ["Bring back n2 (10.0.0.2) with its data."] * 8
+    for sentences, lines in ((short, [" ".join(short)]), (long, long)):
+        status._show({"peers": [], "shards": [], "consensus": "raft"}, " ".join(sentences), [])
+        assert capsys.readouterr().out.splitlines()[: len(lines)] == lines
