@@ -84,3 +84,18 @@ def test_an_unsubscribe_with_several_replies_has_one_number(cluster):
     assert db.connection.read_response() == [b"unsubscribe", b"b", 0]
     assert db.incr("n") == 1
     assert db.get("n") == b"1"
+
+
+@pytest.mark.parametrize("kind", ["client", "async_client"])
+@pytest.mark.parametrize("watches", [False, True])
+@pytest.mark.parametrize("words", [("UNSUBSCRIBE", "a", "b"), ("punsubscribe a b", "c")])
+def test_a_command_in_memory_gets_no_reply_to_an_unsubscribe(quoit_memory, kind, watches, words):
+    async def run(db):
+        if watches:
+            await _done(db.execute_command("WATCH", "n"))
+        assert (await _done(db.execute_command(*words)))[1] == b"a"
+        assert await _done(db.incr("n")) == 1
+        await _done(db.execute_command("MULTI"))
+        assert await _done(db.execute_command("EXEC")) == (None if watches else [])
+
+    asyncio.run(run(getattr(quoit_memory, kind)(protocol=2, single_connection_client=True)))

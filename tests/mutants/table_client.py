@@ -914,6 +914,17 @@ CLIENT_MUTANTS = [
         "test_a_write_is_repeated_after_a_needless_unsubscribe",
     ),
     Mutant(
+        id="xCunsubmemory",
+        what="a write in memory gets the second reply to an UNSUBSCRIBE",
+        module="quoit.client.memory_channel",
+        function="Channel.count_further_replies",
+        old="[2:]",
+        new="[3:]",
+        checks="test",
+        test="tests/client/test_refused_listeners.py::"
+        "test_a_command_in_memory_gets_no_reply_to_an_unsubscribe",
+    ),
+    Mutant(
         id="xCauthority",
         what="a command trusts the system's authorities besides the given one",
         module="quoit.cli.clients",

@@ -68,6 +68,8 @@ class MemoryConnection(Common, NewsReader, AbstractConnection):
         else:
             uninterrupted(self._send_words, words)
         self._sent = words[:1]
+        if (channel := self._sock) is not None:
+            channel.count_further_replies(words)
 
     def _send_words(self, words: tuple[Any, ...]) -> None:
         self._send(self._command_packer.pack(*words))

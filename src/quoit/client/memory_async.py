@@ -108,6 +108,7 @@ class AsyncMemoryConnection(Common, AsyncConnectionBase, AsyncAbstractConnection
             await super().send_command(*words, **options)
         finally:
             self._next = ()
+        self._channel.count_further_replies(words)
 
     async def send_packed_command(self, command: Any, check_health: bool = True) -> None:
         names, self._next = self._next, ()

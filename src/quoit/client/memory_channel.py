@@ -10,7 +10,7 @@ from hiredis import PushNotification
 from redis.backoff import NoBackoff
 
 from quoit.client.errors import OutcomeUnknown
-from quoit.client.kinds import HARMLESS, Sent, is_word, kind_of, kind_of_pipeline
+from quoit.client.kinds import HARMLESS, Sent, is_word, kind_of, kind_of_pipeline, state_words
 from quoit.client.packing import PackedPipeline
 from quoit.client.patience import TIMEOUT_S
 from quoit.client.retries import BROKEN, AsyncSingleAttempt, SingleAttempt
@@ -109,6 +109,12 @@ class Channel:
         if not has_run:
             self.pipe.in_doubt = False
         return has_run or not self.ready or self.in_transaction()
+
+    def count_further_replies(self, words: tuple[Any, ...]) -> None:
+        """Call this after sending a single command. UNSUBSCRIBE gets a reply for each channel, and
+        `execute_command` reads only the first."""
+        if (names := state_words(words[0])) and names[0].endswith("UNSUBSCRIBE"):
+            self.owes += len((*names, *words[1:])[2:])
 
     def lasting_db(self) -> int:
         """The database for the next connection. The SELECT of an unfinished pipeline or transaction does not
