@@ -129,27 +129,85 @@ def test_a_client_returns_to_its_first_address(cluster, monkeypatch):
     assert is_old(cluster, 1, db)
 
 
-@pytest.mark.slow
-def test_a_client_returns_to_its_first_address_even_if_that_is_cut_off(cluster, monkeypatch):
-    """This limit is documented."""
-    aged, current = cluster.client(max_age=5), cluster.client()
+@pytest.fixture(params=KINDS)
+def aged(request, cluster):
+    """Makes clients with `max_age`. Those for asyncio are used like synchronous ones."""
+    with asyncio.Runner() as runner:
+
+        async def wait(awaitable):
+            return await awaitable
+
+        make = cluster.client if request.param == "sync" else cluster.async_client
+        yield lambda **options: Plain(make(max_age=5, **options), lambda one: runner.run(wait(one)))
+
+
+@pytest.mark.parametrize("protocol", [2, 3])
+def test_a_client_does_not_return_to_a_first_address_that_is_cut_off(
+    cluster, aged, protocol, monkeypatch, caplog
+):
+    db = aged(protocol=protocol)
     cluster.partition(1)
-    cluster.run(7)
+    cluster.run(3)
+    db.set("k", "1")
     subscriber = cluster.client(2).pubsub()
     subscriber.subscribe("news")
     assert subscriber.get_message(timeout=None)["type"] == "subscribe"
-    for db in (aged, current):
-        db.set("k", "1")
-        assert db.publish("news", "hello") == 1
     monkeypatch.setattr(nodes, "_RETURN_S", 0)
-    assert current.publish("news", "hello") == 1
-    assert aged.publish("news", "hello") == 0
-    late = aged.pubsub()
-    late.subscribe("late")
-    assert late.get_message(timeout=None)["type"] == "subscribe"
-    assert current.publish("late", "hello") == 0
-    with pytest.raises(redis.exceptions.ClusterDownError):
-        aged.pipeline(transaction=False).incr("k").get("k").execute()
+    assert db.publish("news", "hello") == 1
+    assert db.pipeline(transaction=False).incr("k").get("k").execute() == [2, b"2"]
+    assert "does not answer" not in caplog.text
+    cluster.heal()
+    cluster.run(3)
+    assert is_old(cluster, 1, db)
+
+
+@pytest.mark.slow
+def test_a_client_that_cannot_return_stays_away_from_the_whole_site(monkeypatch):
+    cluster = SimulatedCluster(nodes=5)
+    db = cluster.client(max_age=5)
+    cluster.kill(1)
+    cluster.kill(2)
+    db.ping()
+    cluster.restart(1)
+    cluster.restart(2)
+    cluster.partition([1, 2])
+    cluster.run(3)
+    monkeypatch.setattr(nodes, "_RETURN_S", 0)
+    subscriber = db.pubsub()
+    subscriber.subscribe("news")
+    assert subscriber.get_message(timeout=None)["type"] == "subscribe"
+    assert cluster.client(3).publish("news", "hello") == 1
+
+
+def test_a_client_uses_a_first_address_that_is_cut_off_if_no_other_answers(
+    cluster, aged, monkeypatch
+):
+    db = aged()
+    cluster.kill(1)
+    db.set("k", "1")
+    cluster.restart(1)
+    cluster.run(1)
+    cluster.kill(2)
+    cluster.kill(3)
+    cluster.run(3)
+    monkeypatch.setattr(nodes, "_RETURN_S", 0)
+    assert db.ping()
+
+
+def test_a_client_returns_to_a_first_address_that_refuses_cluster_info(cluster, aged, monkeypatch):
+    send = simulated_lines._Channel.sendall
+    monkeypatch.setattr(
+        simulated_lines._Channel,
+        "sendall",
+        lambda channel, data: send(channel, bytes(data).replace(b"CLUSTER", b"UNKNOWN")),
+    )
+    db = aged()
+    cluster.kill(1)
+    assert is_old(cluster, 2, db)
+    cluster.restart(1)
+    cluster.run(1)
+    monkeypatch.setattr(nodes, "_RETURN_S", 0)
+    assert is_old(cluster, 1, db)
 
 
 def logins(cluster):

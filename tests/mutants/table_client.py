@@ -925,6 +925,17 @@ CLIENT_MUTANTS = [
         "test_a_command_in_memory_gets_no_reply_to_an_unsubscribe",
     ),
     Mutant(
+        id="xCreturncut",
+        what="a client with max_age returns to a node that is cut off, and its messages stay there",
+        module="quoit.client.nodes",
+        function="Hosts.nearest",
+        old="self.on_trial = first",
+        new="pass",
+        checks="test",
+        test="tests/client/test_max_age.py::"
+        "test_a_client_does_not_return_to_a_first_address_that_is_cut_off",
+    ),
+    Mutant(
         id="xCauthority",
         what="a command trusts the system's authorities besides the given one",
         module="quoit.cli.clients",

@@ -43,6 +43,7 @@ _SILENCE_S = 45
 """After this time, the probes have failed. Nodes keep the receipt of a write for much longer."""
 _RETURN_S = 30.0
 """After this time, a client that accepts old data tries its first address again, which is the nearest one."""
+_CUT_OFF = "the first node does not know a leader for each shard."
 
 
 class Hosts:
@@ -51,6 +52,7 @@ class Hosts:
     failures  the number of failed connections to each address, without logins that were `refused`
     stalls    how many of these failures suggest that the node is frozen or cut off
     answers   when each node answered last, if the pool accepts old data
+    on_trial  the first address while the pool tries to return to it; otherwise None
     _moved_s  when the preferred address changed last
     _lost     the addresses whose failure was logged, and to which no connection was made since
     _silences  for each address, how long interrupted logins have waited since its last connection or failure,
@@ -60,6 +62,7 @@ class Hosts:
     def __init__(self, hosts: tuple[tuple[str, int], ...]) -> None:
         self._given = self._order = hosts
         self._moved_s = 0.0
+        self.on_trial: tuple[str, int] | None = None
         self.answers = Answers(hosts)
         self.failures = dict.fromkeys(hosts, 0)
         self.stalls = dict.fromkeys(hosts, 0)
@@ -89,6 +92,7 @@ class Hosts:
         order = self._order
         if order[0] == host:
             self._order = (*order[1:], host)
+            self.on_trial = None
             self._moved_s = real_s()
 
     def interrupted(self, host: tuple[str, int], since_s: float, limit_s: float | None) -> None:
@@ -104,9 +108,16 @@ class Hosts:
 
     def nearest(self) -> tuple[str, int]:
         """The preferred address. Some time after a failure, that is again the first one that was given."""
-        if self._order[0] != self._given[0] and real_s() >= self._moved_s + _RETURN_S:
-            self._order = self._given
+        first, order = self._given[0], self._order
+        if order[0] != first and real_s() >= self._moved_s + _RETURN_S:
+            self.on_trial = first
+            # The present node comes next, because the second address may be cut off with the first.
+            self._order = (first, *(host for host in order if host != first))
         return self._order[0]
+
+    def returned(self) -> None:
+        """The first address has passed its trial."""
+        self._order, self.on_trial = self._given, None
 
     def reached(self, host: tuple[str, int]) -> None:
         """A connection to `host` was made."""
@@ -123,6 +134,7 @@ class _Node:
     host, port  the node of the present or the latest connection
     _failures   the number of that node's failures when the connection was opened
     _told_s     when it told the node about the pool's answers from other nodes (max_age.py)
+    _is_trial   whether the present login returns to the first address, and has yet to check that node
     """
 
     hosts: Hosts
@@ -134,6 +146,7 @@ class _Node:
     socket_keepalive_options: Any
     _failures = 0
     _told_s = 0.0
+    _is_trial = False
     _age_ms: int
     _bound: bool
     _limits_silence: bool
@@ -187,6 +200,18 @@ class _Node:
         host, hosts = (self.host, self.port), self.hosts
         return hosts.nearest() != host or hosts.answers.elsewhere_s(host) >= self._told_s
 
+    def _begin_trial(self) -> bool:
+        """Whether to send CLUSTER INFO now. A subscriber that has subscribed again cannot."""
+        is_trial, self._is_trial = self._is_trial, False
+        return is_trial and self._unread >= 0
+
+    def _end_trial(self, info: object) -> None:
+        """Raise ConnectionError if the reply to CLUSTER INFO shows that the node may be cut off. It would
+        accept PUBLISH and SUBSCRIBE, but reach only its own site. A refusal shows nothing."""
+        if "cluster_state:fail" in repr(info):
+            raise redis.ConnectionError(_CUT_OFF)
+        self.hosts.returned()
+
     def _is_behind(self) -> bool:
         # No pool checks the connection of a single client, whose pipelines may use another node.
         if not self._told_s or self._logs_in or self.numbers.busy:
@@ -201,7 +226,9 @@ class _Node:
 
     def _note_failed_login(self, error: Exception) -> None:
         """Prefer another node. If this one may be gone, its other connections could hang, so they move."""
-        if _spares_open_connections(error):
+        if str(error) == _CUT_OFF:
+            self.hosts.refused((self.host, self.port), is_lost=False)
+        elif _spares_open_connections(error):
             self.hosts.refused((self.host, self.port))
         else:
             self.avoid(is_stall=self._is_stall(error))  # type: ignore[attr-defined]
@@ -351,6 +378,15 @@ class NodeConnection(_Node, Careful, Connection):
         except BROKEN:
             return False
 
+    def _introduce(self) -> None:
+        if self._begin_trial():
+            self.send_command("CLUSTER", "INFO", check_health=False)
+            info = None
+            with suppress(redis.ResponseError):
+                info = self.read_response()
+            self._end_trial(info)
+        super()._introduce()
+
     def connect_check_health(
         self, check_health: bool = True, retry_socket_connect: bool = True
     ) -> None:
@@ -366,6 +402,7 @@ class NodeConnection(_Node, Careful, Connection):
                 self.host, self.port = host
                 self._failures = self.hosts.failures[host]
                 self._stalls = self.hosts.stalls[host]
+                self._is_trial = host == self.hosts.on_trial
                 since_s = real_s()
                 try:
                     super().connect_check_health(check_health, retry_socket_connect=False)
@@ -445,6 +482,15 @@ class AsyncNodeConnection(_Node, AsyncCareful, AsyncConnection):
             await self.disconnect(nowait=True)
         await super().connect()
 
+    async def _introduce(self) -> None:
+        if self._begin_trial():
+            await self.send_command("CLUSTER", "INFO", check_health=False)
+            info = None
+            with suppress(redis.ResponseError):
+                info = await self.read_response()
+            self._end_trial(info)
+        await super()._introduce()
+
     async def connect_check_health(
         self, check_health: bool = True, retry_socket_connect: bool = True
     ) -> None:
@@ -456,6 +502,7 @@ class AsyncNodeConnection(_Node, AsyncCareful, AsyncConnection):
             for host in self.hosts:
                 self.host, self.port = host
                 self._failures = self.hosts.failures[host]
+                self._is_trial = host == self.hosts.on_trial
                 since_s = real_s()
                 try:
                     await super().connect_check_health(check_health, retry_socket_connect=False)
