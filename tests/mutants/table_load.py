@@ -209,6 +209,17 @@ LOAD_MUTANTS = [
         "::test_a_client_keeps_its_turn_while_the_replies_before_its_large_command_trickle_in",
     ),
     Mutant(
+        id="xREADERTURN",
+        what="a client keeps its turn while it only reads replies, and no other large request is read",
+        module="quoit.gateways.resp.room",
+        function="Room._sends_slowly",
+        old="self._sizes.get(sender, 0) - seen.get(sender, 0)",
+        new="abs(self._sizes.get(sender, 0) - seen.get(sender, 0))",
+        checks="test",
+        test="tests/unit/gateways/test_room.py"
+        "::test_a_client_that_only_reads_its_replies_loses_its_turn",
+    ),
+    Mutant(
         id="xH71",
         what="a busy worker or subscriber is disconnected as idle, because it always holds the same",
         module="quoit.gateways.resp.room",

@@ -278,6 +278,41 @@ def test_a_client_keeps_its_turn_while_the_replies_before_its_large_command_tric
     assert first.taken() == b":2\r\n:0\r\n" and waits.transport.reading
 
 
+def test_a_client_that_only_reads_its_replies_loses_its_turn(node: Node) -> None:
+    node.client().run("SET", "big", b"x" * 14 * MB)
+    reader, waits = node.client(), node.client()
+    reader.transport.jammed = True
+    reader.send(encode("GET", "big"))
+    reader.send(encode("PING")[:-1])
+    rest = _begin(waits, MB)
+    assert not waits.transport.reading
+    reader.transport.buffer -= MB // 2
+    node.wait()
+    assert waits.transport.reading and waits.raw(rest) == OK
+    reader.transport.unjam()
+    assert reader.raw(b"\n").endswith(b"+PONG\r\n") and not node.evicted
+
+
+def test_a_client_that_loses_its_turn_while_its_message_waits_gets_another_one(node: Node) -> None:
+    stays, first, second, third = (node.client() for _ in range(4))
+    stays.run("CLIENT", "NO-EVICT", "ON")
+    _begin(stays, 12 * MB)
+    request = encode("INCR", "count") + encode("PUBLISH", "news", b"x" * 300_000)
+    first.send(request[:-1])
+    first.send(request[-1:])
+    queue, node.host.commands.queue = node.host.commands.queue, []
+    rest = _begin(second, MB)
+    first.send(encode("PING"))
+    node.wait()
+    more = _begin(first, MB)
+    _begin(third, MB)
+    assert not first.transport.reading and second.raw(rest) == OK
+    node.go_on()
+    assert first.transport.reading and not third.transport.reading
+    node.host.commands.queue = queue
+    assert first.raw(more) == b":1\r\n:0\r\n+PONG\r\n" + OK and not node.evicted
+
+
 def test_nobody_overtakes_those_who_wait(node: Node) -> None:
     _begin(node.client(), 12 * MB - 100_000)
     first, second, newcomer = (node.client() for _ in range(3))

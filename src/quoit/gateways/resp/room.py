@@ -211,7 +211,8 @@ class Room:
         # Only new commands show that: replies also reach a client whose large command waits behind them.
         if sender.waits and sender.next_ticket == self._seen_ticket:
             return False
-        return abs(self._sizes.get(sender, 0) - seen.get(sender, 0)) < _SLOW_BYTES
+        # Only growth counts. A client that reads its replies holds less at each look, and may send nothing.
+        return self._sizes.get(sender, 0) - seen.get(sender, 0) < _SLOW_BYTES
 
     def _measure(self) -> None:
         # Clients that read slowly do not say how much they have read.
