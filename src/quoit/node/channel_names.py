@@ -18,20 +18,24 @@ _WILDCARD = re.compile(rb"[*?[\\]")
 class Names:
     """How many subscribers a node has for each name.
 
+    _sharded   how many of the names in `channels` are those of sharded channels
     _prefixes  the names in `patterns`, each under its text before the first wildcard
     _globs     those that a message was compared with. Compiling all patterns of a peer could take seconds
     """
 
-    __slots__ = ("_globs", "_prefixes", "channels", "patterns")
+    __slots__ = ("_globs", "_prefixes", "_sharded", "channels", "patterns")
 
     def __init__(self) -> None:
         self.channels: dict[bytes, int] = {}
         self.patterns: dict[bytes, int] = {}
+        self._sharded = 0
         self._globs: dict[bytes, Glob] = {}
         self._prefixes: Prefixes[bytes] = Prefixes()
 
     def set(self, name: bytes, count: int) -> None:
         """The node has so many subscribers for `name` now."""
+        if name[:1] == SHARDED:
+            self._sharded += bool(count) - (name in self.channels)
         if name[:1] != PATTERN:
             if count:
                 self.channels[name] = count
@@ -66,6 +70,11 @@ class Names:
         for pattern in self.matching(name):
             found += self.patterns[pattern]
         return found
+
+    def kinds(self) -> dict[bytes, int]:
+        """The letter of each kind -> how many names of that kind have subscribers."""
+        channels = len(self.channels) - self._sharded
+        return {CHANNEL: channels, PATTERN: len(self.patterns), SHARDED: self._sharded}
 
     def all(self) -> dict[bytes, int]:
         """Name -> number of subscribers."""

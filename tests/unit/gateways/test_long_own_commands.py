@@ -1,6 +1,6 @@
 """Many of the gateway's own commands that take long or have large replies."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 
 import pytest
 
@@ -66,3 +66,24 @@ def test_single_long_commands_of_many_clients_all_run_in_one_pass(
     place.gateway.intake.soon = lambda _: None
     for _ in range(5):
         assert place.client().run(*words).startswith((b"$", b"*"))
+
+
+def test_info_counts_the_subscriptions_without_going_through_them() -> None:
+    """Some libraries send INFO on each new connection, and thousands may connect at once."""
+
+    class Unlisted(dict[bytes, None]):
+        def __iter__(self) -> Iterator[bytes]:
+            raise AssertionError("INFO goes through the subscriptions")
+
+    place = Place()
+    first, second = place.client(), place.client()
+    for line in ("SUBSCRIBE a b c", "PSUBSCRIBE a b", "SSUBSCRIBE a b c"):
+        first.run(*line.split())
+    for line in ("SUBSCRIBE c d", "SSUBSCRIBE a b", "SUNSUBSCRIBE b c"):
+        second.run(*line.split())
+    first.run("SUNSUBSCRIBE")
+    found = first.connection.subscriptions
+    assert found is not None
+    found.names = Unlisted(found.names)
+    reply = place.client().run("INFO", "stats")
+    assert b"pubsub_channels:4\r\npubsub_patterns:2\r\npubsubshard_channels:1\r\n" in reply

@@ -231,6 +231,10 @@ class Channels(Service):
         """To how many different patterns the clients of all nodes have subscribed."""
         return len({pattern for names in self._everywhere() for pattern in names.patterns})
 
+    def own_kinds(self) -> dict[bytes, int]:
+        """The letter of each kind -> to how many different names the clients of this node have subscribed."""
+        return self._own.kinds()
+
     def subscriptions(self, kind: bytes) -> dict[bytes, int]:
         """Name without its letter -> number of subscribers on all nodes, for names of this kind."""
         found: dict[bytes, int] = {}

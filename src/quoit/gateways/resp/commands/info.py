@@ -8,7 +8,6 @@ node, so that monitoring tools can add them up.
 import os
 import platform
 import resource
-from collections import Counter
 from collections.abc import Callable
 from functools import partial
 from typing import TYPE_CHECKING
@@ -132,11 +131,6 @@ def _persistence(gateway: "RespGateway", status: NodeStatus) -> Facts:
 
 
 def _stats(gateway: "RespGateway", status: NodeStatus) -> Facts:
-    names: set[bytes] = set()
-    for client in gateway.clients.values():
-        if client.subscriptions:
-            names.update(client.subscriptions.names)
-    kinds = Counter(name[:1] for name in names)
     denied = gateway.access.logins.denials.counts
     return {
         "total_connections_received": gateway.connections_received,
@@ -149,9 +143,6 @@ def _stats(gateway: "RespGateway", status: NodeStatus) -> Facts:
         "sync_partial_err": 0,
         "evicted_keys": 0,
         "evicted_clients": status.counters.get("clients_evicted", 0),
-        "pubsub_channels": kinds[CHANNEL],
-        "pubsub_patterns": kinds[PATTERN],
-        "pubsubshard_channels": kinds[SHARDED],
         "total_error_replies": sum(gateway.errors.values()),
         "client_output_buffer_limit_disconnections": gateway.output_limit_disconnections,
         "acl_access_denied_auth": denied["auth"],
@@ -315,6 +306,11 @@ def _answer(
             if name == "server":
                 numbers = sorted(connection.host.member.directories().values())
                 facts["quoit_directories"] = ",".join(map(str, numbers))
+            elif name == "stats":
+                kinds = connection.host.member.channels.own_kinds()
+                facts["pubsub_channels"] = kinds[CHANNEL]
+                facts["pubsub_patterns"] = kinds[PATTERN]
+                facts["pubsubshard_channels"] = kinds[SHARDED]
             if connection.session.led_only:
                 facts |= {key: value for key, value in _AS_CLUSTER.items() if key in facts}
         elif isinstance(counts, bytes):
