@@ -40,7 +40,8 @@ def check_empty(nodes: Sequence[ServeConfig], data_dir: str, sockets: Sockets) -
         return
     if first.if_empty == "refuse":
         raise Unusable(
-            f"{data_dir} has no data, and if_empty is refuse, so no store was created. {_advice('')}"
+            f"{data_dir} has no data, and if_empty is refuse, so no store was created. "
+            + _advice(first, "")
         )
     own = {node.node_id or 1 for node in nodes}
     # Other founders refuse an emptied directory themselves (node/rollback_guard.py).
@@ -59,15 +60,17 @@ def check_empty(nodes: Sequence[ServeConfig], data_dir: str, sockets: Sockets) -
         raise Unusable(
             f"{data_dir} has no data, but {caller} expects a member of its cluster at this address. "
             "Programs would take an empty store for that cluster, so none was created. "
-            + _advice(" all the same")
+            + _advice(first, " all the same")
         )
 
 
-def _advice(though: str) -> str:
+def _advice(node: ServeConfig, though: str) -> str:
+    first = "If the disk is not mounted or data_dir is wrong, correct that. If the data are lost,"
+    if node.auto_join:  # A listed node ignores `join` until the others have refused it.
+        return f"{first} or the cluster is new, start the node once with --if-empty check"
     return (
-        "If the disk is not mounted or data_dir is wrong, correct that. If the data are lost, replace the "
-        "node: quoit serve --join ANY_NODE (docs/how-to/change-a-cluster.md). To create a new "
-        f"store{though}: --if-empty create"
+        f"{first} replace the node: quoit serve --join ANY_NODE (docs/how-to/change-a-cluster.md). To "
+        f"create a new store{though}: --if-empty create"
     )
 
 

@@ -85,3 +85,9 @@ def test_a_node_with_data_starts(check, tmp_path, name):
 def test_refuse_needs_no_caller(check):
     with pytest.raises(Unusable, match="if_empty is refuse"):
         check(if_empty="refuse")
+
+
+def test_with_auto_join_refuse_does_not_advise_the_join_that_a_founder_ignores(check):
+    with pytest.raises(Unusable, match="start the node once with --if-empty check") as refusal:
+        check(if_empty="refuse", auto_join=True)
+    assert "--join" not in str(refusal.value)
