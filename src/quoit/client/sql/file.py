@@ -48,6 +48,10 @@ class File:
     xSectorSize = PAGE.__int__
     xDeviceCharacteristics = apsw.SQLITE_IOCAP_POWERSAFE_OVERWRITE.__int__
 
+    # At exit, Python may clear this module's globals before it drops the last connection. If that frees
+    # apsw, closing the connection crashes the process.
+    _apsw = apsw
+
     def __init__(self) -> None:
         self.stale = self.began_with_savepoint = self._was_empty = False
         self._may_seem_empty = True
