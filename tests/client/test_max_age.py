@@ -210,6 +210,33 @@ def test_a_client_returns_to_a_first_address_that_refuses_cluster_info(cluster, 
     assert is_old(cluster, 1, db)
 
 
+@pytest.mark.parametrize("protocol", [2, 3])
+@pytest.mark.parametrize("refusal", ["WRONGPASS", "NOPERM"])
+def test_a_first_address_with_outdated_users_fails_no_command(
+    cluster, aged, protocol, refusal, monkeypatch
+):
+    """A node that is cut off knows neither a new password nor a new right."""
+    refusing = {1}
+    send = simulated_lines._Channel.sendall
+
+    def sendall(channel, data):
+        if channel.node in refusing and b"SELECT" in bytes(data):
+            channel.pipe.replies.append(f"-{refusal} the login is refused\r\n".encode())
+        else:
+            send(channel, data)
+
+    monkeypatch.setattr(simulated_lines._Channel, "sendall", sendall)
+    db = aged(protocol=protocol, db=1)
+    cluster.kill(1)
+    db.set("k", "1")
+    cluster.restart(1)
+    monkeypatch.setattr(nodes, "_RETURN_S", 0)
+    assert [db.incr("k"), db.incr("k")] == [2, 3]
+    refusing.update((2, 3))
+    with pytest.raises(redis.RedisError, match="the login is refused"):
+        db.get("k")
+
+
 def logins(cluster):
     return sum(served.gateway.connections_received for served in cluster.served.values())
 

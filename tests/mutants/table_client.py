@@ -936,6 +936,17 @@ CLIENT_MUTANTS = [
         "test_a_client_does_not_return_to_a_first_address_that_is_cut_off",
     ),
     Mutant(
+        id="xCreturnlogin",
+        what="commands fail because the first address, which is cut off, does not know a new password",
+        module="quoit.client.nodes",
+        function="_Node._fails_trial",
+        old="return True",
+        new="return False",
+        checks="test",
+        test="tests/client/test_max_age.py::"
+        "test_a_first_address_with_outdated_users_fails_no_command",
+    ),
+    Mutant(
         id="xCauthority",
         what="a command trusts the system's authorities besides the given one",
         module="quoit.cli.clients",

@@ -44,6 +44,7 @@ _SILENCE_S = 45
 _RETURN_S = 30.0
 """After this time, a client that accepts old data tries its first address again, which is the nearest one."""
 _CUT_OFF = "the first node does not know a leader for each shard."
+_REFUSALS = (redis.AuthenticationError, redis.ResponseError)
 
 
 class Hosts:
@@ -211,6 +212,14 @@ class _Node:
         if "cluster_state:fail" in repr(info):
             raise redis.ConnectionError(_CUT_OFF)
         self.hosts.returned()
+
+    def _fails_trial(self, refusal: Exception) -> bool:
+        """Whether to go on with the next node, because the first address has refused the login that returns
+        to it. A node that is cut off knows neither new passwords nor new rights."""
+        if not self._is_trial or is_own(refusal):
+            return False
+        self.hosts.refused((self.host, self.port), is_lost=False)
+        return True
 
     def _is_behind(self) -> bool:
         # No pool checks the connection of a single client, whose pipelines may use another node.
@@ -408,8 +417,10 @@ class NodeConnection(_Node, Careful, Connection):
                     super().connect_check_health(check_health, retry_socket_connect=False)
                     self.hosts.reached(host)
                     break
-                except redis.AuthenticationError:
-                    raise
+                except _REFUSALS as error:
+                    if not self._fails_trial(error):
+                        raise
+                    errors.append(error)
                 except BROKEN as error:
                     if _is_about_file(error) or _is_too_old(error):
                         raise
@@ -508,8 +519,10 @@ class AsyncNodeConnection(_Node, AsyncCareful, AsyncConnection):
                     await super().connect_check_health(check_health, retry_socket_connect=False)
                     self.hosts.reached(host)
                     return
-                except redis.AuthenticationError:
-                    raise
+                except _REFUSALS as error:
+                    if not self._fails_trial(error):
+                        raise
+                    errors.append(error)
                 except BROKEN as error:
                     if _is_about_file(error) or _is_too_old(error):
                         raise
