@@ -197,6 +197,17 @@ HISTORY_MUTANTS = [
         "test_a_source_that_restarts_empty_does_not_clear_the_differences_of_a_check",
     ),
     Mutant(
+        id="xHCE7",
+        what="a source with only temporary or expired keys empties the target of a copy",
+        module="quoit.copying.move",
+        function="_check_direction",
+        old="_has_keys(source, one, None)",
+        new="True",
+        checks="PAST",
+        test="tests/real/test_copy_target.py::"
+        "test_a_source_with_only_a_temporary_or_an_expired_key_is_empty",
+    ),
+    Mutant(
         id="xBAH1",
         what="a full backup that another run has overtaken is not continued",
         module="quoit.backup.create",

@@ -363,6 +363,16 @@ def test_an_empty_source_does_not_delete_the_libraries_of_the_target(old, new, c
     assert new.call("FCALL", "price", 0) == 1
 
 
+@pytest.mark.parametrize("database", ["", "/0"])
+@pytest.mark.parametrize("key", [f"quoit:copy:{'0' * 32}:{{1}} left", "expired 1 PX 1"])
+def test_a_source_with_only_a_temporary_or_an_expired_key_is_empty(unusual, new, key, database):
+    """An interrupted copy can leave such a source, if the next command swaps the two sides."""
+    unusual.play(f"DEBUG SET-ACTIVE-EXPIRE 0 | SET {key} | DEBUG SLEEP 0.01")
+    new.play("SET a 1")
+    assert copy(unusual.url + database, new.url, "--delete") == 2
+    assert new.call("GET", "a") == b"1"
+
+
 def test_a_copy_of_one_database_deletes_libraries_unless_it_has_a_pattern(old, new):
     """move-from-redis.md warns of this."""
     old.play("SELECT 3 | SET a 1")

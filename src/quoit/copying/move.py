@@ -209,9 +209,9 @@ def _check_direction(source: Store, target: Store, copier: Copier) -> None:
     """Refuse to let an empty source empty the target."""
     db = target.db if source.db is None else source.db
     there = db if target.db is None else target.db
-    ours, theirs = source.sizes(), target.sizes()
-    if ours if db is None else db in ours:
+    if any(_has_keys(source, one, None) for one in source.sizes() if db in (None, one)):
         return
+    theirs = target.sizes()
     has_keys = bool(theirs) if db is None else there in theirs
     if has_keys or copier.only_target_has_libraries():
         what = "those" if has_keys else "the libraries"
