@@ -283,6 +283,20 @@ def test_the_time_limit_ends_loops_in_c_whose_steps_can_be_slow(loop: str) -> No
     assert b"ran for too long" in shard.run("EVAL", f"local _ = {loop}", 0)
 
 
+def test_a_script_looks_at_the_clock_before_each_gsub_with_a_long_replacement() -> None:
+    """Empty captures take time, but no memory, so nothing else would make the hook run sooner."""
+
+    def looks(copies: int) -> int:
+        shard, clock = Shard(), itertools.count()
+        shard.scripts.now_us = lambda: next(clock)
+        source = """local text, replacement = ('x'):rep(1000), ('%0'):rep(ARGV[1])
+            for _ = 1, 20 do text = text:gsub('', replacement) end return #text"""
+        assert shard.run("EVAL", source, 0, copies) == b":1000\r\n"
+        return next(clock)
+
+    assert looks(100) >= looks(1) + 20
+
+
 def test_a_restore_does_not_compare_each_name_with_each_library(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:

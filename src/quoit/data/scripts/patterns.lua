@@ -414,8 +414,11 @@ end
 
 -- Whether the replacement may take long although the result is short, because it names captures that can be empty.
 local function is_costly(subject, replacement)
-  return type(subject) == 'string' and type(replacement) == 'string' and #subject * #replacement > 10 * STEPS
-    and find(replacement, '%%%d') ~= nil
+  local count = type(subject) == 'string' and type(replacement) == 'string' and #subject * #replacement or 0
+  if count > 10 * MANY then
+    check()
+  end
+  return count > 10 * STEPS and find(replacement, '%%%d') ~= nil
 end
 
 function safe.gsub(subject, pattern, replacement, most)
