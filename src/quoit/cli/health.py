@@ -124,6 +124,8 @@ def sentence(status: dict[str, Any]) -> tuple[bool, str]:
     writable = not headless and spare >= 0
     if spare < 0:
         lose = "some shards have no quorum and accept no writes"
+        if any(_spare_voters(status, shard) < 0 for shard in headless):
+            lose += " or reads"
     elif _needs_all(status):
         lose = "each write needs all replicas of its shard"
     else:

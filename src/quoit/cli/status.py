@@ -160,7 +160,8 @@ def _advice_about(silent: dict[str, Any], status: dict[str, Any]) -> str:
 
 def _missing_copies(admin: str, status: dict[str, Any]) -> list[str]:
     """A line of advice if a shard has too few replicas only because of a setting."""
-    fewest = min((len(shard["replicas"]) for shard in status["shards"]), default=0)
+    listed = {peer["id"] for peer in status["peers"]}  # A removed node has no copy.
+    fewest = min((len(listed.intersection(one["replicas"])) for one in status["shards"]), default=0)
     if status.get("job") or not 0 < fewest < sum(map(answers, voting(status))):
         return []
     try:
@@ -289,7 +290,7 @@ def _show(status: dict[str, Any], text: str, warnings: list[str]) -> None:
             name, slots, keys = "record", "-", "-"
         shards.add_row(
             name, slots, names.get(shard["leader"], "none"),
-            " ".join(names.get(node, "(removed)") for node in shard["replicas"]),
+            " ".join(names.get(node, f"{node}(removed)") for node in shard["replicas"]),
             " ".join(names.get(node, str(node)) for node in shard["learners"]) or "-",
             term, applied, keys,
         )  # fmt: skip

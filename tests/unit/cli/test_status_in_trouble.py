@@ -232,6 +232,15 @@ def test_status_warns_of_missing_copies_that_nobody_will_make(
     assert ("rebalance on" in "".join(status._missing_copies("n1:7400", found))) == warns
 
 
+def test_the_replica_of_a_removed_node_is_no_copy(monkeypatch):
+    """Node 4 was removed, and n3 has joined in its place while `rebalance` was off."""
+    found = _status("live", "live", "live")
+    found["shards"][0]["replicas"] = [1, 2, 4]
+    monkeypatch.setattr(status, "ask", lambda *_: {"rebalance": False, "replication_factor": 3})
+    (line,) = status._missing_copies("n1:7400", found)
+    assert "only 2 of 3 copies, because `rebalance` is off" in line
+
+
 @pytest.mark.parametrize(("hosts", "warns"), [("aaa", False), ("aab", True), ("abc", True)])
 def test_status_warns_of_a_single_copy_on_several_machines(hosts, warns, monkeypatch):
     """The first machine had --workers, and the others joined it."""

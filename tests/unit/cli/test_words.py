@@ -35,7 +35,8 @@ def _status(leaders: list[int], up: list[int]) -> dict[str, Any]:
         ([1], [1, 2, 3], True, "The only shard has a leader; 3 of 3 nodes live"),
         ([0], [1], False, "The only shard has no leader; 1 of 3 nodes live"),
         ([1, 0], [1, 2, 3], False, "1 of 2 shards has no leader"),
-        ([0, 0], [1], False, "some shards have no quorum and accept no writes"),
+        ([0, 0], [1], False, "some shards have no quorum and accept no writes or reads."),
+        ([1], [1], False, "some shards have no quorum and accept no writes."),
     ],
 )  # fmt: skip
 def test_the_sentence_is_true(leaders: list[int], up: list[int], good: bool, words: str) -> None:
@@ -342,6 +343,9 @@ def test_a_node_with_an_expired_certificate_fails_the_check(expires_s, code, mon
 
 def test_status_says_that_a_voter_was_removed(capsys):
     shard = {"id": 0, "slot_low": 0, "slot_high": 9, "role": "none", "leader": 0}
-    shards = [{**shard, "replicas": [3], "learners": []}]
-    _show({"peers": [], "shards": shards, "consensus": "raft"}, "", [])
-    assert "(removed)" in capsys.readouterr().out
+    shards = [{**shard, "replicas": [2, 3], "learners": []}]
+    ports = {"resp_port": 7379, "admin_port": 7400}
+    peers = [{"id": 2, "name": "n2", "host": "db2", "connected": True, **ports}]
+    _show({"peers": peers, "shards": shards, "consensus": "raft"}, "", [])
+    # "n2 (removed)" would read as if n2 had been removed.
+    assert "n2 3(removed)" in capsys.readouterr().out
