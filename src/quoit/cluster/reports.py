@@ -40,7 +40,7 @@ class Reports(Service):
     samples  shard -> a sample of its records
     epochs   shard -> the epoch that its slots had when the sample was taken
     ops      shard -> its number of commands so far, and when that was counted
-    rates    shard -> commands per second, smoothed over several seconds
+    rates    shard -> commands per second, smoothed over several seconds, and the epoch of its slots meanwhile
     lag_us   the longest delay of a tick since the last report
     load     the load in the last report
     """
@@ -66,7 +66,7 @@ class Reports(Service):
         self.samples: dict[int, Sample] = {}
         self.epochs: dict[int, int] = {}
         self.ops: dict[int, tuple[int, int]] = {}
-        self.rates: dict[int, float] = {}
+        self.rates: dict[int, tuple[float, int]] = {}
         self.lag_us = 0
         self.load = Load()
         self.ticked_us = 0
@@ -95,8 +95,8 @@ class Reports(Service):
             if now_us > at_us:
                 rate = (replica.ops - before) * 1e6 / (now_us - at_us)
                 # A short burst is no reason to move or to split a shard.
-                smooth = self.rates.get(shard, 0.0)
-                self.rates[shard] = smooth + (rate - smooth) / _SMOOTHING
+                smooth = self._rate_of(replica)
+                self.rates[shard] = (smooth + (rate - smooth) / _SMOOTHING, replica.state.epoch)
             self.ops[shard] = (replica.ops, now_us)
             if left and self._is_old(replica, now_us):
                 left -= 1
@@ -104,6 +104,12 @@ class Reports(Service):
         for known in (self.ops, self.rates, self.samples, self.epochs):
             for shard in [shard for shard in known if shard not in serving]:
                 del known[shard]
+
+    def _rate_of(self, replica: Replica) -> float:
+        """The shard's smoothed rate. After a split it begins at 0, like that of the new half. Otherwise the
+        load that the shard has given away would split it again."""
+        rate, epoch = self.rates.get(replica.id, (0.0, 0))
+        return rate if epoch == replica.state.epoch else 0.0
 
     def _sample(self, replica: Replica, now_us: int) -> None:
         self.samples[replica.id] = take_sample(replica, _keys(replica), now_us)
@@ -160,12 +166,14 @@ class Reports(Service):
             else:
                 failure = (newest.id, newest.reason)
         sample = self._sample_of(replica)
+        low, high = replica.state.slot_low, replica.state.slot_high
+        # Some of these commands may be from before a split.
+        used = sorted(slot for slot in replica.used_slots if low <= slot <= high)
         return ShardReport(
             replica.state.members or replica.core.members, replica.state.config_index,
             self.config.node_id, term, under_way, waits_for, failure, keys,
-            sample.bytes_of(keys) if sample is not None else 0, self.rates.get(shard, 0.0),
-            (replica.state.slot_low, replica.state.slot_high), replica.state.epoch,
-            middle(sorted(replica.used_slots)),
+            sample.bytes_of(keys) if sample is not None else 0, self._rate_of(replica),
+            (low, high), replica.state.epoch, middle(used),
         )  # fmt: skip
 
 
