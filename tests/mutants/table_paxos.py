@@ -327,4 +327,15 @@ PAXOS_MUTANTS = [
         test="tests/agreement/test_long_logs.py"
         "::test_an_acceptor_reads_no_entries_to_say_that_it_would_promise",
     ),
+    Mutant(
+        id="xWaClock1",
+        what="a write-all follower keeps the wrong time at which it has read, and leads with it",
+        module="quoit.shard.clock",
+        function="ShardClock.now_ms",
+        old="wall_us if leads else 0",
+        new="wall_us",
+        checks="test",
+        test="tests/unit/node/test_clock_errors.py"
+        "::test_a_write_all_follower_forgets_the_wrong_time_at_which_it_has_read",
+    ),
 ]

@@ -16,9 +16,9 @@ clock that was a minute ahead in 100 minutes."""
 
 
 class ShardClock:
-    """The shard's time as one node sees it. Only the leader's is used. A new leader begins a millisecond
-    after the last stamp in the log, or with its own time if that is later. The previous leader may have given
-    all microseconds of that stamp to scripts, which use them as names.
+    """The shard's time as one node sees it. Only the leader's lets keys expire. A new leader begins a
+    millisecond after the last stamp in the log, or with its own time if that is later. The previous leader
+    may have given all microseconds of that stamp to scripts, which use them as names.
 
     _time_us   the latest time that was taken from a stamp or from Unix time
     _since_us  when it was taken, on this node's monotonic clock
@@ -31,15 +31,19 @@ class ShardClock:
         self._time_us = 0
         self._since_us = clock.now_us()
 
-    def now_ms(self, stamp_ms: int) -> int:
-        """The shard's time in ms. It is never below an earlier result or `stamp_ms`, the last applied stamp,
-        and above the stamp of another leader."""
+    def now_ms(self, stamp_ms: int, *, leads: bool = True) -> int:
+        """The shard's time in ms. It is never below an earlier result for a leader or `stamp_ms`, the last
+        applied stamp, and above the stamp of another leader.
+
+        With write-all, followers read, too. They do not keep their Unix time, because a time that was wrong
+        for a moment would let keys expire early when they lead."""
         now_us = self._clock.now_us()
         time_us = self._time_us + (now_us - self._since_us) * _SPEED_PERCENT // 100
-        seen_us = self._clock.wall_ms() * 1000
+        wall_us = self._clock.wall_ms() * 1000
+        seen_us = wall_us if leads else 0
         if stamp_ms * 1000 > time_us:
             seen_us = max(seen_us, (stamp_ms + 1) * 1000)
         if seen_us > time_us:
             self._time_us = time_us = seen_us
             self._since_us = now_us
-        return time_us // 1000
+        return (time_us if time_us > wall_us else wall_us) // 1000

@@ -258,3 +258,31 @@ def test_a_clock_in_1970_changes_no_idle_time_of_a_stream():
     for key in keys:
         reply = client.ask("XAUTOCLAIM", key, "g", "other", "400", "0", "JUSTID")
         assert b"*1\r\n$3\r\n1-0\r\n" in reply
+
+
+@pytest.mark.only("paxos")
+def test_a_write_all_follower_forgets_the_wrong_time_at_which_it_has_read():
+    cluster = Cluster(quorum="all")
+    follower = cluster.follower()
+    client = Client(cluster, follower)
+    assert client.ask("SET", "a", "1", "EX", "1800") == OK
+    cluster.pass_ms(200)
+    cluster.clocks[follower].ahead_ms = HOUR_MS
+    assert client.ask("GET", "a") == b"$1\r\n1\r\n"
+    cluster.clocks[follower].ahead_ms = 0
+    cluster.nodes[cluster.leader()].replicas[0].core.transfer(follower, cluster.clock.us)
+    cluster.pass_ms(400)
+    assert cluster.leader() == follower
+    assert seconds(client, "a") > 1790
+
+
+@pytest.mark.only("paxos")
+def test_the_time_of_a_write_all_follower_goes_on_while_the_shard_is_ahead():
+    cluster = Cluster(quorum="all")
+    cluster.err(0)
+    client = Client(cluster, cluster.follower())
+    assert client.ask("SET", "a", "1", "EX", "100") == OK
+    cluster.pass_ms(200)
+    assert seconds(client, "a") == 100
+    cluster.pass_s(2)
+    assert seconds(client, "a") == 98
