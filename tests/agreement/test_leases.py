@@ -221,3 +221,11 @@ def test_a_write_all_leader_does_not_read_before_it_has_applied_what_is_chosen()
     cluster.propose(1, b"b")
     cluster.run(200_000)
     assert reads == [False]
+
+
+def test_a_write_all_replica_does_not_read_before_a_leader_has_reached_it():
+    """Its directory may have been emptied, which only its peers can notice."""
+    cluster = Cluster(3, protocol="paxos", quorum="all")
+    assert not cluster.core(2).lease_valid(cluster.now_us)
+    cluster.elect(1)
+    assert cluster.core(2).lease_valid(cluster.now_us)

@@ -338,4 +338,15 @@ PAXOS_MUTANTS = [
         test="tests/unit/node/test_clock_errors.py"
         "::test_a_write_all_follower_forgets_the_wrong_time_at_which_it_has_read",
     ),
+    Mutant(
+        id="xWaEmpty1",
+        what="a write-all replica in an emptied directory says that no key exists",
+        module="quoit.paxos.paxos",
+        function="Paxos.readable",
+        old=" or not self.log.last_index",
+        new="",
+        checks="test",
+        test="tests/agreement/test_leases.py"
+        "::test_a_write_all_replica_does_not_read_before_a_leader_has_reached_it",
+    ),
 ]
