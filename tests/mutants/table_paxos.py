@@ -327,4 +327,26 @@ PAXOS_MUTANTS = [
         test="tests/agreement/test_long_logs.py"
         "::test_an_acceptor_reads_no_entries_to_say_that_it_would_promise",
     ),
+    Mutant(
+        id="xWaClock1",
+        what="a write-all follower keeps the wrong time at which it has read, and leads with it",
+        module="quoit.shard.clock",
+        function="ShardClock.now_ms",
+        old="wall_us if leads else 0",
+        new="wall_us",
+        checks="test",
+        test="tests/unit/node/test_clock_errors.py"
+        "::test_a_write_all_follower_forgets_the_wrong_time_at_which_it_has_read",
+    ),
+    Mutant(
+        id="xWaEmpty1",
+        what="a write-all replica in an emptied directory says that no key exists",
+        module="quoit.paxos.paxos",
+        function="Paxos.readable",
+        old=" or not self.log.last_index",
+        new="",
+        checks="test",
+        test="tests/agreement/test_leases.py"
+        "::test_a_write_all_replica_does_not_read_before_a_leader_has_reached_it",
+    ),
 ]
