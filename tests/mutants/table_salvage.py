@@ -171,6 +171,11 @@ SALVAGE_MUTANTS = [
         "runtime/test_lost_pages.py", "test_a_lost_page_that_has_become_empty_is_not_lost_any_more",
     ),
     _mutant(
+        97, "damage to the kept manifest hides a loss", "runtime.lost:find_losses",
+        "check_manifest(kept)", "pass",
+        "runtime/test_lost_pages.py", "test_later_damage_to_the_manifest_of_the_kept_files_hides_no_loss",
+    ),
+    _mutant(
         65, "the removal of a lost member takes its neighbour", "data.collections.tree:Tree.remove",
         "page.entries[at : at + 1] != [entry]", "False",
         "data/test_accepted_loss.py", "test_a_member_whose_rank_was_lost_takes_no_other_one_with_it",

@@ -36,6 +36,7 @@ from quoit.data.keys import GENERATION_BYTES, MAIN, PAGE, is_library, split_inde
 from quoit.data.record import STRING, encode_record
 from quoit.runtime.disk import RealDisk, survived
 from quoit.runtime.gaps import Gap, without
+from quoit.runtime.manifest import check_manifest
 from quoit.runtime.paths import matching
 from quoit.runtime.salvage import INDEX_RANGE, USER_RANGES
 from quoit.runtime.spares import SparedEngine
@@ -296,6 +297,8 @@ def find_losses(directory: Path) -> tuple[list[Loss], str]:
         reason, gaps = note
         old = None
         with contextlib.suppress(Corruption, DiskFault):
+            # These files stay on a disk that has damaged them once already.
+            check_manifest(kept)
             old = RocksEngine(str(kept), read_only=True)
         losses.append(Loss(number, gaps, old))
         texts.append(f"{_places(gaps)} ({reason}; the damaged files are in {kept})")

@@ -10,6 +10,7 @@ from quoit.data.keys import generation_prefix, physical_key
 from quoit.quorum.members import Members
 from quoit.runtime import lost
 from quoit.runtime.lost import Loss, LossyEngine, kept_at, marks_of, note_loss, open_engine
+from quoit.runtime.manifest import _has_record
 from quoit.runtime.salvage import salvage
 from quoit.runtime.spares import SparedEngine
 from quoit.shard.state import ShardState, encode_state, state_key
@@ -70,5 +71,20 @@ def test_the_old_record_of_a_giver_hides_no_lost_pages_of_the_taker(tmp_path: Pa
     add_table(tmp_path, 0, ShardState(seq=11, members=Members((1,)), slot_high=16383, epoch=2), [])
     own.write_bytes(outdated)
     lose_first_block(tmp_path, table)
+    with opened(tmp_path) as engine, pytest.raises(CommandError, match="LOST"):
+        engine.read(PAGES[0])
+
+
+@pytest.mark.parametrize("zeros", [0, 200], ids=["cut off", "zeros"])
+def test_later_damage_to_the_manifest_of_the_kept_files_hides_no_loss(
+    tmp_path: Path, zeros: int
+) -> None:
+    """RocksDB would open these files without the table that has the bad block."""
+    lose_first_block(tmp_path, add_table(tmp_path, 0, ShardState(seq=11, slot_high=16383), PAGES))
+    (manifest,) = kept_at(tmp_path, 1).glob("MANIFEST-*")
+    content = manifest.read_bytes()
+    records = [at for at in range(len(content)) if _has_record(content, at)]
+    # The record that adds the table is followed by the one that ends the flush.
+    manifest.write_bytes(content[: records[-2]] + bytes(zeros))
     with opened(tmp_path) as engine, pytest.raises(CommandError, match="LOST"):
         engine.read(PAGES[0])
