@@ -46,6 +46,8 @@ _LAST_BYTE = 0x6B9083D9
 _U32 = 0xFFFFFFFF
 _RESTART = 16
 _BLOCK_MIN, _BLOCK_MAX = 9, 1 << 30
+_BLOCK_FULL = 4096
+"""RocksDB adds no record to a block that has so many bytes. This is its default `block_size`."""
 _KEY_END = 8
 """RocksDB appends so many bytes to each key."""
 _FIRST_RECORD = re.compile(rb"\0[\x09-\xff]")
@@ -429,10 +431,15 @@ def _decompressed(table: bytes, at: int) -> tuple[int, bytes]:
 
 
 def _plain(table: bytes, start: int) -> tuple[int, bytes]:
+    if table[start]:
+        raise _Invalid  # The first key shares nothing.
     at = start
     count = 0
     # Only the list of offsets begins with zeros, because no key is empty.
     while count == 0 or table[at : at + 4] != bytes(4):
+        # Any text passes for records, so a search would otherwise read to the table's end from each place.
+        if at - start > _BLOCK_FULL:
+            raise _Invalid
         _, at = _read_varint(table, at)
         own, at = _read_varint(table, at)
         size, at = _read_varint(table, at)

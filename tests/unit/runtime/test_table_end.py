@@ -4,6 +4,7 @@ import random
 from collections.abc import Callable
 from contextlib import closing
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
@@ -216,3 +217,13 @@ def test_a_salvage_keeps_the_first_key_behind_a_bad_block_of_a_table_with_a_new_
     salvage(data, fresh, 1, marks_of(1))
     kept = read_all(fresh)
     assert [place for place, key in enumerate(keys) if kept.get(key) != model[key]] == bad
+
+
+def test_the_search_for_the_next_block_does_not_read_to_the_end_from_each_place(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """Any text passes for a run of records, and so does a compressed value that repeats one byte."""
+    read = Mock(wraps=table_end._read_varint)
+    monkeypatch.setattr(table_end, "_read_varint", read)
+    assert table_end._next_block(b"\0" + b"text" * 50_000, 0, 1, b"", b"\xff") is None
+    assert read.call_count < 200
