@@ -346,3 +346,21 @@ def test_a_full_batch_between_two_locks_does_not_restart_the_wait_of_a_write(mon
     assert writer.replies[1].startswith(b"-BUSY an unfinished transaction")
     held.release()
     assert writer.ask("GET", locked) == b"$1\r\n2\r\n"
+
+
+def test_a_write_that_is_sent_again_waits_for_a_lock_at_most_three_seconds_after_unknown():
+    cluster = Cluster(shards=4)
+    home = another_leaders_shard(cluster)
+    locked, writer = key_in(cluster, 0), Client(cluster, cluster.follower(0))
+    held = HeldLetters(cluster, End)
+    Client(cluster, cluster.leader(home)).ask("MSET", key_in(cluster, home), "1", locked, "1")
+    writer.ask("SET", locked, "late")
+    for _ in range(2):
+        cluster.pass_ms(2450, tick_ms=50)
+        cluster.disconnect(writer.number, cluster.leader(0))
+        cluster.connect(writer.number, cluster.leader(0))
+    cluster.pass_ms(200, tick_ms=50)
+    assert writer.replies[1].startswith(b"-UNKNOWN")
+    cluster.pass_s(3)
+    held.release()
+    assert writer.ask("GET", locked) == b"$1\r\n1\r\n"
