@@ -381,6 +381,17 @@ ONCE_MUTANTS = [
         test=_LATE + "test_an_original_does_not_wait_beside_its_repetition",
     ),
     Mutant(
+        id="xST2renewed",
+        what="a void receipt is forgotten, so a merge brings back a copy that still has the element",
+        module="quoit.shard.receipts",
+        function="Receipts.voided",
+        old="is_old and had_element",
+        new="False",
+        checks="test",
+        test="tests/unit/node/test_merged_receipts.py::"
+        "test_a_merge_does_not_bring_back_a_job_that_another_worker_has_got",
+    ),
+    Mutant(
         id="xST3",
         what="a merge replaces the receipt of a BLMOVE by an older void one",
         module="quoit.shard.receipts",

@@ -1,9 +1,13 @@
-"""The receipts of a shard can still change after it has given its slots away."""
+"""What a merge does with receipts that have changed or were forgotten in one of the two shards."""
 
 from quoit.base import limits
 from quoit.node.numbering import Claim, Counted
+from quoit.node.services import waiting
+from quoit.shard import receipts
 from tests.unit.node.harness import Client, Cluster
 from tests.unit.node.test_backup_merges import give, take
+from tests.unit.node.test_receipts import count, lose_replies
+from tests.unit.node.test_splitting import merge, split
 
 
 def increment(cluster, number, *, again):
@@ -23,3 +27,32 @@ def test_a_merge_ends_although_dropped_replies_have_made_the_shard_too_large(mon
     take(cluster, 0)
     assert increment(cluster, 0, again=1).startswith(b"-UNKNOWN this was applied")
     assert Client(cluster, 1).ask("GET", "a") == b"$2\r\n20\r\n"
+
+
+def test_a_merge_does_not_bring_back_a_job_that_another_worker_has_got(monkeypatch):
+    monkeypatch.setattr(receipts, "FORGET_MS", 2_000)
+    monkeypatch.setattr(waiting, "_RECEIPT_US", 500_000)
+    cluster = Cluster()
+    other = Client(cluster, cluster.leader())
+    first, second = (Client(cluster, number) for number in cluster.followers())
+    count(first, 1, again=1)
+    first.ask("BLPOP", "b", "0")
+    lose_replies(cluster, first.number)
+    other.ask("RPUSH", "b", "job")
+    # The new shard gets a copy of the receipt with the job. It has no writes, so it never forgets that.
+    split(cluster)
+    first.node.commands.close_session(first.session)
+    cluster.edit = None
+    cluster.disconnect(first.number, other.number)
+    cluster.connect(first.number, other.number)
+    cluster.pass_ms(300, tick_ms=50)
+    assert other.ask("LPOP", "b") == b"$3\r\njob\r\n"
+    count(second, 1, again=1)
+    second.ask("BLPOP", "b", "0")
+    for _ in range(16):
+        other.ask("INCR", "{b}busy")
+        cluster.pass_ms(250, tick_ms=50)
+    merge(cluster)
+    other.ask("RPUSH", "b", "next")
+    cluster.pass_s(1)
+    assert second.replies == {1: b"*2\r\n$1\r\nb\r\n$4\r\nnext\r\n"}
