@@ -10,6 +10,7 @@ from quoit.base import limits
 from quoit.base.errors import DataLost
 from quoit.base.ids import ShardId
 from quoit.base.seams import Disk
+from quoit.base.slots import META_SHARD
 from quoit.data.effects import decode_effects
 from quoit.node.config import NodeConfig
 from quoit.node.first_placement import first_places
@@ -68,6 +69,10 @@ def open_log(
         loss = _loss(sole, engine, keep_later=bool(later))
         kept = f", and {later:,} later changes were kept" if later else ""
         recovery.mended = f"the log was damaged: {loss}; somebody accepted that{kept}"
+        # Each change of the cluster's record writes all of it, so only the newest one matters.
+        record = sole.remains.get(META_SHARD)
+        if record is not None and (not record.has_end or (record.later and not later)):
+            recovery.mended += "; users, passwords and settings may be older now, so check them"
         recovery.notes = [recovery.mended]
         recovery.lost = sole.lost - later
     return log, recovery

@@ -5,6 +5,7 @@ from pathlib import Path
 
 import pytest
 
+from quoit.base.slots import META_SHARD
 from quoit.cli import main
 from quoit.data.collections.list import List
 from quoit.data.effects import Effects, decode_effects, encode_effects
@@ -147,3 +148,35 @@ def test_a_lost_value_that_was_renamed_behind_the_gap_vanishes_but_is_named(
     assert items[old] is None
     assert items.get(new) is None
     assert "'{jobs}-taken'" in capsys.readouterr().out
+
+
+@pytest.mark.parametrize(
+    ("shards", "flags", "warns"),
+    [
+        ([META_SHARD, 0], [], True),
+        ([META_SHARD, META_SHARD], ["--stop-at-gap"], True),
+        ([META_SHARD, META_SHARD], [], False),
+        ([0, META_SHARD], ["--stop-at-gap"], False),
+    ],
+)
+def test_the_repair_says_if_it_may_have_undone_a_change_of_a_password(
+    tmp_path: Path,
+    capsys: pytest.CaptureFixture[str],
+    shards: list[int],
+    flags: list[str],
+    warns: bool,
+) -> None:
+    """The first of the two entries is damaged. Each change of the cluster's record writes all of it."""
+    config = NodeConfig(node_id=1, cluster_id="local", nodes=(PeerAddress(1, "n1"),), founders=(1,))
+    write_view(RealDisk(str(tmp_path)), view_of(config, config.nodes))
+    log, _ = Log.open(RealDisk(str(tmp_path / "log")), 1 << 20)
+    for at, (shard, name) in enumerate(zip(shards, (b"lost", b"later"), strict=True)):
+        entry = Entry(shards[: at + 1].count(shard), 1, EFFECTS, new_lists(name, 100 * at))
+        write(log, ShardUpdate(shard, None, [entry], None, None))
+    log.close()
+    path = tmp_path / "log" / segment_name(1)
+    path.write_bytes(path.read_bytes().replace(b"lost-0", b"LOST-0", 1))
+    assert main.dispatch(["repair", str(tmp_path), "--accept-loss", *flags]) == 0
+    said = capsys.readouterr().out
+    assert "somebody accepted that" in said
+    assert ("passwords" in said) == warns
