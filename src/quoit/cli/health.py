@@ -4,7 +4,16 @@ from typing import Any
 
 from quoit.base.words import count
 
-__all__ = ["answers", "every_shard", "idle_nodes", "is_away", "sentence", "state_of", "voting"]
+__all__ = [
+    "answers",
+    "every_shard",
+    "idle_nodes",
+    "is_away",
+    "needs_all",
+    "sentence",
+    "state_of",
+    "voting",
+]
 
 
 def every_shard(status: dict[str, Any]) -> list[dict[str, Any]]:
@@ -29,7 +38,7 @@ def answers(peer: dict[str, Any]) -> bool:
     return bool(peer["connected"]) and not is_away(peer)
 
 
-def _needs_all(status: dict[str, Any]) -> bool:
+def needs_all(status: dict[str, Any]) -> bool:
     """Whether each write needs all replicas of its shard, not only a majority."""
     return str(status.get("consensus", "")).endswith("/all")
 
@@ -48,7 +57,7 @@ def _spare_voters(status: dict[str, Any], shard: dict[str, Any]) -> int:
     if shard.get("role") == "damaged":
         up.discard(status.get("node_id"))
     voters = len(shard["replicas"])
-    need = voters if _needs_all(status) else voters // 2 + 1
+    need = voters if needs_all(status) else voters // 2 + 1
     return sum(node in up for node in shard["replicas"]) - need
 
 
@@ -126,7 +135,7 @@ def sentence(status: dict[str, Any]) -> tuple[bool, str]:
         lose = "some shards have no quorum and accept no writes"
         if any(_spare_voters(status, shard) < 0 for shard in headless):
             lose += " or reads"
-    elif _needs_all(status):
+    elif needs_all(status):
         lose = "each write needs all replicas of its shard"
     else:
         if record and not record_lost:

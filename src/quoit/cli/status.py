@@ -11,7 +11,16 @@ import typer
 from quoit.base.words import url_host
 from quoit.cli.admin_client import AdminError, ask
 from quoit.cli.cluster_client import size
-from quoit.cli.health import answers, every_shard, idle_nodes, is_away, sentence, state_of, voting
+from quoit.cli.health import (
+    answers,
+    every_shard,
+    idle_nodes,
+    is_away,
+    needs_all,
+    sentence,
+    state_of,
+    voting,
+)
 from quoit.cli.password import without_password
 from quoit.cli.security_status import security_lines
 from quoit.cli.shared import (
@@ -142,6 +151,11 @@ def _advice_about(silent: dict[str, Any], status: dict[str, Any]) -> str:
         return (
             f"{name} does not answer, and other nodes have its data. Start it again, or if it will not "
             f"return, run `quoit node remove {name}`."
+        )
+    if votes and needs_all(status):
+        return (
+            f"{name} does not answer. Check its process, log and network, and start it with the same data. "
+            "Write-all cannot replace it. If its data are lost, build a new store with `quoit rescue`."
         )
     finish = f"run `quoit node decommission {name}` and `quoit settings rebalance on`."
     for peer in voting(status):

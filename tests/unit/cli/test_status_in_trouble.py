@@ -330,3 +330,12 @@ def test_one_lost_disk_and_one_frozen_node_are_no_reason_for_a_rescue() -> None:
     """A rescue can lose acknowledged writes, whereas the frozen node alone restores the majority."""
     text = status.sentence(_status("live", "down", "frozen", leader=0))[1]
     assert "Only if a shard has lost its majority for good" in text.partition("`quoit rescue`")[0]
+
+
+@pytest.mark.parametrize("new_host", ["db4", "db3"])
+def test_with_write_all_nobody_is_told_to_replace_a_lost_voter(new_host: str) -> None:
+    """Its shards cannot change their members without it."""
+    found = {**_status("live", "live", "down", "live"), "consensus": "paxos/all"}
+    found["peers"][3]["host"] = new_host
+    (line,) = status._silent_nodes(found)
+    assert "quoit rescue" in line and "decommission" not in line and "auto_join" not in line
