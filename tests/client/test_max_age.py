@@ -237,6 +237,45 @@ def test_a_first_address_with_outdated_users_fails_no_command(
         db.get("k")
 
 
+@pytest.mark.parametrize("refusal", ["WRONGPASS", "NOPERM"])
+@pytest.mark.parametrize("refusing", [{1}, {1, 2, 3}])
+def test_a_write_in_doubt_passes_over_a_first_address_with_outdated_users(
+    cluster, aged, refusal, refusing, monkeypatch
+):
+    db = aged(db=1)
+    cluster.kill(1)
+    db.set("k", "1")
+    cluster.restart(1)
+    hosts = db.connection_pool.connection_kwargs["hosts"]
+    send = simulated_lines._Channel.sendall
+    refused = []
+
+    def sendall(channel, data):
+        if channel.node in refusing and b"SELECT" in bytes(data):
+            refused.append(channel.node)
+            channel.pipe.replies.append(f"-{refusal} the login is refused\r\n".encode())
+            return
+        send(channel, data)
+        if b"INCR" in bytes(data) and not refused:
+            cluster.run(0.5)
+            # Another connection of the pool begins the return, and this one loses its reply.
+            monkeypatch.setattr(nodes, "_RETURN_S", 0)
+            hosts.nearest()
+            channel.pipe.replies.clear()
+            cluster.kill(channel.node)
+            cluster.restart(channel.node)
+
+    monkeypatch.setattr(simulated_lines._Channel, "sendall", sendall)
+    if refusing == {1}:
+        assert db.incr("k") == 2
+    else:
+        with pytest.raises(quoit.OutcomeUnknown, match="the login is refused"):
+            db.incr("k")
+    assert refused[0] == 1
+    monkeypatch.undo()
+    assert db.get("k") == b"2"
+
+
 def logins(cluster):
     return sum(served.gateway.connections_received for served in cluster.served.values())
 
