@@ -122,7 +122,7 @@ export function NodeView(f) {
     memory: bytes(n.memory), 'log sync': ms(n.fsync), clock: offset, 'suspicion (phi)': n.phi?.toFixed(1) ?? '–' })}
       ${isNow() && [
     !n.up && Task('To bring it back', 'Start it with the data directory that it had. It catches up by itself.'),
-    !n.up && !n.observer && held > 0 && !cut && f.record && Task('If its data are lost',
+    !n.up && !n.observer && held > 0 && !cut && !f.all && f.record && Task('If its data are lost',
       'Turn rebalance off, join a new node, decommission this one, and turn rebalance on again.', 'decommission',
       Act('Decommission', { action: 'decommission', node }, `Decommission ${node}`)),
     n.state === 'dead' && Task('To forget it', 'Do this only if it will not return.', 'remove'),
