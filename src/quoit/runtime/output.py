@@ -4,8 +4,10 @@ Standard error may be a file on the disk that has just stopped, or a pipe that n
 must wait for neither, least of all while it reports the problem."""
 
 import atexit
+import os
 import threading
 from contextlib import suppress
+from io import UnsupportedOperation
 from queue import Full, Queue
 from typing import TextIO
 
@@ -42,7 +44,19 @@ class Output:
             text = self._waiting.get()
             # There is nobody to tell if this fails.
             with suppress(OSError, ValueError):
-                self._stream.write(text)
-                if self._waiting.empty():
-                    self._stream.flush()
+                self._pass_on(text)
             self._waiting.task_done()
+
+    def _pass_on(self, text: str) -> None:
+        """Write past the stream's buffer. The process flushes that when it ends or starts again, and would
+        wait for ever for a write that hangs there, or exit with 120 for one that has failed."""
+        stream = self._stream
+        try:
+            descriptor = stream.fileno()
+        except UnsupportedOperation:
+            stream.write(text)
+            return
+        stream.flush()  # What others have printed comes first.
+        data = text.encode(stream.encoding, stream.errors or "strict")
+        while data:
+            data = data[os.write(descriptor, data) :]

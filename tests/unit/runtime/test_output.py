@@ -1,8 +1,13 @@
 """A node's messages: all of them in order, and nobody waits for a stream that has stopped."""
 
+import fcntl
 import io
 import os
+import subprocess
+import sys
 import threading
+
+import pytest
 
 from quoit.runtime.output import Output
 
@@ -36,3 +41,40 @@ def test_a_stream_that_has_stopped_stops_nobody():
             received += len(os.read(reader, 1 << 20))
         output.finish(60)
     os.close(reader)
+
+
+_LAST_WORDS = """
+import sys
+from quoit.runtime.output import Output
+from quoit.runtime.process import start_again
+
+output = Output(sys.stderr)
+output.write("the last words\\n")
+output.finish(0.2)
+if sys.argv[1] == "again":
+    sys.orig_argv[1:] = ["-c", ""]
+    start_again()
+"""
+
+
+@pytest.mark.parametrize(
+    ("reader_is", "then"), [("stuck", "end"), ("stuck", "again"), ("gone", "end")]
+)
+def test_a_process_ends_or_starts_again_whatever_its_reader_does(reader_is: str, then: str):
+    reader, writer = os.pipe()
+    with open(reader, "rb") as reading, open(writer, "wb", buffering=0) as writing:
+        writing.write(bytes(fcntl.fcntl(writer, fcntl.F_GETPIPE_SZ)))
+        if reader_is == "gone":
+            reading.close()
+        # Users' streams have a buffer, which Python flushes at the end.
+        environment = {**os.environ, "PYTHONUNBUFFERED": ""}
+        command = [sys.executable, "-c", _LAST_WORDS, then]
+        subprocess.run(command, stderr=writer, env=environment, timeout=60, check=True)
+
+
+def test_messages_have_the_encoding_of_their_stream(tmp_path):
+    with open(tmp_path / "log", "w", encoding="latin-1", errors="replace") as stream:
+        output = Output(stream)
+        output.write("\u00e9 \u2603\n")
+        output.finish(60)
+        assert (tmp_path / "log").read_bytes() == b"\xe9 ?\n"
