@@ -385,11 +385,22 @@ ONCE_MUTANTS = [
         what="a void receipt is forgotten, so a merge brings back a copy that still has the element",
         module="quoit.shard.receipts",
         function="Receipts.voided",
-        old="is_old and had_element",
-        new="False",
+        old="if is_old else",
+        new="if False else",
         checks="test",
         test="tests/unit/node/test_merged_receipts.py::"
         "test_a_merge_does_not_bring_back_a_job_that_another_worker_has_got",
+    ),
+    Mutant(
+        id="xST2empty",
+        what="a void receipt that never had an element is forgotten, so a merge prefers its copy",
+        module="quoit.shard.receipts",
+        function="Receipts.voided",
+        old="if is_old else",
+        new="if is_old and list(holders.holds) != [0] else",
+        checks="test",
+        test="tests/unit/node/test_merged_receipts.py::"
+        "test_a_merge_keeps_the_receipt_of_a_job_for_which_a_repetition_has_waited_long",
     ),
     Mutant(
         id="xST3",

@@ -363,8 +363,9 @@ class Receipts:
     def voided(self, once: Once, now_ms: int, below: Sequence[Kept]) -> Kept:
         """The void receipt that a blocking command needs if it is a repetition and has found nothing.
 
-        One whose element has gone back is renewed for as long as the command waits. A split may have copied
-        it while it had the element, and a merge would bring that copy back if this one were forgotten."""
+        It is renewed for as long as the command waits, because a split may have copied it. If it were
+        forgotten, a merge would prefer that copy to a newer receipt (`_age`). The copy may have an element
+        that has gone back, or lack one that was taken since."""
         if _attempt(once) % 2 == 0:
             return {}
         key, head = self._prefix + once.place, _head.pack(once.number, now_ms)
@@ -373,8 +374,7 @@ class Receipts:
             return {key: head + Holders({0: False}).before(b"")}
         receipt, _ = self._latest(key, below)
         is_old = receipt is not None and _head.unpack_from(receipt)[1] < now_ms - FORGET_MS // 8
-        had_element = list(holders.holds) != [0]
-        return {key: head + holders.before(reply)} if is_old and had_element else {}
+        return {key: head + holders.before(reply)} if is_old else {}
 
     def outdated(self, now_ms: int, now_us: int, below: list[Kept]) -> Kept:
         """The deletions of receipts that nobody needs any more, and of large replies if there are too many.

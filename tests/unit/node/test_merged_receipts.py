@@ -1,5 +1,7 @@
 """What a merge does with receipts that have changed or were forgotten in one of the two shards."""
 
+import pytest
+
 from quoit.base import limits
 from quoit.node.numbering import Claim, Counted
 from quoit.node.services import waiting
@@ -56,3 +58,34 @@ def test_a_merge_does_not_bring_back_a_job_that_another_worker_has_got(monkeypat
     other.ask("RPUSH", "b", "next")
     cluster.pass_s(1)
     assert second.replies == {1: b"*2\r\n$1\r\nb\r\n$4\r\nnext\r\n"}
+
+
+@pytest.mark.parametrize(
+    ("pop", "reply"),
+    [
+        (("BLPOP", "b", "0"), b"*2\r\n$1\r\nb\r\n$3\r\njob\r\n"),
+        (("BLMOVE", "b", "{b}busy", "LEFT", "LEFT", "0"), b"$3\r\njob\r\n"),
+    ],
+    ids=["BLPOP", "BLMOVE"],
+)
+def test_a_merge_keeps_the_receipt_of_a_job_for_which_a_repetition_has_waited_long(
+    monkeypatch, pop, reply
+):
+    monkeypatch.setattr(receipts, "FORGET_MS", 2_000)
+    monkeypatch.setattr(waiting, "_RECEIPT_US", 500_000)
+    cluster = Cluster()
+    other = Client(cluster, cluster.leader())
+    first, second = (Client(cluster, number) for number in cluster.followers())
+    count(first, 1, again=1)
+    first.ask(*pop)
+    # The new shard gets a copy of the void receipt. It has no writes, so it never forgets that.
+    split(cluster)
+    other.ask("INCR", "{b}count")
+    cluster.pass_s(3)
+    # The client never reads the reply, and sends the command again after the merge.
+    other.ask("RPUSH", "b", "job", "next")
+    assert first.replies == {1: reply}
+    merge(cluster)
+    count(second, 1, again=1)
+    assert second.ask(*pop) == reply
+    assert other.ask("LLEN", "b") == b":1\r\n"
