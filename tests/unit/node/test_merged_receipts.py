@@ -6,6 +6,7 @@ from quoit.base import limits
 from quoit.node.numbering import Claim, Counted
 from quoit.node.services import waiting
 from quoit.shard import receipts
+from quoit.storage.log import Log
 from tests.unit.node.harness import Client, Cluster
 from tests.unit.node.test_backup_merges import give, take
 from tests.unit.node.test_receipts import count, lose_replies
@@ -89,3 +90,63 @@ def test_a_merge_keeps_the_receipt_of_a_job_for_which_a_repetition_has_waited_lo
     count(second, 1, again=1)
     assert second.ask(*pop) == reply
     assert other.ask("LLEN", "b") == b":1\r\n"
+
+
+@pytest.mark.parametrize("is_full", [False, True], ids=["late repetition", "full disk"])
+def test_a_merge_can_bring_back_a_job_if_nothing_has_renewed_its_receipt(monkeypatch, is_full):
+    """This is a limit, which docs/reference/limits.md states."""
+    monkeypatch.setattr(receipts, "FORGET_MS", 2_000)
+    monkeypatch.setattr(waiting, "_RECEIPT_US", 500_000)
+    cluster = Cluster()
+    other = Client(cluster, cluster.leader())
+    first, second = (Client(cluster, number) for number in cluster.followers())
+    for number in range(16):
+        other.ask("SET", f"{{b}}{number}", "v")
+    count(first, 1, again=1)
+    first.ask("BLPOP", "b", "0")
+    lose_replies(cluster, first.number)
+    other.ask("RPUSH", "b", "job")
+    split(cluster)
+    first.node.commands.close_session(first.session)
+    cluster.edit = None
+    cluster.disconnect(first.number, other.number)
+    cluster.connect(first.number, other.number)
+    cluster.pass_ms(300, tick_ms=50)
+    assert other.ask("LPOP", "b") == b"$3\r\njob\r\n"
+    count(second, 1, again=1)
+    with monkeypatch.context() as patch:
+        if is_full:
+            second.ask("BLPOP", "b", "0")
+            patch.setattr(Log, "has_room", False)
+        for number in range(16):
+            cluster.pass_ms(250, tick_ms=50)
+            assert other.ask("DEL", f"{{b}}{number}") == b":1\r\n"
+    cluster.pass_ms(600, tick_ms=50)
+    assert not second.replies
+    merge(cluster)
+    if not is_full:
+        second.ask("BLPOP", "b", "0")
+    cluster.pass_s(1)
+    assert second.replies == {1: b"*2\r\n$1\r\nb\r\n$3\r\njob\r\n"}
+
+
+@pytest.mark.only("paxos")
+def test_with_write_all_a_renewed_receipt_is_an_open_write_while_a_replica_is_away(monkeypatch):
+    """This is a limit, which docs/explanation/raft-paxos-write-all.md states."""
+    monkeypatch.setattr(receipts, "FORGET_MS", 2_000)
+    monkeypatch.setattr(waiting, "_RECEIPT_US", 500_000)
+    cluster = Cluster(quorum="all")
+    here, away = cluster.followers()
+    worker, reader = Client(cluster, here), Client(cluster, here)
+    reader.ask("SET", "a", "1")
+    count(worker, 1, again=1)
+    worker.ask("BLPOP", "b", "0")
+    cluster.stop(away)
+    assert reader.transact("GET a") == b"*1\r\n$1\r\n1\r\n"
+    cluster.pass_s(1)
+    assert reader.ask("GET", "a") == b"$1\r\n1\r\n"
+    assert reader.transact("GET a") is None
+    cluster.start(away)
+    cluster.pass_s(2)
+    reader.ask("RPUSH", "b", "job")
+    assert worker.replies == {1: b"*2\r\n$1\r\nb\r\n$3\r\njob\r\n"}
