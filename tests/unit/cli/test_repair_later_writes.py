@@ -1,6 +1,7 @@
 """What `quoit repair --accept-loss` keeps of the entries behind a gap."""
 
-from contextlib import closing
+import shutil
+from contextlib import closing, suppress
 from pathlib import Path
 
 import pytest
@@ -180,3 +181,25 @@ def test_the_repair_says_if_it_may_have_undone_a_change_of_a_password(
     said = capsys.readouterr().out
     assert "somebody accepted that" in said
     assert ("passwords" in said) == warns
+
+
+def test_an_interrupted_repair_cannot_name_the_values_afterwards(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The manual states this limit, and that the old files bring the names back."""
+
+    def interrupted(*_: object) -> None:
+        raise KeyboardInterrupt
+
+    with_gap(tmp_path, (EFFECTS, without_pages(new_lists(b"lost", 100))))
+    repair = ["repair", str(tmp_path), "--accept-loss"]
+    with monkeypatch.context() as patch, suppress(KeyboardInterrupt):
+        patch.setattr("quoit.cli.repair._doubts", interrupted)
+        main.dispatch(repair)
+    assert main.dispatch(repair) == 0
+    assert capsys.readouterr().out == "the log is sound. The node can be started.\n"
+    for name in ("log", "data"):
+        shutil.rmtree(tmp_path / name)
+        shutil.copytree(tmp_path / "before-repair" / name, tmp_path / name)
+    assert main.dispatch(repair) == 0
+    assert "'lost-0'" in capsys.readouterr().out
