@@ -54,3 +54,18 @@ def test_the_record_and_the_shards_disagree_but_all_keys_are_served(
     assert len(member.status().shards) == in_status
     assert not member.status().unserved
     assert Client(cluster, 1).ask("MGET", LOWER, UPPER) == b"*2\r\n$1\r\nv\r\n$1\r\nv\r\n"
+
+
+def test_a_shard_whose_merge_was_undone_survives_a_start_without_the_records_file(monkeypatch):
+    """Paxos has no leader yet when the node first looks for shards that have ended."""
+    cluster = repaired_merge(monkeypatch, [2, 3])
+    monkeypatch.setattr(harness, "Member", partial(harness.Member, record=None))
+    cluster.nodes[1].disk.when_flushed(lambda now_us: None)
+    cluster.pass_ms(100)
+    cluster.power_off(1)
+    cluster.start(1)
+    cluster.held.add(1)
+    cluster.pass_ms(1500, 50)
+    cluster.held.clear()
+    cluster.pass_s(2)
+    assert Client(cluster, 1).ask("GET", UPPER) == b"$1\r\nv\r\n"
