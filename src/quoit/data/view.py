@@ -527,7 +527,8 @@ class View(Layers):
         deadline = self.deadline
         for physical, raw in self._merged(max(low, start), high, pattern):
             if deadline is not None:
-                deadline.spend(1)
+                # The caller may compare the name with a pattern, byte by byte.
+                deadline.spend(1 + (len(physical) >> 10))
             if raw[0] & EXPIRES and now_ms > expiry_of(raw):
                 self._expired(physical)
                 yield physical, b""

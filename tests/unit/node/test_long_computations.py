@@ -3,6 +3,7 @@
 import pytest
 
 from quoit.data.commands import hyperloglog, keyspace
+from quoit.data.glob import Glob
 from tests.unit.node.harness import Client, Cluster
 from tests.unit.node.test_deadlines import OVERDUE
 from tests.unit.node.test_long_commands import slow
@@ -82,3 +83,21 @@ def test_randomkey_has_a_deadline_among_expired_keys(client):
     expire_together(client, 2_000)
     slow(client.cluster, 2_000_000)
     assert client.ask("RANDOMKEY").startswith(OVERDUE)
+
+
+def time_comparisons(cluster, monkeypatch, each_us):
+    """Let each comparison with a pattern take this long. Returns the names that have been compared."""
+    names = []
+    matches = Glob.matches
+    monkeypatch.setattr(
+        Glob, "matches", lambda glob, name: names.append(name) or matches(glob, name)
+    )
+    cluster.nodes[1].commands.scripts.now_us = lambda: len(names) * each_us
+    return names
+
+
+def test_a_scan_soon_notices_its_deadline_among_long_names(client, monkeypatch):
+    client.ask("MSET", *[word for number in range(40) for word in (f"{number:060000}", "v")])
+    names = time_comparisons(client.cluster, monkeypatch, 1_000_000)
+    assert client.ask("SCAN", "0", "MATCH", "*[yz]*", "COUNT", "100").startswith(OVERDUE)
+    assert len(names) < 20
