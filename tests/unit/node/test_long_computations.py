@@ -101,3 +101,15 @@ def test_a_scan_soon_notices_its_deadline_among_long_names(client, monkeypatch):
     names = time_comparisons(client.cluster, monkeypatch, 1_000_000)
     assert client.ask("SCAN", "0", "MATCH", "*[yz]*", "COUNT", "100").startswith(OVERDUE)
     assert len(names) < 20
+
+
+@pytest.mark.parametrize(("shards", "compared"), [(1, 512), (2, 1_500)])
+def test_nothing_interrupts_a_transaction_that_looks_through_several_shards(
+    monkeypatch, shards, compared
+):
+    """Pins a limit in limits.md. With one shard, the deadline ends the search."""
+    client = Client(Cluster(size=1, shards=shards), 1)
+    client.ask("MSET", *[word for number in range(1_500) for word in (f"k{number}", "v")])
+    names = time_comparisons(client.cluster, monkeypatch, 20_000)
+    client.transact("KEYS none*")
+    assert len(names) == compared
