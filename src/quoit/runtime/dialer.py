@@ -51,12 +51,12 @@ class Securing(Protocol):
         ...
 
 
-def _source(host: str) -> tuple[str, int] | None:
-    """The local address from which to dial, or None to let the kernel choose. If the nodes of one machine
-    have loopback addresses of their own (127.0.1.1...), they dial from these, so that a firewall can tell
-    them apart."""
+def _source(host: str, target: str) -> tuple[str, int] | None:
+    """The local address from which to dial `target`, or None to let the kernel choose. If the nodes of one
+    machine have loopback addresses of their own (127.0.1.1...), they dial IPv4 addresses from these, so that
+    a firewall can tell them apart."""
     own = host.startswith("127.") and host != "127.0.0.1"
-    return (host, 0) if own else None
+    return (host, 0) if own and ":" not in target else None
 
 
 class _Outgoing(asyncio.Protocol):
@@ -314,7 +314,7 @@ class Dialer:
                         make,
                         address,
                         peer.peer_port,
-                        local_addr=_source(self.events.options.host),
+                        local_addr=_source(self.events.options.host, address),
                     )
             except (OSError, TimeoutError):
                 # After a long command, even the handshake may be complete. uvloop has closed the transport
