@@ -40,6 +40,7 @@ from quoit.node.config import PeerAddress
 from quoit.runtime.directory import DirectoryLock
 from quoit.runtime.disk import RealDisk
 from quoit.runtime.former_peers import has_served
+from quoit.runtime.output import write_now
 from quoit.runtime.paths import matching
 from quoit.storage.peer_marks import read_peer_marks
 from quoit.wire.handshake import STRONG_SECRET_BYTES, secrets_in
@@ -187,10 +188,10 @@ def _warn_if_listed_elsewhere(number: int, host: str, founders: list[PeerAddress
     """The founder may have moved. But the list still counts, because behind NAT only its address works."""
     listed = next((one.host for one in founders if one.id == number), host)
     if host not in (listed, "0.0.0.0", "::"):
-        print(
+        write_now(
+            sys.stderr,
             f"quoit: warning: host is {host}, but the other nodes look for node {number} at {listed}; if it "
-            "has moved, correct its entry in peers on every node",
-            file=sys.stderr,
+            "has moved, correct its entry in peers on every node\n",
         )
 
 

@@ -30,6 +30,7 @@ from quoit.runtime.disk import RealDisk
 from quoit.runtime.driver import Driver
 from quoit.runtime.former_peers import has_served
 from quoit.runtime.nodes_file import ClusterView, write_view
+from quoit.runtime.output import write_now
 from quoit.runtime.paths import exists
 from quoit.runtime.record_file import RECORD_FILE, read_record, write_record
 from quoit.storage.peer_marks import read_peer_marks, write_peer_marks
@@ -166,10 +167,10 @@ def _has_joined_as_voter(config: ServeConfig, view: ClusterView) -> bool:
     for known in _ask_about(view.own, config.join, view):
         if _is_own_entry(known, config.data_dir, view):
             return not known.get("observer")
-    print(
+    write_now(
+        sys.stderr,
         "quoit: warning: no node has confirmed that this one is an observer; if its first start lacked "
-        "--observer, it will vote (see `quoit node ls`)",
-        file=sys.stderr,
+        "--observer, it will vote (see `quoit node ls`)\n",
     )
     return False
 
@@ -365,10 +366,10 @@ def _return_if_recommissioned(config: ServeConfig, view: ClusterView) -> None:
             write_peer_marks(disk, msgspec.structs.replace(marks, refused=""))
         return
     if known is None:
-        print(
+        write_now(
+            sys.stderr,
             "quoit: warning: no node has answered whether this one was taken back; if it was, give --join "
-            "an admin address that this machine can reach (see the setting admin_host)",
-            file=sys.stderr,
+            "an admin address that this machine can reach (see the setting admin_host)\n",
         )
 
 

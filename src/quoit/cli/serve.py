@@ -22,6 +22,7 @@ from quoit.cli.shared import CONNECT, FAILED, USAGE, new_app, run_app
 from quoit.cli.shown_settings import shown_settings
 from quoit.cli.worker_settings import check_directory, check_files, check_free, workers_of
 from quoit.runtime.foreign_data import keep_foreign_data
+from quoit.runtime.output import write_now
 from quoit.wire.handshake import secrets_in
 
 __all__ = ["main"]
@@ -140,7 +141,8 @@ def _warn_without_secret(settings: ServeConfig) -> None:
 
 
 def _warn(text: str) -> None:
-    print(f"quoit: warning: {text}", file=sys.stderr)
+    """The node starts even if the log's disk is full or its reader has gone."""
+    write_now(sys.stderr, f"quoit: warning: {text}\n")
 
 
 def main(argv: list[str]) -> int:

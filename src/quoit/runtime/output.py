@@ -5,13 +5,14 @@ must wait for neither, least of all while it reports the problem."""
 
 import atexit
 import os
+import select
 import threading
 from contextlib import suppress
 from io import UnsupportedOperation
 from queue import Full, Queue
 from typing import TextIO
 
-__all__ = ["Output"]
+__all__ = ["Output", "write_now"]
 
 _WAITING_MAX = 10_000
 
@@ -41,16 +42,15 @@ class Output:
 
     def _run(self) -> None:
         while True:
-            text = self._waiting.get()
-            # There is nobody to tell if this fails.
-            with suppress(OSError, ValueError):
-                self._pass_on(text)
+            write_now(self._stream, self._waiting.get())
             self._waiting.task_done()
 
-    def _pass_on(self, text: str) -> None:
-        """Write past the stream's buffer. The process flushes that when it ends or starts again, and would
-        wait for ever for a write that hangs there, or exit with 120 for one that has failed."""
-        stream = self._stream
+
+def write_now(stream: TextIO, text: str) -> None:
+    """Write `text` past the stream's buffer. The process flushes that when it ends or starts again, and would
+    wait for ever for a write that hangs there, or exit with 120 for one that has failed. Errors are ignored,
+    because there is nobody to tell."""
+    with suppress(OSError, ValueError):
         try:
             descriptor = stream.fileno()
         except UnsupportedOperation:
@@ -59,4 +59,9 @@ class Output:
         stream.flush()  # What others have printed comes first.
         data = text.encode(stream.encoding, stream.errors or "strict")
         while data:
-            data = data[os.write(descriptor, data) :]
+            try:
+                data = data[os.write(descriptor, data) :]
+            except BlockingIOError:  # Another program has made the pipe or terminal non-blocking.
+                room = select.poll()
+                room.register(descriptor, select.POLLOUT)
+                room.poll()

@@ -6,9 +6,11 @@ import os
 import subprocess
 import sys
 import threading
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
+from quoit.cli import serve
 from quoit.runtime.output import Output
 
 
@@ -78,3 +80,24 @@ def test_messages_have_the_encoding_of_their_stream(tmp_path):
         output.write("\u00e9 \u2603\n")
         output.finish(60)
         assert (tmp_path / "log").read_bytes() == b"\xe9 ?\n"
+
+
+def test_a_full_pipe_that_does_not_block_loses_nothing():
+    reader, writer = os.pipe()
+    os.set_blocking(writer, False)
+    text = "x" * 2 * fcntl.fcntl(writer, fcntl.F_GETPIPE_SZ) + "\n"
+    with open(reader) as reading, ThreadPoolExecutor(1) as pool:
+        with open(writer, "w") as stream:
+            output = Output(stream)
+            output.write(text)
+            output.finish(0.2)
+            received = pool.submit(reading.read)
+            output.finish(60)
+        assert len(received.result()) == len(text)
+
+
+def test_a_warning_that_cannot_be_written_does_not_stop_a_starting_node(monkeypatch):
+    # Closing the stream fails if the warning has remained in its buffer, as the end of the process would.
+    with open("/dev/full", "w", buffering=1) as full, monkeypatch.context() as patch:
+        patch.setattr(sys, "stderr", full)
+        serve._warn("the password file is empty")
