@@ -2,11 +2,11 @@
 
 import pytest
 
-from quoit.cluster.changes import BeginMerge, EndMerge
+from quoit.cluster.changes import BeginMerge, BeginSplit, EndMerge
 from quoit.cluster.messages import Load, ShardReport
 from quoit.cluster.observed import HANGS_US, Observed
 from quoit.cluster.splits import needed_change, next_change
-from quoit.cluster.state import ClusterState
+from quoit.cluster.state import LIVE, ClusterState, NodeRecord, Settings
 from quoit.placement.shard_map import ShardRange
 from quoit.quorum.members import Members
 
@@ -48,3 +48,15 @@ def test_no_calm_shard_is_merged_into_one_that_may_not_store_it(fault):
     }
     assert needed_change(state, Observed(**calm)) == BeginMerge(1)
     assert needed_change(state, Observed(**calm | fault)) == BeginMerge(2)
+
+
+@pytest.mark.parametrize(("split", "change"), [(True, BeginSplit(0)), (False, None)])
+def test_two_nodes_split_their_shard_on_the_way_back_to_one_unless_splits_are_off(split, change):
+    """The manual states this limit where it lowers the factor before a decommissioning."""
+    state = ClusterState(
+        nodes=tuple(NodeRecord(id=number, name=f"n{number}", state=LIVE) for number in (1, 2)),
+        shards=(ShardRange(0, 0, 16383, (1, 2)),),
+        settings=Settings(replication_factor=1, split=split),
+    )
+    seen = Observed(shards={0: ShardReport(Members((1, 2)), slots=(0, 16383))})
+    assert needed_change(state, seen) == change
