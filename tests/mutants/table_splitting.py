@@ -295,4 +295,25 @@ SPLITTING_MUTANTS = [
         test="tests/unit/node/test_splitting.py"
         "::test_a_merge_that_waits_for_its_lock_ends_when_the_epoch_changes",
     ),
+    Mutant(
+        id="xSoleGiver",
+        what="a sole voter removes a shard whose merge a repair has undone before it leads that shard",
+        module="quoit.node.shards",
+        function="Shards.end_merged",
+        old="(core.leader or will_lead)",
+        new="core.leader",
+        checks="test",
+        test="tests/unit/node/test_gap_in_merge.py::"
+        "test_a_shard_whose_merge_was_undone_survives_a_start_without_the_records_file",
+    ),
+    Mutant(
+        id="xEmptyDir",
+        what="a member whose directory is empty creates a store although its cluster looks for it",
+        module="quoit.cli.empty_directory",
+        function="_read",
+        old="isinstance(hello, handshake.Hello)",
+        new="False",
+        checks="test",
+        test="tests/unit/cli/test_empty_directory.py::test_a_member_that_calls_prevents_a_new_store",
+    ),
 ]

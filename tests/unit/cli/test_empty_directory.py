@@ -31,7 +31,7 @@ def check(tmp_path, monkeypatch):
     """Runs the check with one waiting connection for each of `calls`, which has sent those bytes."""
 
     def run(*calls, patient=True, **settings):
-        monkeypatch.setattr(empty_directory, "BACKOFF_MAX_S", 60 if patient else 0)
+        monkeypatch.setattr(empty_directory, "BACKOFF_MAX_S", 20 if patient else 0)
         with ExitStack() as stack:
             port = stack.enter_context(socket.create_server(("127.0.0.1", 0), backlog=128))
             for data in calls:
