@@ -84,7 +84,7 @@ def test_with_write_all_one_missing_node_stops_only_writes(window, tmp_path):
         cluster.kill(cluster.nodes[2])
         window.says("No shard accepts writes.*Most reads go on. Start n3 again", ".head")
         window.open(cluster.nodes[0], "node/n3")
-        window.says("To bring it back")
+        window.says("To bring it back", "main")
         assert window.page.get_by_text("If its data are lost").count() == 0
 
 
