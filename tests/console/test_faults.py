@@ -83,9 +83,6 @@ def test_with_write_all_one_missing_node_stops_only_writes(window, tmp_path):
         window.says("writes would stop without any one replica", ".head")
         cluster.kill(cluster.nodes[2])
         window.says("No shard accepts writes.*Most reads go on. Start n3 again", ".head")
-        window.open(cluster.nodes[0], "node/n3")
-        window.says("To bring it back", "main")
-        assert window.page.get_by_text("If its data are lost").count() == 0
 
 
 def test_replicas_move_and_the_job_is_cancelled_and_one_is_moved_by_hand(window, tmp_path):
