@@ -145,6 +145,8 @@ class ReadFault:
     """The library of reads.c, for one block of one file. `told` exists as soon as a read has failed."""
 
     def __init__(self, library: Path, file: Path, at: int, told: Path) -> None:
+        # If the node replaced the file, a new one could get its inode, and with it the bad block.
+        told.with_suffix(f".inode-{file.stat().st_ino}").hardlink_to(file)
         self.environment = {
             "LD_PRELOAD": str(library),
             "CHAOS_READ_INODE": str(file.stat().st_ino),
