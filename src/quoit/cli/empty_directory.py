@@ -2,7 +2,7 @@
 
 Such a node has the settings of a single node, because it knew its cluster only from its directory. Programs
 would take the new store for the cluster. The other members still try to connect to the address, so a node
-listens for them before it creates anything.
+listens for them before it creates a store.
 
 It cannot authenticate them, because the secret may have been in the lost directory. So whoever reaches the
 peer port can keep a new store from being created, but not an existing one from starting.
