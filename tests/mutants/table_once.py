@@ -125,9 +125,9 @@ ONCE_MUTANTS = [
         id="xI9",
         what="the deletion of an old receipt also deletes the new one, which is on its way into the log",
         module=_RECEIPTS,
-        function="Receipts.outdated",
-        old="if key not in in_flight:",
-        new="if True:",
+        function="Receipts._forget",
+        old="if key in in_flight:",
+        new="if False:",
         checks="test",
         test=_MORE + "test_a_receipt_outlives_the_deletion_of_the_one_before",
     ),
@@ -390,6 +390,17 @@ ONCE_MUTANTS = [
         checks="test",
         test="tests/unit/node/test_merged_receipts.py::"
         "test_a_merge_does_not_bring_back_a_job_that_another_worker_has_got",
+    ),
+    Mutant(
+        id="xST2lasts",
+        what="the receipt of a returned job is forgotten as soon as others, so a merge brings back its copy",
+        module="quoit.shard.receipts",
+        function="Receipts.apply",
+        old="if holders.have_changed:",
+        new="if False:",
+        checks="test",
+        test="tests/unit/node/test_merged_receipts.py::"
+        "test_a_merge_brings_back_no_job_although_nothing_has_renewed_its_receipt",
     ),
     Mutant(
         id="xST2empty",

@@ -23,14 +23,14 @@ receipt also lists the complement of its number, which holds nothing. So it can 
 import struct
 from typing import Self
 
-__all__ = ["HOLDERS_LEVEL", "UNNAMED", "Holders", "attempt_number"]
+__all__ = ["HOLDERS_LEVEL", "MARK", "UNNAMED", "Holders", "attempt_number"]
 
 HOLDERS_LEVEL = 9
 """The cluster's level from which nodes number attempts. Older releases would send the list to a client."""
 UNNAMED = 1
 """Stands for repetitions without a number: those of nodes that have not yet heard of that level, and those
 of commands that give nothing back."""
-_MARK = b"@"
+MARK = b"@"
 """No reply begins with this."""
 _COUNT_MAX = 255
 _ALL_BITS = (1 << 64) - 1
@@ -57,7 +57,7 @@ class Holders:
     @classmethod
     def split(cls, body: bytes) -> tuple[Self, bytes]:
         """The attempts and the reply in a receipt without its head. Most receipts have no attempts."""
-        if body[:1] != _MARK:
+        if body[:1] != MARK:
             return cls({}), body
         end = 2 + body[1] * _entry.size
         return cls(dict(_entry.iter_unpack(body[2:end]))), body[end:]
@@ -67,7 +67,7 @@ class Holders:
         if not self.holds:
             return reply
         entries = b"".join(_entry.pack(*pair) for pair in self.holds.items())
-        return _MARK + bytes([len(self.holds)]) + entries + reply
+        return MARK + bytes([len(self.holds)]) + entries + reply
 
     @property
     def is_void(self) -> bool:
@@ -78,6 +78,11 @@ class Holders:
     def age(self) -> int:
         """A number that rises with each change."""
         return sum(2 - holds for holds in self.holds.values())
+
+    @property
+    def have_changed(self) -> bool:
+        """Whether there is more to say than that one attempt has got the element."""
+        return self.age > 1
 
     def admits(self, attempt: int) -> bool:
         """Whether this attempt may get an element. It may not if its client has certainly left it."""

@@ -19,6 +19,10 @@ the client may also have sent the command again through another node. So the ele
 other node got it from the receipt, and then the receipt is void: the command can run again. The receipt says
 who has got it (holders.py). Below level 9, only the memory of the leader does. A client that has given up a
 blocking command sends the next one at once, so these commands have places of their own (node/numbering.py).
+
+A split gives both halves all receipts, and only one of them goes on changing each. A merge keeps the newer
+one. But a shard without writes never forgets its copy, so a receipt whose holders have changed is *lasting*:
+it stays for a day, though without its reply. Otherwise the copy could hand out an element that has gone back.
 """
 
 import struct
@@ -27,7 +31,7 @@ from collections.abc import Container, Iterable, Sequence
 
 import msgspec
 
-from quoit.shard.holders import UNNAMED, Holders
+from quoit.shard.holders import MARK, UNNAMED, Holders
 from quoit.storage.api import Engine
 
 __all__ = [
@@ -39,6 +43,12 @@ LEVEL = 8
 """The cluster's level from which leaders write receipts. Older releases would drop them."""
 FORGET_MS = 120_000
 """How long receipts are kept if nothing follows in their place. Repetitions come much earlier."""
+LASTING_MS = 86_400_000
+"""How long lasting receipts are kept, by the shard's time."""
+LASTING_MAX = 10_000
+"""Beyond so many, the oldest lasting receipts are forgotten like the others."""
+_SHORTENED_MAX = 200
+"""How many of them lose their replies in one entry of the log. This takes more room than a deletion."""
 REPLY_BYTES_MAX = 64 * 1024
 POPPED_BYTES_MAX = 1024 * 1024
 """The limit for the replies of pops, which have the only copy of what they took."""
@@ -75,6 +85,7 @@ BLOCKING_PLACES = 0xFF00
 """The first of the places for blocking commands. Pipelines with more commands than this may use them, too."""
 
 _head = struct.Struct(">QQ")
+_HEAD_SIZE = _head.size
 
 Kept = dict[bytes, bytes | None]
 """Engine key -> receipt, or None to delete it."""
@@ -124,6 +135,7 @@ class Receipts:
     _large     engine key -> size of the receipt, for those with large replies, in the same order. There is a
                dict for each `_kind`
     _large_bytes  the sum of the sizes in each of them
+    _lasting   engine key -> whether it still has a reply, for the lasting receipts
     _newest    engine key without the place -> the greatest number of the session
     _got       engine key -> (number of the receipt, accounts of the pipelines that got its reply). None
                stands for one that got it from an earlier leader, or from a transaction. Only known if this
@@ -139,8 +151,8 @@ class Receipts:
     """
 
     __slots__ = (
-        "_applied", "_forgets", "_got", "_large", "_large_bytes", "_marks", "_newest", "_next_ms",
-        "_omitted", "_prefix",
+        "_applied", "_forgets", "_got", "_large", "_large_bytes", "_lasting", "_marks", "_newest",
+        "_next_ms", "_omitted", "_prefix",
     )  # fmt: skip
 
     def __init__(self, engine: Engine, shard: int) -> None:
@@ -151,6 +163,7 @@ class Receipts:
     def load(self, records: Iterable[tuple[bytes, bytes]]) -> None:
         """Replace all receipts by those in the engine."""
         self._applied: dict[bytes, bytes] = {}
+        self._lasting: dict[bytes, bool] = {}
         self._newest: dict[bytes, int] = {}
         self._got: dict[bytes, tuple[int, list[object]]] = {}
         self._omitted: dict[bytes, Once] = {}
@@ -164,7 +177,7 @@ class Receipts:
 
     def apply(self, changes: Kept) -> None:
         """Note what was written into the engine."""
-        applied, newest, large = self._applied, self._newest, self._large
+        applied, newest, large, lasting = self._applied, self._newest, self._large, self._lasting
         for key, receipt in changes.items():
             older = applied.pop(key, None)
             if key in self._got and (receipt is None or self._got[key][0] != _number(receipt)):
@@ -176,9 +189,15 @@ class Receipts:
                 kind = _kind(key, receipt)
                 large[kind][key] = len(receipt)
                 self._large_bytes[kind] += len(receipt)
+            if lasting:
+                lasting.pop(key, None)
             name = key[:_NAME_END]
             if receipt is not None:
                 applied[key] = receipt
+                if receipt.startswith(MARK, _HEAD_SIZE):
+                    holders, reply = Holders.split(receipt[_HEAD_SIZE:])
+                    if holders.have_changed:
+                        lasting[key] = reply not in (b"", _TOO_OLD)
                 newest[name] = max(newest.get(name, 0), _number(receipt))
             elif older is not None and newest.get(name) == _number(older):
                 del newest[name]
@@ -191,7 +210,7 @@ class Receipts:
         key = self._prefix + once.place
         receipt, place = self._latest(key, below)
         if receipt is not None and _number(receipt) == once.number:
-            holders, reply = Holders.split(receipt[_head.size :])
+            holders, reply = Holders.split(receipt[_HEAD_SIZE:])
             if holders.holds:
                 if once.gives_back and once.attempt and once.attempt not in holders.holds:
                     return _NOT_YET, -1  # A newer leader has given it the element.
@@ -222,7 +241,7 @@ class Receipts:
                 elif owner not in owners:
                     owners.append(owner)
             # The original may arrive after its repetition. Then nobody waits for its reply.
-            return (receipt[_head.size :] if is_same else OVERTAKEN), place
+            return (receipt[_HEAD_SIZE:] if is_same else OVERTAKEN), place
         if once.is_again or (self._omitted and self._follows_repetition(once)):
             if self._is_overtaken(key[:_NAME_END], once.number, below):
                 return UNCHANGED, len(below) - 1
@@ -267,7 +286,7 @@ class Receipts:
         """The holders and the reply in the receipt of this command. Both are empty if it has none."""
         receipt, _ = self._latest(self._prefix + once.place, below)
         is_own = receipt is not None and _number(receipt) == once.number
-        return Holders.split(receipt[_head.size :] if receipt and is_own else b"")
+        return Holders.split(receipt[_HEAD_SIZE:] if receipt and is_own else b"")
 
     def _is_last(self, key: bytes, once: Once, owner: object) -> bool:
         """The pipeline gives back what it has got. Returns whether no other one has got it, too."""
@@ -363,9 +382,7 @@ class Receipts:
     def voided(self, once: Once, now_ms: int, below: Sequence[Kept]) -> Kept:
         """The void receipt that a blocking command needs if it is a repetition and has found nothing.
 
-        It is renewed for as long as the command waits, because a split may have copied it. If it were
-        forgotten, a merge would prefer that copy to a newer receipt (`_age`). The copy may have an element
-        that has gone back, or lack one that was taken since."""
+        For as long as the command waits, it is renewed before it could be forgotten."""
         if _attempt(once) % 2 == 0:
             return {}
         key, head = self._prefix + once.place, _head.pack(once.number, now_ms)
@@ -373,7 +390,8 @@ class Receipts:
         if not holders.holds:
             return {key: head + Holders({0: False}).before(b"")}
         receipt, _ = self._latest(key, below)
-        is_old = receipt is not None and _head.unpack_from(receipt)[1] < now_ms - FORGET_MS // 8
+        age_ms = FORGET_MS // 8 if len(self._lasting) > LASTING_MAX // 2 else LASTING_MS // 2
+        is_old = receipt is not None and _head.unpack_from(receipt)[1] < now_ms - age_ms
         return {key: head + holders.before(reply)} if is_old else {}
 
     def outdated(self, now_ms: int, now_us: int, below: list[Kept]) -> Kept:
@@ -385,17 +403,31 @@ class Receipts:
             self._drop_large(old, set().union(*below))
         if now_ms >= self._next_ms and self._forgets:
             self._next_ms = now_ms + 1000
-            before_ms = self._forget_before(now_ms, now_us)
-            in_flight, most = set().union(*below), len(old) + _FORGOTTEN_MAX
-            for key, receipt in self._applied.items():
-                if _head.unpack_from(receipt)[1] > before_ms:
-                    break
-                if key not in in_flight:
-                    old[key] = None
-                if len(old) == most:
-                    self._next_ms = now_ms
-                    break
+            self._forget(old, now_ms, self._forget_before(now_ms, now_us), set().union(*below))
         return old
+
+    def _forget(self, old: Kept, now_ms: int, before_ms: int, in_flight: set[bytes]) -> None:
+        """Add the changes for the receipts up to the stamp `before_ms`."""
+        most, shortened = len(old) + _FORGOTTEN_MAX, 0
+        surplus = len(self._lasting) - LASTING_MAX
+        for key, receipt in self._applied.items():
+            stamp_ms = _head.unpack_from(receipt)[1]
+            if stamp_ms > before_ms:
+                break
+            if key in in_flight:
+                continue
+            has_reply = self._lasting.get(key)
+            if has_reply is None:
+                old[key] = None
+            elif surplus > 0 or stamp_ms < now_ms - LASTING_MS:
+                old[key] = None
+                surplus -= 1
+            elif has_reply and shortened < _SHORTENED_MAX:
+                old[key] = _with_reply(receipt, _TOO_OLD)
+                shortened += 1
+            if len(old) == most:
+                self._next_ms = now_ms
+                break
 
     def without_replies(self, before_ms: int) -> Kept:
         """Some of the receipts from before this time without their replies, which may contain deleted values.
@@ -404,7 +436,7 @@ class Receipts:
         for key, receipt in self._applied.items():
             if _head.unpack_from(receipt)[1] >= before_ms or len(old) == _FORGOTTEN_MAX:
                 break
-            if Holders.split(receipt[_head.size :])[1] not in (_TOO_OLD, b"+OK\r\n"):
+            if Holders.split(receipt[_HEAD_SIZE:])[1] not in (_TOO_OLD, b"+OK\r\n"):
                 old[key] = _with_reply(receipt, _TOO_OLD)
         return old
 
@@ -460,7 +492,7 @@ class Receipts:
 def renewed(records: Iterable[tuple[bytes, bytes]], now_ms: int) -> list[tuple[bytes, bytes]]:
     """Receipts as if their writes had run at the time `now_ms`."""
     return [
-        (key, _head.pack(_number(receipt), now_ms) + receipt[_head.size :])
+        (key, _head.pack(_number(receipt), now_ms) + receipt[_HEAD_SIZE:])
         for key, receipt in records
     ]
 
@@ -480,13 +512,13 @@ def _attempt(once: Once) -> int:
 
 def _with_reply(receipt: bytes, reply: bytes) -> bytes:
     """The same receipt with another reply."""
-    return receipt[: _head.size] + Holders.split(receipt[_head.size :])[0].before(reply)
+    return receipt[:_HEAD_SIZE] + Holders.split(receipt[_HEAD_SIZE:])[0].before(reply)
 
 
 def _age(receipt: bytes) -> tuple[int, int]:
     """Of two receipts for one place, the newer one has the greater value. Replicas use this when they apply
     a merge, so it must be the same in all releases."""
-    return _number(receipt), Holders.split(receipt[_head.size :])[0].age
+    return _number(receipt), Holders.split(receipt[_HEAD_SIZE:])[0].age
 
 
 def _number(receipt: bytes) -> int:

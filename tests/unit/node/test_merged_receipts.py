@@ -34,6 +34,7 @@ def test_a_merge_ends_although_dropped_replies_have_made_the_shard_too_large(mon
 
 def test_a_merge_does_not_bring_back_a_job_that_another_worker_has_got(monkeypatch):
     monkeypatch.setattr(receipts, "FORGET_MS", 2_000)
+    monkeypatch.setattr(receipts, "LASTING_MS", 2_000)
     monkeypatch.setattr(waiting, "_RECEIPT_US", 500_000)
     cluster = Cluster()
     other = Client(cluster, cluster.leader())
@@ -73,6 +74,7 @@ def test_a_merge_keeps_the_receipt_of_a_job_for_which_a_repetition_has_waited_lo
     monkeypatch, pop, reply
 ):
     monkeypatch.setattr(receipts, "FORGET_MS", 2_000)
+    monkeypatch.setattr(receipts, "LASTING_MS", 2_000)
     monkeypatch.setattr(waiting, "_RECEIPT_US", 500_000)
     cluster = Cluster()
     other = Client(cluster, cluster.leader())
@@ -93,8 +95,7 @@ def test_a_merge_keeps_the_receipt_of_a_job_for_which_a_repetition_has_waited_lo
 
 
 @pytest.mark.parametrize("is_full", [False, True], ids=["late repetition", "full disk"])
-def test_a_merge_can_bring_back_a_job_if_nothing_has_renewed_its_receipt(monkeypatch, is_full):
-    """This is a limit, which docs/reference/limits.md states."""
+def test_a_merge_brings_back_no_job_although_nothing_has_renewed_its_receipt(monkeypatch, is_full):
     monkeypatch.setattr(receipts, "FORGET_MS", 2_000)
     monkeypatch.setattr(waiting, "_RECEIPT_US", 500_000)
     cluster = Cluster()
@@ -127,12 +128,13 @@ def test_a_merge_can_bring_back_a_job_if_nothing_has_renewed_its_receipt(monkeyp
     if not is_full:
         second.ask("BLPOP", "b", "0")
     cluster.pass_s(1)
-    assert second.replies == {1: b"*2\r\n$1\r\nb\r\n$3\r\njob\r\n"}
+    assert not second.replies
+    other.ask("RPUSH", "b", "next")
+    assert second.replies == {1: b"*2\r\n$1\r\nb\r\n$4\r\nnext\r\n"}
 
 
 @pytest.mark.only("paxos")
-def test_with_write_all_a_renewed_receipt_is_an_open_write_while_a_replica_is_away(monkeypatch):
-    """This is a limit, which docs/explanation/raft-paxos-write-all.md states."""
+def test_with_write_all_a_waiting_pop_opens_no_write_while_a_replica_is_away(monkeypatch):
     monkeypatch.setattr(receipts, "FORGET_MS", 2_000)
     monkeypatch.setattr(waiting, "_RECEIPT_US", 500_000)
     cluster = Cluster(quorum="all")
@@ -145,7 +147,7 @@ def test_with_write_all_a_renewed_receipt_is_an_open_write_while_a_replica_is_aw
     assert reader.transact("GET a") == b"*1\r\n$1\r\n1\r\n"
     cluster.pass_s(1)
     assert reader.ask("GET", "a") == b"$1\r\n1\r\n"
-    assert reader.transact("GET a") is None
+    assert reader.transact("GET a") == b"*1\r\n$1\r\n1\r\n"
     cluster.start(away)
     cluster.pass_s(2)
     reader.ask("RPUSH", "b", "job")

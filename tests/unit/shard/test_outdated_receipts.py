@@ -2,7 +2,7 @@
 
 from quoit.base import limits
 from quoit.shard import receipts
-from quoit.shard.receipts import FIRST_PLACE, FORGET_MS, Once, Receipts
+from quoit.shard.receipts import FIRST_PLACE, FORGET_MS, LASTING_MS, Once, Receipts
 from quoit.storage.memory import MemoryEngine
 
 BATCHES = 4
@@ -66,3 +66,63 @@ def test_only_their_age_limits_the_small_replies_of_many_connections(monkeypatch
     kept = filled(bytes(1000))
     assert not any(dropped_in_flight(kept, FORGET_MS - 1000))
     assert all(dropped_in_flight(kept, FORGET_MS))
+
+
+JOB = b"*2\r\n$1\r\nq\r\n$3\r\njob\r\n"
+
+
+def pop(worker, attempt, **fields):
+    return Once(b"%08d\xff\0" % worker, 1, is_again=attempt % 2 == 1, attempt=attempt, **fields)
+
+
+def returned(workers):
+    """Receipts of pops whose jobs have gone back."""
+    kept = Receipts(MemoryEngine(), 0)
+    kept.outdated(0, 0, [])
+    for worker in range(workers):
+        kept.apply(kept.note([(pop(worker, 2), JOB, None)], 0))
+        kept.apply(kept.note([(pop(worker, 2, gives_back=True), b":1\r\n", None)], 0))
+    return kept
+
+
+def left_at(kept, now_ms):
+    kept.apply(kept.outdated(now_ms, now_ms * 1000, []))
+    return len(kept.copy_for(1))
+
+
+def test_the_receipt_of_a_returned_job_lasts_a_day_and_that_of_a_delivered_one_does_not():
+    kept = returned(1)
+    kept.apply(kept.note([(pop(1, 2), JOB, None)], 0))
+    assert [left_at(kept, ms) for ms in (1000, FORGET_MS, LASTING_MS, LASTING_MS + 1000)] == [
+        2,
+        1,
+        1,
+        0,
+    ]
+
+
+def test_the_oldest_lasting_receipts_go_if_there_are_too_many_but_not_early(monkeypatch):
+    monkeypatch.setattr(receipts, "LASTING_MAX", 3)
+    kept = returned(5)
+    assert [left_at(kept, ms) for ms in (FORGET_MS - 1000, FORGET_MS)] == [5, 3]
+    assert [key[5:13] for key in kept.copy_for(1)] == [b"00000002", b"00000003", b"00000004"]
+
+
+def test_a_waiting_pop_renews_its_receipt_soon_only_if_others_could_displace_it(monkeypatch):
+    kept = returned(2)
+    assert not kept.voided(pop(0, 3), FORGET_MS, [])
+    monkeypatch.setattr(receipts, "LASTING_MAX", 3)
+    assert kept.voided(pop(0, 3), FORGET_MS // 4, [])
+
+
+def test_a_lasting_receipt_loses_its_reply_and_still_beats_an_old_copy():
+    kept = Receipts(MemoryEngine(), 0)
+    kept.outdated(0, 0, [])
+    kept.apply(kept.note([(pop(0, 2), JOB, None)], 0))
+    copy = kept.copy_for(1)
+    kept.apply(kept.note([(pop(0, 2, gives_back=True), b":1\r\n", None)], 0))
+    kept.apply(kept.note([(pop(0, 3), JOB.replace(b"job", b"two"), None)], 0))
+    assert left_at(kept, FORGET_MS) == 1
+    assert not kept.outdated(FORGET_MS + 1000, (FORGET_MS + 1000) * 1000, [])
+    assert not kept.merge(copy.items())
+    assert kept.answer(pop(0, 5), [], None)[0].startswith(b"-UNKNOWN this was applied long ago")
