@@ -53,10 +53,10 @@ class Securing(Protocol):
 
 def _source(host: str, target: str) -> tuple[str, int] | None:
     """The local address from which to dial `target`, or None to let the kernel choose. If the nodes of one
-    machine have loopback addresses of their own (127.0.1.1...), they dial IPv4 addresses from these, so that
-    a firewall can tell them apart."""
+    machine have loopback addresses of their own (127.0.1.1...), they dial each other from these, so that a
+    firewall can tell them apart. No other machine can be reached from there."""
     own = host.startswith("127.") and host != "127.0.0.1"
-    return (host, 0) if own and ":" not in target else None
+    return (host, 0) if own and target.startswith("127.") else None
 
 
 class _Outgoing(asyncio.Protocol):
