@@ -189,10 +189,9 @@ def _ask_about(own: int, join: str, view: ClusterView) -> Iterator[dict[str, Any
     """This node's entry in the cluster's record, from each other node that answers."""
     others = [_admin_of(one) for one in view.nodes if one.id != own and one.admin_port]
     for admin in filter(None, (join, *others)):
-        try:
+        # The log is not set up yet. A line would go to standard output, and a worker would count as started.
+        with suppress(AdminError, OSError, ValueError):
             yield ask(admin, f"/v1/nodes/{own}?number")["record"]
-        except (AdminError, OSError, ValueError) as error:
-            logger.debug("node_unconfirmed", asked=without_password(admin), reason=str(error))
 
 
 async def find_others(driver: Driver, join: str) -> None:

@@ -6,6 +6,7 @@ from unittest.mock import Mock
 
 import pytest
 import typer
+from structlog.testing import capture_logs
 
 from quoit.cli import join as module
 from quoit.cli.admin_client import ask
@@ -75,6 +76,16 @@ def test_another_cluster_cannot_take_a_removed_node_back(
     monkeypatch.setattr(module, "ask", answer)
     module.joined(ServeConfig(data_dir=str(tmp_path), join="other.test:1"))
     assert module.is_shut_out(str(tmp_path), []) == (state == REMOVED)
+
+
+def test_a_removed_node_that_gets_no_answer_logs_nothing_before_its_log_is_set_up(
+    disk: RealDisk, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The line would go to standard output, where it tells the supervisor that a worker has started."""
+    monkeypatch.setattr(module, "ask", Mock(side_effect=ConnectionRefusedError))
+    with capture_logs() as logged:
+        module.joined(ServeConfig(data_dir=str(tmp_path)))
+    assert not logged
 
 
 def test_a_node_that_lost_writes_stays_refused(
