@@ -39,6 +39,8 @@ structlog.configure(logger_factory=structlog.PrintLoggerFactory(sys.__stderr__))
 # aiohttp reads the machine's certificates in each node that starts, which takes a tenth of the start. No test
 # needs them.
 os.environ["SSL_CERT_FILE"] = os.devnull
+# The streams of users' programs have buffers. Without them, tests would not see a flush that hangs.
+os.environ.pop("PYTHONUNBUFFERED", None)
 # Tests make millions of objects that live for a moment. By default, Python looks for cycles after every 700.
 gc.set_threshold(10_000, 10, 20)
 # How long it takes to draw examples depends on how busy the machine is.
