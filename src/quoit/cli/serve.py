@@ -103,7 +103,7 @@ def serve(
             options = protection.options(settings, tls_only=tls_only)
             options.shown = partial(shown_settings, settings, tuple(flags), tuple(named))
     except (QuoitError, OSError) as error:
-        print(f"quoit: {error}", file=sys.stderr)
+        write_now(sys.stderr, f"quoit: {error}\n")
         if isinstance(error, NotNow) and WORKER in os.environ:
             return CONNECT  # The supervisor may try again.
         return FAILED if isinstance(error, Unusable | OSError) else USAGE

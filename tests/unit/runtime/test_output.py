@@ -11,6 +11,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from quoit.cli import serve
+from quoit.cli.shared import USAGE
 from quoit.runtime.output import Output
 
 
@@ -68,10 +69,8 @@ def test_a_process_ends_or_starts_again_whatever_its_reader_does(reader_is: str,
         writing.write(bytes(fcntl.fcntl(writer, fcntl.F_GETPIPE_SZ)))
         if reader_is == "gone":
             reading.close()
-        # Users' streams have a buffer, which Python flushes at the end.
-        environment = {**os.environ, "PYTHONUNBUFFERED": ""}
         command = [sys.executable, "-c", _LAST_WORDS, then]
-        subprocess.run(command, stderr=writer, env=environment, timeout=60, check=True)
+        subprocess.run(command, stderr=writer, timeout=60, check=True)
 
 
 def test_messages_have_the_encoding_of_their_stream(tmp_path):
@@ -101,3 +100,9 @@ def test_a_warning_that_cannot_be_written_does_not_stop_a_starting_node(monkeypa
     with open("/dev/full", "w", buffering=1) as full, monkeypatch.context() as patch:
         patch.setattr(sys, "stderr", full)
         serve._warn("the password file is empty")
+
+
+def test_wrong_settings_keep_their_exit_code_if_the_reason_cannot_be_written(monkeypatch, tmp_path):
+    with open("/dev/full", "w", buffering=1) as full, monkeypatch.context() as patch:
+        patch.setattr(sys, "stderr", full)
+        assert serve.main(["--config", str(tmp_path / "absent.toml")]) == USAGE
