@@ -3,7 +3,6 @@ failure."""
 
 import asyncio
 import contextlib
-import faulthandler
 import os
 import signal
 import sys
@@ -38,7 +37,14 @@ from quoit.runtime.options import NodeOptions
 from quoit.runtime.output import Output
 from quoit.runtime.password_mark import mark_password
 from quoit.runtime.ports import Sockets
-from quoit.runtime.process import ignore_hangup, run_process, start_again, started
+from quoit.runtime.process import (
+    ignore_hangup,
+    run_process,
+    show_stacks_on_sigquit,
+    sigquit_blocked,
+    start_again,
+    started,
+)
 
 __all__ = ["run_node"]
 
@@ -67,7 +73,7 @@ def run_node(
             help="use --password-file FILE or QUOIT_PASSWORD_FILE",
         )
     ignore_hangup()
-    faulthandler.register(signal.SIGQUIT)
+    show_stacks_on_sigquit()
     return run_process(_Process(options, settings, sockets, output).run(protection))
 
 
@@ -168,7 +174,8 @@ class _Process:
             signal.signal(number, signal.SIG_DFL)
         with contextlib.suppress(QuoitError, OSError):  # The disk may have failed.
             if not self.caught and not self.stop.is_set() and heals():
-                start_again()
+                with sigquit_blocked():
+                    start_again()
         os._exit(FAILED)
 
     async def _start(self, protection: Protection) -> Any:

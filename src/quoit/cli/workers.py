@@ -31,9 +31,9 @@ from quoit.cli.shared import CONNECT, FAILED, OK, USAGE
 from quoit.cli.worker_settings import Worker, remember_workers
 from quoit.runtime.disk import RealDisk
 from quoit.runtime.nodes_file import read_view
-from quoit.runtime.output import Output
+from quoit.runtime.output import Output, write_now
 from quoit.runtime.paths import may_exist
-from quoit.runtime.process import ignore_hangup
+from quoit.runtime.process import ignore_hangup, sigquit_blocked
 
 __all__ = ["marked", "run_workers"]
 
@@ -64,7 +64,7 @@ def run_workers(
     try:
         remember_workers(settings)
     except (QuoitError, OSError) as error:
-        print(f"quoit: the workers could not start: {error}", file=sys.stderr, flush=True)
+        write_now(sys.stderr, f"quoit: the workers could not start: {error}\n")
         return FAILED
     return asyncio.run(_Supervisor(workers, settings, output, protection).run())
 
@@ -111,12 +111,13 @@ class _Process:
         # A killed worker leaves its file behind, and the new one is not ready yet.
         self.ready_file.unlink(missing_ok=True)
         environment = {key: value for key, value in os.environ.items() if key != NOTIFY}
-        process = await asyncio.create_subprocess_exec(
-            *python(), "-m", "quoit", "serve", *self.worker.words, "--log-format", log_format,
-            stdin=PIPE, stdout=PIPE, stderr=PIPE, env={**environment, WORKER: "1"},
-            # Ctrl-C then reaches only the supervisor, which asks the workers to stop.
-            start_new_session=True,
-        )  # fmt: skip
+        with sigquit_blocked():
+            process = await asyncio.create_subprocess_exec(
+                *python(), "-m", "quoit", "serve", *self.worker.words, "--log-format", log_format,
+                stdin=PIPE, stdout=PIPE, stderr=PIPE, env={**environment, WORKER: "1"},
+                # Ctrl-C then reaches only the supervisor, which asks the workers to stop.
+                start_new_session=True,
+            )  # fmt: skip
         self.process = process
         self.begins = True
         try:

@@ -2,18 +2,26 @@
 
 import asyncio
 import contextlib
+import faulthandler
 import gc
 import os
 import signal
 import sys
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable, Coroutine, Iterator
 from importlib import import_module
 from time import thread_time
 from typing import Any, NoReturn, TypeVar
 
 from quoit.runtime.descriptors import raise_limit
 
-__all__ = ["ignore_hangup", "run_process", "start_again", "started"]
+__all__ = [
+    "ignore_hangup",
+    "run_process",
+    "show_stacks_on_sigquit",
+    "sigquit_blocked",
+    "start_again",
+    "started",
+]
 
 _SWITCH_INTERVAL_S = 0.0005
 _COLLECT_S = 60.0
@@ -50,6 +58,24 @@ def _runner() -> Callable[[Coroutine[Any, Any, _Result]], _Result]:
 def ignore_hangup() -> None:
     """Go on when the terminal is closed. SIGHUP would end the node at once, without handing over."""
     signal.signal(signal.SIGHUP, signal.SIG_IGN)
+
+
+def show_stacks_on_sigquit() -> None:
+    """Let SIGQUIT write the stacks of all threads to standard error, even if it came while it was blocked."""
+    faulthandler.register(signal.SIGQUIT)
+    signal.pthread_sigmask(signal.SIG_UNBLOCK, [signal.SIGQUIT])
+
+
+@contextlib.contextmanager
+def sigquit_blocked() -> Iterator[None]:
+    """A node that this thread starts meanwhile gets SIGQUIT only after `show_stacks_on_sigquit`. The signal
+    would kill it until then."""
+    signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGQUIT])
+    try:
+        yield
+    finally:
+        # Do not restore the earlier mask, because another task may have blocked the signal in it.
+        signal.pthread_sigmask(signal.SIG_UNBLOCK, [signal.SIGQUIT])
 
 
 def started() -> None:

@@ -100,6 +100,21 @@ def test_a_damaged_node_that_was_asked_to_stop_does_not_start_again(
         asyncio.run(node.run(MagicMock()))
 
 
+def test_sigquit_waits_while_a_node_starts_again(
+    node: Any, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The new run inherits blocked signals, but no handlers."""
+
+    def start_again() -> None:
+        assert signal.SIGQUIT in signal.pthread_sigmask(signal.SIG_BLOCK, ())
+        raise Replaced
+
+    node.driver.start.side_effect = EngineDamaged("its data are damaged")
+    monkeypatch.setattr(process, "start_again", start_again)
+    with pytest.raises(Replaced):
+        asyncio.run(node.run(MagicMock()))
+
+
 def test_a_failed_node_ends_at_once_although_it_cannot_start_again(
     node: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -2,6 +2,8 @@
 
 import asyncio
 import io
+import signal
+import sys
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -106,6 +108,35 @@ def test_a_worker_that_is_just_starting_is_stopped_at_once(
         return await supervisor.run()
 
     assert asyncio.run(run()) == 0  # The supervisor did not have to kill it.
+
+
+_GETS_SIGQUIT_EARLY = """
+import signal
+signal.raise_signal(signal.SIGQUIT)
+from quoit.runtime.process import show_stacks_on_sigquit
+show_stacks_on_sigquit()
+"""
+
+
+def test_a_worker_that_gets_sigquit_while_it_starts_shows_its_stacks_later(
+    monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    create = asyncio.create_subprocess_exec
+    said = io.StringIO()
+    output = Output(said)
+
+    async def starts(*words: str, **options: Any) -> Any:
+        return await create(sys.executable, "-c", _GETS_SIGQUIT_EARLY, **options)
+
+    async def run() -> list[int]:
+        worker = Worker(config=ServeConfig(ready_file=str(tmp_path / "ready")), words=[])
+        return await asyncio.gather(*(workers._Process(worker, output).run("json") for _ in "12"))
+
+    monkeypatch.setattr(asyncio, "create_subprocess_exec", starts)
+    assert asyncio.run(run()) == [0, 0]
+    output.finish(60)
+    assert said.getvalue().count("Current thread") == 2
+    assert signal.SIGQUIT not in signal.pthread_sigmask(signal.SIG_BLOCK, ())
 
 
 def removed_worker(directory: Path, refused: str = f"node 2 {WAS_REMOVED}") -> Worker:
