@@ -5,6 +5,7 @@ import pytest
 
 from quoit.cluster.state import Settings
 from tests.unit.cluster.site import NotYet, Site
+from tests.upgrade.releases import released
 
 
 def other_than(value):
@@ -24,3 +25,16 @@ def test_no_setting_is_sent_to_a_leader_that_may_not_know_it(old):
         if name not in (*known, "plain"):
             with pytest.raises(NotYet, match=f"{name} .*finish the upgrade.*nothing was changed"):
                 site.settings(**{name: other_than(getattr(Settings(), name))})
+
+
+@pytest.mark.slow
+def test_if_empty_has_to_be_removed_on_the_way_back(tmp_path):
+    old = released("e62c859a")
+    old.load("cli.config")
+    merged, refusal = old.part("cli.config").merged, old.part("base.errors").BadRequest
+    file = tmp_path / "quoit.toml"
+    file.write_text('if_empty = "refuse"\n')
+    with pytest.raises(refusal, match="there is no setting 'if_empty'"):
+        merged({}, {}, str(file))
+    with pytest.raises(refusal, match="there is no setting QUOIT_IF_EMPTY"):
+        merged({}, {"QUOIT_IF_EMPTY": "refuse"})
