@@ -130,4 +130,15 @@ DATA_MUTANTS = [
         test="tests/unit/data/test_busy_queues.py"
         "::test_pending_entries_alone_can_make_a_stream_busy",
     ),
+    Mutant(
+        id="xMATCHING1",
+        what="nothing interrupts a leader that looks through a shard for a transaction",
+        module="quoit.data.view",
+        function="View.lend_matching",
+        old="self.spend(1 + ((len(physical) + len(raw)) >> 10))",
+        new="pass",
+        checks="test",
+        test="tests/unit/node/test_long_computations.py"
+        "::test_the_deadline_ends_a_transaction_that_looks_through_all_keys",
+    ),
 ]

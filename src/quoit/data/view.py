@@ -485,9 +485,10 @@ class View(Layers):
         self, db: int, matches: Callable[[bytes], bool]
     ) -> Iterator[tuple[bytes, bytes]]:
         """What `lend` returns for all keys that match. Includes keys that have expired but are not deleted
-        yet, because a read must not delete them while a transaction locks them."""
+        yet, because a read must not delete them while a transaction locks them. Raises Overdue."""
         for low, high in database_ranges(db, self.slot_low, self.slot_high)[:1]:
             for physical, raw in self._merged(low, high):
+                self.spend(1 + ((len(physical) + len(raw)) >> 10))
                 key = physical[HEAD_BYTES:]
                 if matches(key):
                     yield physical, raw

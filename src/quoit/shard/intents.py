@@ -399,9 +399,10 @@ EXCERPTS = Spec(name="EXCERPTS", arity=-2, last_key=-1, handler=_excerpts)
 """Like SHOW, with excerpts of large collections. Releases up to 52d8a66b refuse it."""
 RECHECK = Spec(name="RECHECK", arity=-2, last_key=-1, handler=_recheck)
 """An internal command. It returns the versions of keys."""
-MATCHING = Spec(name="MATCHING", arity=2, first_key=0, handler=_matching)
-"""An internal command. It returns the records of all keys that match a pattern, without locking them."""
-MATCHING_FEW = Spec(name="MATCHING_FEW", arity=3, first_key=0, handler=_matching)
+MATCHING = Spec(name="MATCHING", arity=2, first_key=0, complexity="O(N)", handler=_matching)
+"""An internal command. It returns the records of all keys that match a pattern, without locking them. Its
+complexity gives it a deadline. It may fail, because its transaction has written nothing yet."""
+MATCHING_FEW = Spec(name="MATCHING_FEW", arity=3, first_key=0, complexity="O(N)", handler=_matching)
 """Like MATCHING, with a limit for the size of the records. Releases up to d4b7303a refuse it."""
 HELD = Spec(name="HELD", arity=-2, last_key=-1, handler=_held)
 """An internal command. It returns the records of keys to the transaction that locks them."""

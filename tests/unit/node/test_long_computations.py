@@ -103,13 +103,46 @@ def test_a_scan_soon_notices_its_deadline_among_long_names(client, monkeypatch):
     assert len(names) < 20
 
 
-@pytest.mark.parametrize(("shards", "compared"), [(1, 512), (2, 1_500)])
-def test_nothing_interrupts_a_transaction_that_looks_through_several_shards(
-    monkeypatch, shards, compared
-):
-    """Pins a limit in limits.md. With one shard, the deadline ends the search."""
+def with_keys(shards, count, name="k{}"):
+    """The client of a single node that has so many shards and keys."""
     client = Client(Cluster(size=1, shards=shards), 1)
-    client.ask("MSET", *[word for number in range(1_500) for word in (f"k{number}", "v")])
+    client.ask("MSET", *[word for number in range(count) for word in (name.format(number), "v")])
+    return client
+
+
+def outcome(client, *commands):
+    """The reply to a transaction, once the node has nothing left to do."""
+    ticket = client.send_exec(*commands)
+    client.cluster.run()
+    for _ in range(20):
+        client.cluster.pass_ms(10)
+    assert client.cluster.idle()
+    return client.replies[ticket]
+
+
+@pytest.mark.parametrize("shards", [1, 2])
+def test_the_deadline_ends_a_transaction_that_looks_through_all_keys(monkeypatch, shards):
+    client = with_keys(shards, 1_500)
     names = time_comparisons(client.cluster, monkeypatch, 20_000)
-    client.transact("KEYS none*")
-    assert len(names) == compared
+    assert b"ran for too long" in outcome(client, "DEL k1", "KEYS none*")
+    assert len(names) <= shards * 512
+    assert client.ask("DEL", "k1") == b":1\r\n"
+
+
+def test_a_search_in_several_shards_soon_notices_its_deadline_among_long_names(monkeypatch):
+    client = with_keys(2, 80, "{:060000}")
+    names = time_comparisons(client.cluster, monkeypatch, 1_000_000)
+    assert outcome(client, "KEYS *[yz]*").startswith(OVERDUE)
+    assert len(names) < 40
+
+
+def test_a_node_answers_others_between_the_shards_that_a_transaction_looks_through(monkeypatch):
+    client = with_keys(4, 100)
+    names = time_comparisons(client.cluster, monkeypatch, 10_000)
+    ticket = client.send_exec("DEL k1", "KEYS k2*0")
+    client.cluster.run()
+    assert len(names) < 100
+    assert Client(client.cluster, 1).ask("GET", "k1") == b"$1\r\nv\r\n"
+    for _ in range(20):
+        client.cluster.pass_ms(10)
+    assert client.replies[ticket] == b"*2\r\n:1\r\n*1\r\n$3\r\nk20\r\n"
