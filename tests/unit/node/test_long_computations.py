@@ -146,3 +146,13 @@ def test_a_node_answers_others_between_the_shards_that_a_transaction_looks_throu
     for _ in range(20):
         client.cluster.pass_ms(10)
     assert client.replies[ticket] == b"*2\r\n:1\r\n*1\r\n$3\r\nk20\r\n"
+
+
+def test_a_second_pattern_soon_notices_its_deadline_among_the_long_names_that_the_first_has_read(
+    monkeypatch,
+):
+    client = with_keys(2, 80, "{:060000}")
+    names = time_comparisons(client.cluster, monkeypatch, 0)
+    client.cluster.nodes[1].commands.scripts.now_us = lambda: max(len(names) - 80, 0) * 1_000_000
+    assert b"ran for too long" in outcome(client, "KEYS *", "KEYS *[yz]*")
+    assert len(names) < 80 + 40
