@@ -176,6 +176,21 @@ SALVAGE_MUTANTS = [
         "runtime/test_lost_pages.py", "test_later_damage_to_the_manifest_of_the_kept_files_hides_no_loss",
     ),
     _mutant(
+        98, "a lost key is missing once its block can be read again", "runtime.lost:Loss.has",
+        "can_seek(self.old, key)", "False",
+        "runtime/test_lost_pages.py", "test_a_loss_stays_when_the_bad_block_can_be_read_again",
+    ),
+    _mutant(
+        99, "a walk skips lost pages once their block can be read again", "runtime.lost:Loss.touches",
+        "can_seek(old, page)", "False",
+        "runtime/test_lost_pages.py", "test_a_loss_stays_when_the_bad_block_can_be_read_again",
+    ),
+    _mutant(
+        100, "a salvaged key is lost after its deletion", "runtime.lost:Loss.has",
+        "can_seek(self.old, key)", "True",
+        "runtime/test_lost_pages.py", "test_a_salvaged_key_in_a_gap_is_not_lost_after_its_deletion",
+    ),
+    _mutant(
         65, "the removal of a lost member takes its neighbour", "data.collections.tree:Tree.remove",
         "page.entries[at : at + 1] != [entry]", "False",
         "data/test_accepted_loss.py", "test_a_member_whose_rank_was_lost_takes_no_other_one_with_it",

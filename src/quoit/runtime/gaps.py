@@ -8,7 +8,16 @@ import structlog
 from quoit.base.errors import EngineDamaged
 from quoit.storage.api import Engine
 
-__all__ = ["END", "Gap", "is_in", "next_readable", "overlap", "readable_pairs", "without"]
+__all__ = [
+    "END",
+    "Gap",
+    "can_seek",
+    "is_in",
+    "next_readable",
+    "overlap",
+    "readable_pairs",
+    "without",
+]
 
 Gap = tuple[bytes, bytes]
 """(low, high): no key with low <= key < high could be copied by a scan."""
@@ -63,7 +72,7 @@ def next_readable(source: Engine, low: bytes) -> bytes:
     bad, good = _first_good(source, *_pass_bad_blocks(source, low), size)
     while size < _EDGE_BYTES_MAX:
         start = bad.to_bytes(size, "big")
-        if not _can_seek(source, start + b"\xff" * size):
+        if not can_seek(source, start + b"\xff" * size):
             break
         # Some keys that begin like this can be read, and others cannot.
         size *= 2
@@ -71,7 +80,7 @@ def next_readable(source: Engine, low: bytes) -> bytes:
         good = int.from_bytes(start.ljust(size, b"\xff"), "big")
         bad, good = _first_good(source, bad, good, size)
     key = good.to_bytes(size, "big")
-    while key[-1] == 0 and key[:-1] > low and _can_seek(source, key[:-1]):
+    while key[-1] == 0 and key[:-1] > low and can_seek(source, key[:-1]):
         key = key[:-1]
     return key
 
@@ -106,14 +115,15 @@ def _first_good(source: Engine, bad: int, good: int, size: int) -> tuple[int, in
     """The two neighbours between `bad` and `good` from the second of which a scan can go on."""
     while good - bad > 1:
         middle = (good + bad) // 2
-        if _can_seek(source, middle.to_bytes(size, "big")):
+        if can_seek(source, middle.to_bytes(size, "big")):
             good = middle
         else:
             bad = middle
     return bad, good
 
 
-def _can_seek(source: Engine, key: bytes) -> bool:
+def can_seek(source: Engine, key: bytes) -> bool:
+    """Whether a scan can begin at `key`."""
     return not _seek_error(source, key)
 
 

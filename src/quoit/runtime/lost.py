@@ -5,6 +5,9 @@ the names of the keys in a bad block. But if a key in a gap does not exist in th
 damaged files shows whether its value was in the block: then it fails again. RocksDB's filters are wrong for
 one percent of the keys that never existed, so these seem to be lost, too.
 
+A bad block may become readable again, which shows when a scan can begin inside its gap. Then each missing
+key that the damaged files have there counts as lost, because nothing says which ones the salvage has copied.
+
 A lost key can be written and deleted like any other one. A deletion leaves a mark in the engine:
 
     "#" N(u8) engine key -> empty
@@ -35,7 +38,7 @@ from quoit.data.errors import LOST, CommandError
 from quoit.data.keys import GENERATION_BYTES, MAIN, PAGE, is_library, split_index_key
 from quoit.data.record import STRING, encode_record
 from quoit.runtime.disk import RealDisk, survived
-from quoit.runtime.gaps import Gap, without
+from quoit.runtime.gaps import Gap, can_seek, without
 from quoit.runtime.manifest import check_manifest
 from quoit.runtime.paths import matching
 from quoit.runtime.salvage import INDEX_RANGE, USER_RANGES
@@ -115,10 +118,9 @@ class Loss:
         if self.old is None:
             return True
         try:
-            self.old.get(key)
+            return self.old.get(key) is not None and can_seek(self.old, key)
         except Corruption:
             return True
-        return False
 
     def needs_mark(self, key: bytes) -> bool:
         """Whether the deletion of a record or page has to leave a mark. Hash tables and strings delete their
@@ -143,12 +145,13 @@ class Loss:
         )
         if any(first <= slot <= last and generation > seq for first, last, seq in self.newest):
             return False
+        old = self.old
+        if old is None:
+            return True
         try:
-            for _ in self.old.scan(low, high) if self.old is not None else ():
-                pass
+            return any(self.covers(page) and can_seek(old, page) for page, _ in old.scan(low, high))
         except Corruption:
             return True
-        return self.old is None
 
     def cut(self, low: bytes, high: bytes) -> bool:
         """Forget a range, because it was deleted. Returns whether something in it was lost."""

@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from quoit.data.errors import CommandError
-from quoit.data.keys import generation_prefix, physical_key
+from quoit.data.keys import generation_prefix, physical_key, prefix_end
 from quoit.quorum.members import Members
 from quoit.runtime import lost
 from quoit.runtime.lost import Loss, LossyEngine, kept_at, marks_of, note_loss, open_engine
@@ -88,3 +88,35 @@ def test_later_damage_to_the_manifest_of_the_kept_files_hides_no_loss(
     manifest.write_bytes(content[: records[-2]] + bytes(zeros))
     with opened(tmp_path) as engine, pytest.raises(CommandError, match="LOST"):
         engine.read(PAGES[0])
+
+
+def test_a_loss_stays_when_the_bad_block_can_be_read_again(tmp_path: Path) -> None:
+    """Only the kernel's cached copy may have been damaged."""
+    table = add_table(tmp_path, 0, ShardState(seq=11, slot_high=16383), [KEY, *PAGES])
+    intact, value = table.read_bytes(), generation_prefix(KEY, 10)
+    lose_first_block(tmp_path, table)
+    with opened(tmp_path) as engine:
+        engine.write([([], {PAGES[0]: None})])
+        (kept_at(tmp_path, 1) / table.name).write_bytes(intact)
+        for key in (KEY, PAGES[1]):
+            with pytest.raises(CommandError, match="LOST"):
+                engine.read(key)
+        with pytest.raises(CommandError, match="LOST"):
+            engine.walk(value, prefix_end(value))
+        assert engine.read(PAGES[0]) is None
+        assert engine.read(physical_key(0, b"never")) is None
+        engine.write([([], {KEY: None})])
+        assert engine.read(KEY) is None
+
+
+def test_a_salvaged_key_in_a_gap_is_not_lost_after_its_deletion(tmp_path: Path) -> None:
+    """The damaged files still have its value, and its deletion leaves no mark."""
+    table = add_table(tmp_path, 0, ShardState(seq=11, slot_high=16383), PAGES)
+    add_table(tmp_path, 0, ShardState(seq=12, slot_high=16383), [KEY])
+    lose_first_block(tmp_path, table)
+    with opened(tmp_path) as engine:
+        assert engine.losses[0].covers(KEY)
+        assert engine.read(KEY) == b"p"
+        engine.write([([], {KEY: None})])
+        assert engine.read(KEY) is None
+        assert not engine.losses[0].marks
