@@ -369,4 +369,15 @@ ROOM_MUTANTS = [
         test="tests/unit/node/test_full_disk.py::"
         "test_an_entry_must_fit_into_the_present_segment_or_into_a_new_one",
     ),
+    Mutant(
+        id="xGpace1",
+        what="voters count although they leave out the entry that waits for their quorum",
+        module="quoit.node.services.announcements",
+        function="_Pace.look",
+        old="core.commit_index + 1",
+        new="core.commit_index",
+        checks="test",
+        test="tests/unit/node/test_full_disk.py::"
+        "test_a_large_write_holds_up_its_shard_if_only_the_leader_has_room_for_it",
+    ),
 ]

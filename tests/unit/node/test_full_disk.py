@@ -385,8 +385,8 @@ def test_an_entry_must_fit_into_the_present_segment_or_into_a_new_one(monkeypatc
     assert client.ask("DEL", "k") == b":1\r\n"
 
 
-def test_a_large_write_holds_up_its_shard_if_only_the_leader_has_room_for_it(monkeypatch):
-    """This is a documented limit. The followers' disks do not count as full."""
+def hold_up(monkeypatch):
+    """Only the leader has room for a large write. Returns the cluster, the writer and the followers."""
     monkeypatch.setattr(limits, "DISK_RESERVE_BYTES", 1 << 16)
     monkeypatch.setattr(limits, "LOG_SEGMENT_BYTES", 1 << 18)
     cluster = Cluster(segment_bytes=1 << 18)
@@ -400,15 +400,37 @@ def test_a_large_write_holds_up_its_shard_if_only_the_leader_has_room_for_it(mon
     cluster.pass_ms(50)
     client.send("SET", "large", "v" * 200_000)
     cluster.pass_s(12)
+    return cluster, client, followers
+
+
+def test_a_restarted_leader_does_not_report_that_a_large_write_holds_up_its_shard(monkeypatch):
+    """This is a documented limit. A leader announces nothing before it has committed an entry."""
+    cluster, client, _ = hold_up(monkeypatch)
+    cluster.stop(client.number)
+    cluster.start(client.number)
+    cluster.pass_s(8)
+    status = cluster.members[client.number].status()
+    assert status.shards[0].leader == client.number
+    assert not losses(status, needs_room=True)
+
+
+def test_a_large_write_holds_up_its_shard_if_only_the_leader_has_room_for_it(monkeypatch):
+    """This is a documented limit. The followers' disks do not count as full, but they count as behind."""
+    cluster, client, followers = hold_up(monkeypatch)
     deleting = Client(cluster, client.number)
     ticket = deleting.send("DEL", "k")
     cluster.pass_s(12)
     assert deleting.replies[ticket].startswith(b"-CLUSTERDOWN")
     assert all(node.disk.space.has_room for node in cluster.nodes.values())
-    assert not losses(cluster.members[client.number].status(), needs_room=True)
+    for member in cluster.members.values():
+        assert "still catching up" in losses(member.status())[0]
+        is_healthy, text = sentence(msgspec.to_builtins(member.status()))
+        assert not is_healthy
+        assert "accept no writes" in text
     del cluster.disks[followers[0]].free_bytes
     cluster.pass_s(2)
     assert deleting.ask("DEL", "k") == b":1\r\n"
+    assert not any(losses(member.status()) for member in cluster.members.values())
 
 
 def test_groups_and_consumers_can_be_created_on_a_full_disk():

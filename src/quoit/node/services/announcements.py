@@ -36,7 +36,7 @@ _SETTLED_TIMES = 5
 """The others then get only one repetition in so many. It must be well below _SILENT_TIMES, also that of
 older releases."""
 _BEHIND_US = 2_000_000
-"""A voter is behind if it takes longer than this to store what is committed."""
+"""A voter is behind if it takes longer than this to store what is committed, and the entry behind that."""
 _NEWS_TIMES = 3
 """When a voter falls behind or catches up, so many of the regular repetitions go to all peers."""
 
@@ -65,7 +65,9 @@ class _Pace:
 
     `Agreement.keeps_up` alone would not do. It changes with each burst of writes, and it stays true of a
     voter that has stopped a few entries before the end. So each voter gets the commit index as its goal, and
-    a new goal when it is there. Patience is counted in looks, so that a leader that was frozen blames nobody.
+    a new goal when it is there. The goal includes the first entry that waits for its quorum, because voters
+    that have no room for it may have all that is committed. Patience is counted in looks, so that a leader
+    that was frozen blames nobody.
 
     term    the term of the leadership
     behind  the voters that were disconnected or late, and have not caught up since; at first those that the
@@ -85,15 +87,16 @@ class _Pace:
     def look(self, core: Agreement, connected: Container[int], patience: int, now_us: int) -> None:
         """Judge each voter. One that has not reached its goal after `patience` looks is late."""
         behind, goals = [], {}
+        next_goal = min(core.commit_index + 1, core.last_index)
         for peer in core.members.voters:
             if peer == core.leader:
                 continue
             if peer not in connected:
                 behind.append(peer)
                 continue
-            goal, looks = self.goals.get(peer, (core.commit_index, 0))
+            goal, looks = self.goals.get(peer, (next_goal, 0))
             if core.reached(peer) >= goal and core.hears((peer,), now_us):
-                goals[peer] = (core.commit_index, 0)
+                goals[peer] = (next_goal, 0)
                 # To count again, a voter must be well within the limit. Otherwise the answer would flap.
                 counts = peer not in self.behind or core.keeps_up(peer) or looks < patience // 2
             else:
