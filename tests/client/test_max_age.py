@@ -6,7 +6,7 @@ import pytest
 import redis
 
 import quoit
-from quoit.client import nodes, simulated_lines
+from quoit.client import first_address, simulated_lines
 from quoit.client.simulated import SimulatedCluster
 from tests.client.plain import KINDS, Plain
 
@@ -125,7 +125,7 @@ def test_a_client_returns_to_its_first_address(cluster, monkeypatch):
     cluster.restart(1)
     cluster.run(1)
     assert is_old(cluster, 2, db)
-    monkeypatch.setattr(nodes, "_RETURN_S", 0)
+    monkeypatch.setattr(first_address, "_RETURN_S", 0)
     assert is_old(cluster, 1, db)
 
 
@@ -152,7 +152,7 @@ def test_a_client_does_not_return_to_a_first_address_that_is_cut_off(
     subscriber = cluster.client(2).pubsub()
     subscriber.subscribe("news")
     assert subscriber.get_message(timeout=None)["type"] == "subscribe"
-    monkeypatch.setattr(nodes, "_RETURN_S", 0)
+    monkeypatch.setattr(first_address, "_RETURN_S", 0)
     assert db.publish("news", "hello") == 1
     assert db.pipeline(transaction=False).incr("k").get("k").execute() == [2, b"2"]
     assert "does not answer" not in caplog.text
@@ -172,7 +172,7 @@ def test_a_client_that_cannot_return_stays_away_from_the_whole_site(monkeypatch)
     cluster.restart(2)
     cluster.partition([1, 2])
     cluster.run(3)
-    monkeypatch.setattr(nodes, "_RETURN_S", 0)
+    monkeypatch.setattr(first_address, "_RETURN_S", 0)
     subscriber = db.pubsub()
     subscriber.subscribe("news")
     assert subscriber.get_message(timeout=None)["type"] == "subscribe"
@@ -190,7 +190,7 @@ def test_a_client_uses_a_first_address_that_is_cut_off_if_no_other_answers(
     cluster.kill(2)
     cluster.kill(3)
     cluster.run(3)
-    monkeypatch.setattr(nodes, "_RETURN_S", 0)
+    monkeypatch.setattr(first_address, "_RETURN_S", 0)
     assert db.ping()
 
 
@@ -206,7 +206,7 @@ def test_a_client_returns_to_a_first_address_that_refuses_cluster_info(cluster, 
     assert is_old(cluster, 2, db)
     cluster.restart(1)
     cluster.run(1)
-    monkeypatch.setattr(nodes, "_RETURN_S", 0)
+    monkeypatch.setattr(first_address, "_RETURN_S", 0)
     assert is_old(cluster, 1, db)
 
 
@@ -230,7 +230,7 @@ def test_a_first_address_with_outdated_users_fails_no_command(
     cluster.kill(1)
     db.set("k", "1")
     cluster.restart(1)
-    monkeypatch.setattr(nodes, "_RETURN_S", 0)
+    monkeypatch.setattr(first_address, "_RETURN_S", 0)
     assert [db.incr("k"), db.incr("k")] == [2, 3]
     refusing.update((2, 3))
     with pytest.raises(redis.RedisError, match="the login is refused"):
@@ -259,7 +259,7 @@ def test_a_write_in_doubt_passes_over_a_first_address_with_outdated_users(
         if b"INCR" in bytes(data) and not refused:
             cluster.run(0.5)
             # Another connection of the pool begins the return, and this one loses its reply.
-            monkeypatch.setattr(nodes, "_RETURN_S", 0)
+            monkeypatch.setattr(first_address, "_RETURN_S", 0)
             hosts.nearest()
             channel.pipe.replies.clear()
             cluster.kill(channel.node)
@@ -302,7 +302,7 @@ def test_a_subscriber_and_the_other_connections_do_not_disturb_each_other(cluste
     assert subscriber.get_message(timeout=None)["type"] == "subscribe"
     cluster.restart(1)
     cluster.run(1)
-    monkeypatch.setattr(nodes, "_RETURN_S", 0)
+    monkeypatch.setattr(first_address, "_RETURN_S", 0)
     db.get("k")
     assert is_old(cluster, 1, db)
     before = logins(cluster)
@@ -330,7 +330,7 @@ def test_a_single_connection_sees_what_its_pipeline_wrote_elsewhere(cluster, mon
         db.get("k")
         assert is_old(cluster, 2, db)
         db.pipeline().get("k").execute()
-        monkeypatch.setattr(nodes, "_RETURN_S", 0)
+        monkeypatch.setattr(first_address, "_RETURN_S", 0)
         cluster.partition(2)
         cluster.run(1)
         db.pipeline().set("k", "new").execute()

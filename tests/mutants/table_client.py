@@ -927,8 +927,8 @@ CLIENT_MUTANTS = [
     Mutant(
         id="xCreturncut",
         what="a client with max_age returns to a node that is cut off, and its messages stay there",
-        module="quoit.client.nodes",
-        function="Hosts.nearest",
+        module="quoit.client.first_address",
+        function="Order.nearest",
         old="self.on_trial = first",
         new="pass",
         checks="test",
@@ -938,8 +938,8 @@ CLIENT_MUTANTS = [
     Mutant(
         id="xCreturnlogin",
         what="commands fail because the first address, which is cut off, does not know a new password",
-        module="quoit.client.nodes",
-        function="_Node._fails_trial",
+        module="quoit.client.first_address",
+        function="Trial._fails_trial",
         old="return True",
         new="return False",
         checks="test",

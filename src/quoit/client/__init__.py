@@ -16,6 +16,7 @@ duplex.py            reads replies while a long pipeline is being sent
 caching.py           adapts redis-py's client-side cache; news.py reads which of its keys have changed
 versions.py          adds what older releases of redis-py lack
 nodes.py             connections to a cluster
+first_address.py     returns to the first address after a failure, if reads may return old data
 frozen.py            moves asyncio subscribers away from a frozen node
 max_age.py           lets reads return old data, but none that are older than what the client has seen
 store.py             a store in the memory of this process; memory.py and memory_async.py connect to it

@@ -9,7 +9,6 @@ import logging
 import os
 import re
 import socket
-from collections.abc import Iterator
 from contextlib import suppress
 from copy import copy
 from stat import S_ISREG
@@ -24,6 +23,7 @@ from quoit.base.errors import UNREADABLE_TLS_FILE
 from quoit.client import frozen, tls_contexts
 from quoit.client.careful import BROKEN, AsyncCareful, Careful, async_retry, sync_retry
 from quoit.client.clock import real_s
+from quoit.client.first_address import CUT_OFF, Order, Trial
 from quoit.client.interrupts import is_own, raise_own
 from quoit.client.kinds import Sent, name_of
 from quoit.client.max_age import WITHOUT_DATA, Answers, milliseconds
@@ -41,38 +41,27 @@ _KEEPALIVE = {"TCP_KEEPIDLE": 30, "TCP_KEEPALIVE": 30, "TCP_KEEPINTVL": 5, "TCP_
 default only since 8.0. Linux has the first of these options, and macOS the second."""
 _SILENCE_S = 45
 """After this time, the probes have failed. Nodes keep the receipt of a write for much longer."""
-_RETURN_S = 30.0
-"""After this time, a client that accepts old data tries its first address again, which is the nearest one."""
-_CUT_OFF = "the first node does not know a leader for each shard."
 _REFUSALS = (redis.AuthenticationError, redis.ResponseError)
 
 
-class Hosts:
+class Hosts(Order):
     """The addresses of the nodes, the preferred one first.
 
     failures  the number of failed connections to each address, without logins that were `refused`
     stalls    how many of these failures suggest that the node is frozen or cut off
     answers   when each node answered last, if the pool accepts old data
-    on_trial  the first address while the pool tries to return to it; otherwise None
-    _moved_s  when the preferred address changed last
     _lost     the addresses whose failure was logged, and to which no connection was made since
     _silences  for each address, how long interrupted logins have waited since its last connection or failure,
               and when the last of them ended
     """
 
     def __init__(self, hosts: tuple[tuple[str, int], ...]) -> None:
-        self._given = self._order = hosts
-        self._moved_s = 0.0
-        self.on_trial: tuple[str, int] | None = None
+        super().__init__(hosts)
         self.answers = Answers(hosts)
         self.failures = dict.fromkeys(hosts, 0)
         self.stalls = dict.fromkeys(hosts, 0)
         self._lost: dict[tuple[str, int], None] = {}
         self._silences: dict[tuple[str, int], tuple[float, float]] = {}
-
-    def __iter__(self) -> Iterator[tuple[str, int]]:
-        """Iterate in the present order, even if another thread changes the order meanwhile."""
-        return iter(self._order)
 
     def avoid(self, host: tuple[str, int], *, is_lost: bool = True, is_stall: bool = True) -> None:
         """Count a failure of `host`, and move it to the end if it is the preferred one."""
@@ -86,15 +75,11 @@ class Hosts:
         if is_lost and host not in self._lost and len(self.failures) > 1:
             self._lost[host] = None
             _logger.warning("quoit node %s:%d does not answer; trying the others", *host)
-        self._pass_over(host)
+        self.pass_over(host)
 
-    def _pass_over(self, host: tuple[str, int]) -> None:
+    def pass_over(self, host: tuple[str, int]) -> None:
         self._silences.pop(host, None)
-        order = self._order
-        if order[0] == host:
-            self._order = (*order[1:], host)
-            self.on_trial = None
-            self._moved_s = real_s()
+        super().pass_over(host)
 
     def interrupted(self, host: tuple[str, int], since_s: float, limit_s: float | None) -> None:
         """A login that began at `since_s` was interrupted. Prefer the next node when such logins have waited
@@ -105,20 +90,7 @@ class Hosts:
         self._silences[host] = waited_s, now_s
         if limit_s and waited_s >= limit_s:
             # The node may only be slow, so this counts no failure, which would close its other connections.
-            self._pass_over(host)
-
-    def nearest(self) -> tuple[str, int]:
-        """The preferred address. Some time after a failure, that is again the first one that was given."""
-        first, order = self._given[0], self._order
-        if order[0] != first and real_s() >= self._moved_s + _RETURN_S:
-            self.on_trial = first
-            # The present node comes next, because the second address may be cut off with the first.
-            self._order = (first, *(host for host in order if host != first))
-        return self._order[0]
-
-    def returned(self) -> None:
-        """The first address has passed its trial."""
-        self._order, self.on_trial = self._given, None
+            self.pass_over(host)
 
     def reached(self, host: tuple[str, int]) -> None:
         """A connection to `host` was made."""
@@ -128,14 +100,13 @@ class Hosts:
             _logger.info("quoit node %s:%d answers again", *host)
 
 
-class _Node:
+class _Node(Trial):
     """What synchronous and asyncio connections share.
 
     hosts       the list of nodes that the pool's connections share
     host, port  the node of the present or the latest connection
     _failures   the number of that node's failures when the connection was opened
     _told_s     when it told the node about the pool's answers from other nodes (max_age.py)
-    _is_trial   whether the present login returns to the first address, and has yet to check that node
     """
 
     hosts: Hosts
@@ -147,7 +118,6 @@ class _Node:
     socket_keepalive_options: Any
     _failures = 0
     _told_s = 0.0
-    _is_trial = False
     _age_ms: int
     _bound: bool
     _limits_silence: bool
@@ -201,26 +171,6 @@ class _Node:
         host, hosts = (self.host, self.port), self.hosts
         return hosts.nearest() != host or hosts.answers.elsewhere_s(host) >= self._told_s
 
-    def _begin_trial(self) -> bool:
-        """Whether to send CLUSTER INFO now. A subscriber that has subscribed again cannot."""
-        is_trial, self._is_trial = self._is_trial, False
-        return is_trial and self._unread >= 0
-
-    def _end_trial(self, info: object) -> None:
-        """Raise ConnectionError if the reply to CLUSTER INFO shows that the node may be cut off. It would
-        accept PUBLISH and SUBSCRIBE, but reach only its own site. A refusal shows nothing."""
-        if "cluster_state:fail" in repr(info):
-            raise redis.ConnectionError(_CUT_OFF)
-        self.hosts.returned()
-
-    def _fails_trial(self, refusal: Exception) -> bool:
-        """Whether to go on with the next node, because the first address has refused the login that returns
-        to it. A node that is cut off knows neither new passwords nor new rights."""
-        if not self._is_trial or is_own(refusal):
-            return False
-        self.hosts.refused((self.host, self.port), is_lost=False)
-        return True
-
     def _is_behind(self) -> bool:
         # No pool checks the connection of a single client, whose pipelines may use another node.
         if not self._told_s or self._logs_in or self.numbers.busy:
@@ -235,7 +185,7 @@ class _Node:
 
     def _note_failed_login(self, error: Exception) -> None:
         """Prefer another node. If this one may be gone, its other connections could hang, so they move."""
-        if str(error) == _CUT_OFF:
+        if str(error) == CUT_OFF:
             self.hosts.refused((self.host, self.port), is_lost=False)
         elif _spares_open_connections(error):
             self.hosts.refused((self.host, self.port))
