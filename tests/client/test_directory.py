@@ -223,6 +223,61 @@ def test_the_server_keeps_the_resource_limits_of_the_program_that_started_it(
     assert resource.prlimit(server_of(directory), resource.RLIMIT_FSIZE)[0] == size
 
 
+@pytest.mark.slow
+@pytest.mark.skipif(not getattr(subprocess, "_USE_POSIX_SPAWN", False), reason="a documented limit")
+def test_a_fork_does_not_delay_the_command_that_starts_the_server(
+    directory: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    pipe, read = os.pipe, os.read
+    inherited: list[int] = []
+
+    def read_without_waiting(fd: int, count: int) -> bytes:
+        is_inherited = any(os.path.sameopenfile(fd, copy) for copy in inherited)
+        assert not (is_inherited and os.get_blocking(fd)), "this would wait for the child"
+        return read(fd, count)
+
+    with contextlib.ExitStack() as child, monkeypatch.context() as patch:
+
+        def inherited_pipe() -> tuple[int, int]:
+            """A child that another thread forks right now keeps the pipe open in the same way."""
+            reading, writing = pipe()
+            inherited.append(os.dup(writing))
+            child.callback(os.close, inherited[-1])
+            return reading, writing
+
+        patch.setattr(os, "pipe", inherited_pipe)
+        patch.setattr(os, "read", read_without_waiting)
+        assert _client(directory).incr("n") == 1
+
+
+def test_a_fork_hides_that_a_server_has_died_during_its_start(
+    directory: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    popen = subprocess.Popen
+    inherited: list[int] = []
+
+    def die(words: Any, *, stdout: int, **options: Any) -> Any:
+        inherited.append(os.dup(stdout))
+        return popen(["true"])
+
+    monkeypatch.setattr(subprocess, "Popen", die)
+    monkeypatch.setattr("quoit.client.directory._left", left := {})
+    with pytest.raises(DirectoryUnusable, match="no server answered"):
+        _client(directory, wait=0.2).ping()
+    assert len(inherited) <= 1, "no second server is started"
+    for fd in (*inherited, *(pipe for pipe, _until_s in left.values())):
+        os.close(fd)
+
+
+@pytest.mark.slow
+def test_a_server_starts_although_a_variable_has_no_name(directory: Path) -> None:
+    program = "import quoit, sys; quoit.connect(sys.argv[1]).ping()"
+    words = ["env", "=value", sys.executable, "-c", program, f"file:{directory}"]
+    if subprocess.run([*words[:2], "true"], check=False).returncode:
+        pytest.skip("this system's env refuses such a variable")
+    subprocess.run(words, timeout=PATIENCE_S, check=True)
+
+
 def test_the_server_keeps_no_descriptor_of_the_client(directory: Path) -> None:
     reading, writing = os.pipe()
     os.set_inheritable(writing, True)

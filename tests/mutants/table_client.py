@@ -947,6 +947,17 @@ CLIENT_MUTANTS = [
         "test_a_first_address_with_outdated_users_fails_no_command",
     ),
     Mutant(
+        id="xCforkstart",
+        what="the command that starts a directory's server waits for a child that another thread has forked",
+        module="quoit.client.directory",
+        function="_command",
+        old="False",
+        new="True",
+        checks="test",
+        test="tests/client/test_directory.py::"
+        "test_a_fork_does_not_delay_the_command_that_starts_the_server",
+    ),
+    Mutant(
         id="xCauthority",
         what="a command trusts the system's authorities besides the given one",
         module="quoit.cli.clients",

@@ -42,6 +42,8 @@ IDLE_S = 60.0
 """How long a server without clients waits before it ends."""
 _LIBRARY = sysconfig.get_path("stdlib")
 """Finding it imports a module, which is not safe during a command, when another thread may fork."""
+_LAUNCHER = "import subprocess, sys; subprocess.call(sys.argv[1:], cwd='/', start_new_session=True)"
+"""Runs a command without the program's descriptors, working directory and terminal."""
 _START_S = 60.0
 _STARTS_MAX = 3
 _REASON_BYTES_MAX = 64 * 1024
@@ -207,14 +209,13 @@ class _Start:
         os.set_blocking(self.reason, False)
         try:
             with open_log(self.directory / _LOG, self.owner) as log:
+                words, options = _command(python, self.owner)
                 self.process = subprocess.Popen(
-                    [python, "-P", "-m", "quoit.client", self.directory, str(self.idle_s)],
+                    [*words, self.directory, str(self.idle_s)],
                     stdin=subprocess.DEVNULL,
                     stdout=writing,
                     stderr=log,
-                    cwd="/",
-                    start_new_session=True,
-                    **_identity(self.owner),
+                    **options,
                 )
         except OSError as error:
             if self.owner is None or isinstance(error, TimeoutError):
@@ -235,18 +236,30 @@ class _Start:
             reason, self.reason = self.reason, -1
             os.close(reason)
         if self.process is not None:
-            # This process ends at once. The server itself is its child (see __main__.py).
+            # This process ends at once. The server itself is its descendant (see __main__.py).
             process, self.process = self.process, None
             process.wait()
 
 
-def _identity(owner: Owner | None) -> dict[str, Any]:
-    """The server's user and environment. Another user must not see root's variables."""
+def _command(python: str, owner: Owner | None) -> tuple[list[str], dict[str, Any]]:
+    """The first words of the command that starts a server, and the options for Popen.
+
+    Popen usually waits for the end of a pipe, and so for every child that another thread forks meanwhile. It
+    uses posix_spawn instead only without options such as `close_fds` and `cwd`. So those are left to a
+    launcher, which has no threads."""
+    server = [python, "-P", "-m", "quoit.client"]
     environment = {"PYTHONPATH": _module_path()}
     if owner is None:
-        return {"env": {**os.environ, **environment}}
-    return {
-        "env": environment,
+        # posix_spawn refuses a variable without a name.
+        inherited = dict(os.environ)
+        inherited.pop("", None)
+        launcher = [python, "-P", "-S", "-c", _LAUNCHER]
+        return [*launcher, *server], {"env": {**inherited, **environment}, "close_fds": False}
+    # A Ctrl-C could end a launcher, and root would then run the server itself.
+    return server, {
+        "cwd": "/",
+        "start_new_session": True,
+        "env": environment,  # Another user must not see root's variables.
         "user": owner.user,
         "group": owner.group,
         "extra_groups": owner.groups,
