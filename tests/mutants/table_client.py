@@ -927,8 +927,8 @@ CLIENT_MUTANTS = [
     Mutant(
         id="xCreturncut",
         what="a client with max_age returns to a node that is cut off, and its messages stay there",
-        module="quoit.client.nodes",
-        function="Hosts.nearest",
+        module="quoit.client.first_address",
+        function="Order.nearest",
         old="self.on_trial = first",
         new="pass",
         checks="test",
@@ -938,13 +938,24 @@ CLIENT_MUTANTS = [
     Mutant(
         id="xCreturnlogin",
         what="commands fail because the first address, which is cut off, does not know a new password",
-        module="quoit.client.nodes",
-        function="_Node._fails_trial",
+        module="quoit.client.first_address",
+        function="Trial._fails_trial",
         old="return True",
         new="return False",
         checks="test",
         test="tests/client/test_max_age.py::"
         "test_a_first_address_with_outdated_users_fails_no_command",
+    ),
+    Mutant(
+        id="xCforkstart",
+        what="the command that starts a directory's server waits for a child that another thread has forked",
+        module="quoit.client.directory",
+        function="_command",
+        old="False",
+        new="True",
+        checks="test",
+        test="tests/client/test_directory.py::"
+        "test_a_fork_does_not_delay_the_command_that_starts_the_server",
     ),
     Mutant(
         id="xCauthority",
