@@ -17,6 +17,7 @@ from typing import Any
 
 import msgspec
 
+from quoit.base.choices import wanted_choices
 from quoit.base.errors import BadRequest
 from quoit.base.limits import REPLICAS_MAX
 from quoit.base.words import url_host
@@ -130,6 +131,9 @@ def typed(given: dict[str, Any]) -> ServeConfig:
     try:
         return msgspec.convert(values, ServeConfig, strict=False)
     except (msgspec.ValidationError, UnicodeError) as error:
+        if wanted := wanted_choices(ServeConfig, error):
+            name, choices = wanted
+            raise BadRequest(f"{name} must be {choices}, not {values[name]!r}") from None
         raise BadRequest(f"a setting is invalid: {error}") from None
 
 

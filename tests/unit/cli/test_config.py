@@ -337,6 +337,38 @@ def test_peers_that_are_no_list_are_an_invalid_setting(value: str, tmp_path: Pat
         load({}, {}, str(tmp_path / "quoit.toml"))
 
 
+@pytest.mark.parametrize(
+    ("name", "choices"),
+    [
+        ("if_empty", "check, create or refuse"),
+        ("log_level", "debug, info, warning or error"),
+        ("log_format", "auto, text or json"),
+        ("consensus", "raft or paxos"),
+        ("quorum", "majority or all"),
+    ],
+)
+def test_a_wrong_choice_is_told_the_right_ones(name: str, choices: str, tmp_path: Path) -> None:
+    for source in (
+        ({name: "no"}, {}),
+        ({}, {f"QUOIT_{name.upper()}": "no"}),
+        ({}, {}, _file(tmp_path, f"{name} = 'no'")),
+    ):
+        with pytest.raises(BadRequest, match=f"^{name} must be {choices}, not 'no'$"):
+            load(*source)
+
+
+@pytest.mark.parametrize(
+    ("line", "words"),
+    [
+        ("if_empty = false", "if_empty must be check, create or refuse, not False"),
+        ("lease = 'on'", "lease must be true or false, not 'on'"),
+    ],
+)
+def test_so_is_a_value_of_another_type(line: str, words: str, tmp_path: Path) -> None:
+    with pytest.raises(BadRequest, match=words):
+        load({}, {}, _file(tmp_path, line))
+
+
 @pytest.mark.parametrize("name", ["QUOIT_SOURCE_PASSWORD", "QUOIT_TARGET_PASSWORD"])
 def test_a_node_starts_in_the_shell_of_a_copy(name: str) -> None:
     assert load({}, {name: "secret"}) == load({}, {})

@@ -5,6 +5,7 @@ from typing import Any
 import msgspec
 from aiohttp import web
 
+from quoit.base.choices import wanted_choices
 from quoit.base.words import url_host
 from quoit.gateways.admin.browsers import is_browser, is_console
 from quoit.node.config import PeerAddress
@@ -61,4 +62,6 @@ async def asked(request: web.Request, shape: Any) -> Any:
     try:
         return msgspec.json.decode(await request.read(), type=shape)
     except (msgspec.MsgspecError, UnicodeError, RecursionError) as reason:
-        raise Wrong(error(400, "BAD_REQUEST", f"the request body is invalid: {reason}")) from None
+        wanted = wanted_choices(shape, reason)
+        why = f"{wanted[0]} must be {wanted[1]}" if wanted else reason
+        raise Wrong(error(400, "BAD_REQUEST", f"the request body is invalid: {why}")) from None

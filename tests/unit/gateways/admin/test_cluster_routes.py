@@ -231,6 +231,11 @@ def test_a_preview_says_why_a_value_does_not_fit(
     assert words in ask(served.admins[1], "/v1/preview", action)["refused"]
 
 
+def test_a_preview_of_an_unknown_action_names_the_known_ones(served: Served) -> None:
+    words = "action must be drain, undrain, decommission, move, cancel or set"
+    refused(served.admins[1], "/v1/preview", {"action": "stop"}, words, 400)
+
+
 def test_a_preview_warns_if_a_lost_node_would_not_be_replaced_for_days(served: Served) -> None:
     for value, warns in (("7200", False), ("86400000", True)):
         action = {"action": "set", "name": "dead_after_s", "value": value}
