@@ -307,6 +307,17 @@ SPLITTING_MUTANTS = [
         "test_a_shard_whose_merge_was_undone_survives_a_start_without_the_records_file",
     ),
     Mutant(
+        id="xSoleChild",
+        what="a sole voter drops a merged child whose log has to repeat a further split",
+        module="quoit.node.shards",
+        function="Shards.end_merged",
+        old="place.id in self._split_at",
+        new="False",
+        checks="test",
+        test="tests/unit/node/test_unflushed_merge.py::"
+        "test_a_merged_half_without_other_voters_replays_its_own_split",
+    ),
+    Mutant(
         id="xEmptyDir",
         what="a member whose directory is empty creates a store although its cluster looks for it",
         module="quoit.cli.empty_directory",

@@ -136,6 +136,29 @@ def test_the_log_of_a_merged_half_stays_while_its_split_may_be_replayed():
     assert read_log(cluster.disks[1]).shards[1].entries
 
 
+def test_a_merged_half_without_other_voters_replays_its_own_split():
+    """The record says that shard 1 has ended before it can begin again. Only its log creates shard 2."""
+    cluster = Remembering(1)
+    cluster.pass_s(1)
+    record = cluster.members[1].cluster
+    for change in (BeginSplit(0, 4096), BeginSplit(1, 8192)):
+        record.propose(change, lambda outcome: None)
+        cluster.pass_s(2)
+    write(cluster, "new")
+    cluster.still = {1}
+    record.propose(BeginMerge(1), lambda outcome: None)
+    cluster.pass_s(2)
+    assert record.state.has_ended(1)
+    cluster.records[1] = record.state
+    lose_engine(cluster, 1)
+    cluster.pass_s(2)
+    cluster.still = set()
+    cluster.pass_s(3)
+    assert 2 in cluster.nodes[1].serving
+    assert 1 not in cluster.nodes[1].replicas
+    assert values(cluster, 1) == {"new"}
+
+
 def rebuilding_after_a_missed_merge(monkeypatch, *, has_saved_merge):
     """Node 3 waits for a snapshot of the merged shard. Returns the cluster and that node's old engine."""
     cluster = Remembering(3)
