@@ -403,15 +403,34 @@ def hold_up(monkeypatch):
     return cluster, client, followers
 
 
-def test_a_restarted_leader_does_not_report_that_a_large_write_holds_up_its_shard(monkeypatch):
-    """This is a documented limit. A leader announces nothing before it has committed an entry."""
-    cluster, client, _ = hold_up(monkeypatch)
+def test_a_large_write_that_holds_up_a_restarted_leader_shows_in_the_status(monkeypatch):
+    cluster, client, followers = hold_up(monkeypatch)
     cluster.stop(client.number)
     cluster.start(client.number)
     cluster.pass_s(8)
-    status = cluster.members[client.number].status()
-    assert status.shards[0].leader == client.number
-    assert not losses(status, needs_room=True)
+    assert not any(are_healthy(cluster))
+    for number in followers:
+        del cluster.disks[number].free_bytes
+    cluster.pass_s(3)
+    assert all(are_healthy(cluster))
+
+
+@pytest.mark.only("paxos")
+def test_with_write_all_a_leader_whose_disk_hangs_shows_in_the_status():
+    cluster = Cluster(quorum="all")
+    client = Client(cluster, cluster.leader())
+    client.ask("SET", "k", "v")
+    cluster.held.add(client.number)
+    client.send("SET", "k", "w")
+    cluster.pass_s(8)
+    assert not any(are_healthy(cluster))
+    cluster.held.clear()
+    cluster.pass_s(3)
+    assert all(are_healthy(cluster))
+
+
+def are_healthy(cluster):
+    return [sentence(msgspec.to_builtins(one.status()))[0] for one in cluster.members.values()]
 
 
 def test_a_large_write_holds_up_its_shard_if_only_the_leader_has_room_for_it(monkeypatch):

@@ -37,6 +37,8 @@ _SETTLED_TIMES = 5
 older releases."""
 _BEHIND_US = 2_000_000
 """A voter is behind if it takes longer than this to store what is committed, and the entry behind that."""
+_STUCK_US = 2 * _BEHIND_US
+"""How long a leader may take for its first commit. A voter that merely lags has been named by then."""
 _NEWS_TIMES = 3
 """When a voter falls behind or catches up, so many of the regular repetitions go to all peers."""
 
@@ -117,6 +119,7 @@ class Announcements(Service):
     changed_us  shard -> when this node's replica last changed (Service.replica_changed)
     behind      shard -> the voters that are behind, according to its latest leader, which may be this node
     paces       shard that this node leads -> how its voters keep up
+    opening     shard -> since when this node's replica has a leader, but no committed entry of its term
     repeated    how often this node has repeated its announcements
     """
 
@@ -133,6 +136,7 @@ class Announcements(Service):
         self.changed_us: dict[int, int] = {}
         self.behind: dict[int, tuple[int, ...]] = {}
         self.paces: dict[int, _Pace] = {}
+        self.opening: dict[int, int] = {}
         self.next_us = 0
         self.repeated = 0
 
@@ -151,6 +155,21 @@ class Announcements(Service):
     def behind_in(self, shard: int) -> tuple[int, ...]:
         """The voters that do not keep up, as far as the shard's latest leader has said."""
         return self.behind.get(shard, ())
+
+    def is_stuck(self, shard: int) -> bool:
+        """Whether the shard's leader has long been unable to commit its first entry. It cannot say which
+        voters hold it up, because it judges them only while it serves."""
+        since_us = self.opening.get(shard)
+        if since_us is None or self.clock.now_us() - since_us < _STUCK_US:
+            return False
+        replica = self.shards.replicas.get(shard)
+        return replica is not None and self._is_opening(replica)
+
+    def _is_opening(self, replica: Replica) -> bool:
+        core = replica.core
+        if replica.was_serving or not core.leader or self.links.own not in core.members.voters:
+            return False
+        return core.term_at(core.commit_index) not in (core.term, None)
 
     def is_silent(self, shard: int) -> bool:
         """Whether no leader of the shard has announced itself lately. This is only meaningful on a node
@@ -182,6 +201,8 @@ class Announcements(Service):
     @property
     def may_rest(self) -> bool:
         """Only if there is nothing to repeat, and no voter is late. Peers count on the pace."""
+        if self.opening:
+            return False
         connected = self.links.connected
         settled_us = self.clock.now_us() - _SETTLED_US
         connected_us = max(connected.values(), default=0)
@@ -201,6 +222,11 @@ class Announcements(Service):
         self.repeated += 1
         connected = self.links.connected
         new = [peer for peer, since in connected.items() if now_us - since < _SETTLED_US]
+        self.opening = {
+            shard: self.opening.get(shard, now_us)
+            for shard, replica in self.shards.replicas.items()
+            if self._is_opening(replica)
+        }
         led = self._led()
         self.paces = {replica.id: self._look(replica, now_us) for replica in led}
         for replica in led:
