@@ -1,6 +1,7 @@
 """READONLY with an age, and the option `max_age`."""
 
 import asyncio
+from types import SimpleNamespace
 
 import pytest
 import redis
@@ -159,6 +160,53 @@ def test_a_client_does_not_return_to_a_first_address_that_is_cut_off(
     cluster.heal()
     cluster.run(3)
     assert is_old(cluster, 1, db)
+
+
+@pytest.fixture
+def clock(monkeypatch):
+    """The clock by which clients return to their first address."""
+    clock = SimpleNamespace(now_s=0.0)
+    monkeypatch.setattr(first_address, "real_s", lambda: clock.now_s)
+    return clock
+
+
+def test_open_connections_stay_while_another_one_tries_the_first_address(cluster, aged, clock):
+    db = aged()
+    cluster.kill(1)
+    db.set("k", "1")
+    cluster.restart(1)
+    cluster.run(1)
+    clock.now_s += 30
+    # Another connection of the pool begins the trial, and never ends it.
+    assert db.connection_pool.connection_kwargs["hosts"].nearest()[0] == "n1"
+    before = logins(cluster)
+    assert is_old(cluster, 2, db)
+    assert logins(cluster) == before
+    clock.now_s += 30
+    assert is_old(cluster, 1, db)
+
+
+def test_a_silent_first_address_costs_a_program_with_time_limits_one_command(
+    cluster, aged, clock, monkeypatch
+):
+    class TimeLimit(BaseException):
+        """Like CancelledError, or the Timeout of gevent."""
+
+    def connect(cluster, host):
+        if host == "n1":
+            raise TimeLimit
+        return channel(cluster, host)
+
+    db = aged()
+    cluster.kill(1)
+    db.set("k", "1")
+    channel = simulated_lines._Channel
+    monkeypatch.setattr(simulated_lines, "_Channel", connect)
+    for _ in range(2):
+        clock.now_s += 30
+        with pytest.raises(TimeLimit):
+            db.get("k")
+        assert db.get("k") == b"1"
 
 
 @pytest.mark.slow

@@ -26,7 +26,7 @@ class Order:
     on_trial  the first address while the pool tries to return to it; otherwise None
     _given    the addresses as the program gave them
     _order    the same addresses, the preferred one first
-    _moved_s  when the preferred address was last passed over
+    _moved_s  when the preferred address was last passed over, or a trial began
     """
 
     def __init__(self, hosts: tuple[tuple[str, int], ...]) -> None:
@@ -47,13 +47,18 @@ class Order:
             self._moved_s = real_s()
 
     def nearest(self) -> tuple[str, int]:
-        """The preferred address. Some time after a failure, that is again the first one that was given."""
+        """The address at which an open connection should be. Some time after a failure, one caller gets the
+        first address that was given. The others stay until that has passed its trial, because it may hang."""
         first, order = self._given[0], self._order
-        if order[0] != first and real_s() >= self._moved_s + _RETURN_S:
+        if order[0] == first and self.on_trial is None:
+            return first
+        if real_s() >= self._moved_s + _RETURN_S:
+            self._moved_s = real_s()
             self.on_trial = first
             # The present node comes next, because the second address may be cut off with the first.
             self._order = (first, *(host for host in order if host != first))
-        return self._order[0]
+            return first
+        return next(host for host in order if host != first)
 
     def returned(self) -> None:
         """The first address has passed its trial."""

@@ -83,12 +83,13 @@ class Hosts(Order):
 
     def interrupted(self, host: tuple[str, int], since_s: float, limit_s: float | None) -> None:
         """A login that began at `since_s` was interrupted. Prefer the next node when such logins have waited
-        for `limit_s` together. Otherwise a program with a shorter time limit would never leave a dead one."""
+        for `limit_s` together. Otherwise a program with a shorter time limit would never leave a dead one.
+        A trial ends at once, because the pool has a node that works."""
         now_s = real_s()
         waited_s, ended_s = self._silences.get(host, (0.0, since_s))
         waited_s += now_s - max(since_s, ended_s)
         self._silences[host] = waited_s, now_s
-        if limit_s and waited_s >= limit_s:
+        if host == self.on_trial or (limit_s and waited_s >= limit_s):
             # The node may only be slow, so this counts no failure, which would close its other connections.
             self.pass_over(host)
 
