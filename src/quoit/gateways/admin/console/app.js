@@ -189,7 +189,8 @@ function arrive() {
 addEventListener('hashchange', () => {
   const { view } = ui;
   arrive();
-  arrived = view !== 'data' || ui.view !== 'data'; // The list of keys keeps the focus.
+  // The list of keys keeps the focus.
+  arrived = view !== 'data' || ui.view !== 'data';
   if (arrived) scrollTo(0, 0);
 });
 if (storage().theme) root.dataset.theme = storage().theme;

@@ -28,7 +28,8 @@ const isDeeper = (value, most) => most < 0 || (value instanceof Object && Object
 function pretty(text) {
   try {
     const value = JSON.parse(text);
-    if (isDeeper(value, 32)) return text; // The indentation grows with the square of the depth.
+    // The indentation grows with the square of the depth.
+    if (isDeeper(value, 32)) return text;
     const indented = JSON.stringify(value, null, 2);
     return indented.replace(/\s/g, '') === text.replace(/\s/g, '') ? indented : text;
   } catch {

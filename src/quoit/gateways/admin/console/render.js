@@ -6,7 +6,8 @@ const TOKEN = /<(\/?)([\w-]+)((?:[^>"]|"[^"]*")*?)(\/?)>|([^<]+)/g;
 const ATTRIBUTE = /([\w-]+)(?:=(?:"([^"]*)"|(\0)))?/g;
 const SVG = 'http://www.w3.org/2000/svg';
 const templates = new WeakMap();
-const drawn = new WeakMap(); // DOM element -> its Tag
+// The Tag of each DOM element.
+const drawn = new WeakMap();
 
 class Tag {
   constructor(shape, values) {
@@ -49,7 +50,8 @@ export function html(strings, ...values) {
 
 function set(element, name, value, old) {
   if (name.startsWith('on')) element[name] = typeof value === 'function' ? value : null;
-  else if (name === 'style') Object.assign(element.style, value); // The policy forbids the attribute.
+  // The policy forbids the attribute.
+  else if (name === 'style') Object.assign(element.style, value);
   else if (name === 'value' && 'form' in element) {
     if (value !== old && element.value !== String(value)) element.value = value;
   } else if (value === old || name === 'key') return;

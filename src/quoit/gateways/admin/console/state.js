@@ -2,20 +2,28 @@
 import { prepare } from './model.js';
 
 export const ui = {
-  session: undefined, // null: a log-in is needed
-  live: null, // the newest frame
-  past: null, // the frame of `at`
-  at: null, // the moment that is shown; null: now
-  silent: false, // the node that served the page does not answer
+  // Null if a log-in is needed.
+  session: undefined,
+  // The newest frame.
+  live: null,
+  // The frame of `at`.
+  past: null,
+  // The moment that is shown; null: now.
+  at: null,
+  // Whether the node that served the page does not answer.
+  silent: false,
   // Whether the node is silent because its port has begun to refuse http://.
   needsTls: false,
-  range: 3600, // the most seconds that the time bar covers
+  // The most seconds that the time bar covers.
+  range: 3600,
   // The time bar begins here at the latest, so that its scale stays while it is dragged; 0: no such time.
   from: 0,
   view: '', id: '',
-  form: {}, // what was typed or chosen in this view
+  // What was typed or chosen in this view.
+  form: {},
   dialog: null,
-  marked: null, // {node} or {sector} under the pointer
+  // The {node} or {sector} under the pointer.
+  marked: null,
 };
 
 let due = false;
@@ -99,7 +107,8 @@ export async function connect() {
   if (document.hidden && ui.live) return;
   try {
     const session = await call('/v1/session');
-    if (ui.session && ui.session.user !== session.user) leave(); // All tabs share the cookie.
+    // All tabs share the cookie.
+    if (ui.session && ui.session.user !== session.user) leave();
     else if (!session.may.read) {
       // The note may tell of a failed log-out.
       const note = ui.session && ui.note;
@@ -173,7 +182,8 @@ export function recent() {
   const told = events('events', 'kind=seen,dead,join,removed,split,merge,job,setting,start,stop,note&limit=5000').filter((e) => e.text);
   // A silent node cannot be asked about one shard, so the view picks from the changes of all.
   const all = events('leaders', 'kind=leader'), leaders = (shard) => (ui.silent ? all : events('own', `kind=leader&shard=${shard}`));
-  const seen = ask('seen', '/v1/events?kind=seen,start', 30).data?.events ?? []; // An outage may be older than `from`.
+  // An outage may be older than `from`.
+  const seen = ask('seen', '/v1/events?kind=seen,start', 30).data?.events ?? [];
   return { from, to, rows, leaders, told, seen, x: (t) => 100 * Math.max(0, Math.min(1, (t - from) / (to - from))) };
 }
 
