@@ -1168,3 +1168,97 @@ def test_the_last_answers_of_a_silent_node_do_not_pass_for_other_ones(tab, is_as
     before, after = tab(script, is_asked)
     assert ("00000010  ff" in before, "No such key" in before) == (True, True)
     assert ("00000010  ff" in after, "No such key" in after) == (True, False)
+
+
+def removal(t, node=3, name="n3"):
+    return {"t": t, "kind": "removed", "node": node, "text": f"{name} was removed from the cluster"}
+
+
+@pytest.mark.parametrize(
+    ("events", "lanes"),
+    [
+        ([seen(350, "unreachable"), removal(500)], "n3liveunreachable"),
+        ([removal(500, name="the former n2")], "n2live"),
+        ([removal(400), removal(500)], "n3live"),
+        ([removal(295)], ""),
+    ],
+)
+def test_the_present_has_a_lane_for_a_node_that_was_removed_in_the_time_shown(tab, events, lanes):
+    frame = frame_at(600)
+    del frame.nodes[2]
+    (text,) = tab(CHRONICLE + "await draw(HistoryView);", {"frame": frame, "events": events})
+    assert f"n1liven2live{lanes}no leader" in text
+
+
+def test_a_node_that_was_taken_back_has_one_lane(tab):
+    given = {"frame": frame_at(600), "events": [removal(500)]}
+    assert "n2liven3liveno leader" in tab(CHRONICLE + "await draw(HistoryView);", given)[0]
+
+
+PAGE_OF = """
+await connect();
+Object.assign(ui, { live: prepare(given[0]), id: given[2] });
+await draw({ NodeView, ShardView }[given[1]]);
+"""
+
+
+@pytest.mark.parametrize(
+    ("shards", "down", "node", "text"),
+    [
+        (1, (1, 2), "n1", "Its only shard has stopped."),
+        (2, (1, 2), "n1", "2 of its 2 shards have stopped."),
+        (1, (1,), "n1", "Its only shard goes on without it."),
+        (1, (), "n4", "It has no shard."),
+    ],
+)
+def test_the_page_of_a_node_counts_its_shards_in_plain_words(tab, shards, down, node, text):
+    assert text in tab(PAGE_OF, [large_frame(4, shards, down), "NodeView", node])[0]
+
+
+@pytest.mark.parametrize(("leads", "text"), [(1, "It leads"), (0, "It does not lead")])
+def test_a_node_leads_its_only_shard_or_does_not(tab, leads, text):
+    frame = large_frame(4, 1)
+    frame.nodes[0].leads = leads
+    assert f"{text} its only shard." in tab(PAGE_OF, [frame, "NodeView", "n1"])[0]
+
+
+@pytest.mark.parametrize(
+    ("down", "text"), [((), "It has only one replica."), ((1,), "A write needs its only replica.")]
+)
+def test_the_page_of_a_shard_with_one_replica_does_not_count_it(tab, down, text):
+    frame = large_frame(4, 1, down)
+    shard = frame.shards[0]
+    shard.members, shard.needs, shard.leader = [m for m in shard.members if m.node == 1], 1, 1
+    assert text in tab(PAGE_OF, [frame, "ShardView", "0"])[0]
+
+
+def test_the_replicas_of_a_shard_are_not_ascribed_to_its_silent_node(tab):
+    (text,) = tab(PAGE_OF, [large_frame(4, 1, down=(3,)), "ShardView", "0"])
+    assert "It has 2 of 3 replicas, and a write needs 2. n3 does not answer." in text
+
+
+def test_shards_do_not_go_on_while_they_elect_a_leader(tab):
+    frame = large_frame(4, 1, down=(1,))
+    frame.shards[0].leader = 1
+    (text,) = tab(PAGE_OF, [frame, "NodeView", "n1"])
+    assert "Its only shard is electing a leader." in text
+
+
+def test_the_page_of_a_dead_node_tells_that_its_shards_have_stopped(tab):
+    frame = large_frame(4, 1, down=(1, 2))
+    frame.nodes[0].state = "dead"
+    (text,) = tab(PAGE_OF, [frame, "NodeView", "n1"])
+    assert "Its only shard has stopped." in text and "quoit node remove" not in text
+
+
+def test_the_advice_for_a_silent_node_covers_a_frozen_process_and_a_lost_disk(tab):
+    frame = large_frame(4, 1, down=(3,))
+    frame.nodes[2].bytes = frame.nodes[2].free = None
+    page, advice = tab(PAGE_OF + "say(ui.live.truth.advice);", [frame, "NodeView", "n3"])
+    assert "If it still runs" in page and "\N{EN DASH} free" not in page
+    assert "still runs or has lost its disk" in advice
+
+
+def test_a_node_without_its_disk_is_to_stay_stopped_while_shards_have_no_quorum(tab):
+    (text,) = tab(PAGE_OF, [large_frame(4, 1, down=(1, 2)), "NodeView", "n1"])
+    assert "If its data are lostLeave it stopped" in text and "decommission" not in text

@@ -97,17 +97,29 @@ function NodeLane(time, n, name = n.name) {
   return Lane(time, name, lasting({ to }, [...first ? [{ t: born ?? time.from, text: first, look: first }] : [], ...changes]));
 }
 
+/** "its only shard", "2 of its 3 shards". */
+const ofIts = (n, total, word) => (total === 1 ? `its only ${word}` : `${whole(n)} of its ${count(total, word)}`);
+
+/** What becomes of the shards of a node that does not answer. */
+function without({ shards }) {
+  const cut = sum(shards, (s) => s.state === 'cut'), n = cut || sum(shards, (s) => s.stuck);
+  const which = ofIts(n, shards.length, 'shard').replace('its only', 'Its only');
+  return cut ? `${which} ${verb(n, 'has', 'have')} stopped.` : n ? `${which} ${verb(n, 'is', 'are')} electing a leader.`
+    : `${verb(shards.length, `${which} goes`, 'Its shards go')} on without it.`;
+}
+
 export function NodeView(f) {
   const n = f.nodes.find((one) => one.name === ui.id), time = recent();
   if (!n) return Head({ say: `The cluster has no node ${ui.id}.` });
-  const node = n.name, held = n.shards.length, cut = n.shards.filter((s) => s.state === 'cut').length;
-  const noVote = 'As an observer, it has no vote.';
+  const node = n.name, held = n.shards.length, cut = n.shards.some((s) => s.state === 'cut');
+  const noVote = 'As an observer, it has no vote.', noShard = !held && 'It has no shard.';
   const head = n.state === 'joining' ? { say: `${node} is joining.`, rest: 'It has not connected yet.' }
-    : n.state === 'dead' ? { say: `${node} is dead.`, rest: n.observer ? noVote
+    : n.state === 'dead' ? { say: `${node} is dead.`, rest: n.observer ? noVote : cut ? without(n)
       : held ? `${count(held, 'replica')} of it ${verb(held, 'has', 'have')} not been rebuilt elsewhere.` : 'Other nodes have its data.' }
       : !n.up ? { level: 'warn', say: n.since ? `${node} has been silent for ${span(f.t - n.since)}.` : noAnswer([n]),
-        rest: cut ? `${whole(cut)} of its ${count(held, 'shard')} ${verb(cut, 'has', 'have')} stopped.` : 'Its shards go on without it.' }
-        : n.may_stop ? { say: `${node} is ${n.word} and may be stopped.`, rest: n.observer ? noVote : `It leads ${n.leads} of its ${count(held, 'shard')}.` }
+        rest: noShard || without(n) }
+        : n.may_stop ? { say: `${node} is ${n.word} and may be stopped.`, rest: n.observer ? noVote
+          : noShard || `It ${held > 1 || n.leads ? 'leads' : 'does not lead'} ${ofIts(n.leads, held, 'shard')}.` }
           : n.observer ? { say: `${node} is ${n.word}.`, rest: noVote }
             : { level: 'warn', say: `${node} cannot be spared.`, rest: n.stops ? `${count(n.stops, 'shard')} would stop without it.` : 'The cluster has too few voters without it.' };
   const offset = n.id === f.asked || n.clock == null ? '–' : `${ms(Math.abs(n.clock))} ${n.clock < 0 ? 'behind' : 'ahead of'} ${f.node(f.asked).name}`;
@@ -118,14 +130,16 @@ export function NodeView(f) {
       ${Paged(n.shards, (page) => html`<ul class="chips">${page.map((s) => html`<li class=${s.stuck ? 'bad' : s.leader === n.id ? 'leads' : null}><a href=${link('shard', s.id)}>${s.id}</a></li>`)}</ul>`, 120)}
       <p class="soft">${held ? 'Filled: it leads the shard. Dashed: the shard has stopped.' : 'None.'}</p>
       <h2>What happened to it</h2>${Events(until(time.told).filter((e) => e.node === n.id).slice(0, 20))}</div>
-    <div>${Facts({ state: State(n), address: `${host(n)}:${n.resp_port}`, zone: n.zone || '–', version: n.version, data: `${bytes(n.bytes)}, ${bytes(n.free)} free`,
+    <div>${Facts({ state: State(n), address: `${host(n)}:${n.resp_port}`, zone: n.zone || '–', version: n.version, data: bytes(n.bytes), free: bytes(n.free),
     memory: bytes(n.memory), 'log sync': ms(n.fsync), clock: offset, 'suspicion (phi)': n.phi?.toFixed(1) ?? '–' })}
       ${isNow() && [
-    !n.up && Task('To bring it back', 'Start it with the data directory that it had. It catches up by itself.'),
+    !n.up && Task('To bring it back', 'Start it with the data directory that it had. It catches up by itself. '
+      + 'If it still runs, check its log and the network, and restart it if it hangs.'),
+    !n.up && !n.observer && cut && Task('If its data are lost', 'Leave it stopped, and keep the directories of the others. quoit status says more.'),
     !n.up && !n.observer && held > 0 && !cut && !f.all && f.record && Task('If its data are lost',
       'Turn rebalance off, join a new node, decommission this one, and turn rebalance on again.', 'decommission',
       Act('Decommission', { action: 'decommission', node }, `Decommission ${node}`)),
-    n.state === 'dead' && Task('To forget it', 'Do this only if it will not return.', 'remove'),
+    n.state === 'dead' && !cut && Task('To forget it', 'Do this only if it will not return.', 'remove'),
     n.up && f.here.length > 1 && Task('To take it out of service',
       n.observer ? 'Decommission it, and then delete its directory. It needs no drain.' : 'Draining lets other nodes lead its shards. Decommissioning also moves its data away.',
       n.state === 'live' && !n.observer ? 'drain' : 'decommission',
@@ -160,10 +174,11 @@ export function ShardView(f) {
   const lag = (m) => (m.index == null || s.commit == null ? null : Math.max(0, s.commit - m.index)), spread = Math.max(200, ...s.members.map(lag));
   const away = s.gone.length ? `${noAnswer(s.gone)} ` : '', late = s.voters.filter((m) => m.behind).length;
   const head = f.missing_founders?.length ? f.truth : s.state === 'cut' ? { level: 'bad', say: `Shard ${s.id} ${s.leader ? 'accepts no writes' : 'has no leader'}.`,
-    rest: `${away}A write needs ${s.needs} of its ${count(s.voters.length, 'replica')}.`, advice: remedy([s]) }
+    rest: `${away}A write needs ${ofIts(s.needs, s.voters.length, 'replica')}.`, advice: remedy([s]) }
     : !s.leader ? { level: 'warn', say: `Shard ${s.id} is electing a leader.`, rest: `${away}Its commands wait.` }
       : { level: !!away && 'warn', say: `${f.node(s.leader).name} leads shard ${s.id}.`,
-        rest: `${away}It has ${s.standing} of ${count(s.voters.length, 'replica')}, and a write needs ${s.needs}.${late && !away ? ` ${late} ${verb(late, 'is', 'are')} catching up.` : ''}` };
+        rest: s.voters.length === 1 ? 'It has only one replica.' : `It has ${s.standing} of ${count(s.voters.length, 'replica')}, and a write needs ${s.needs}. ${
+          away || (late ? `${late} ${verb(late, 'is', 'are')} catching up.` : '')}` };
   const leaders = time.leaders(s.id).filter((e) => e.shard === s.id)
     .map((e) => ({ ...e, text: e.node ? f.node(e.node).name : 'no leader', look: e.node ? 'led' : 'cut' }));
   const heir = !s.stuck && s.voters.find((m) => m.node !== s.leader && !m.behind && f.node(m.node).word === 'live');
@@ -202,7 +217,10 @@ export function JobsView(f) {
 export function HistoryView(f) {
   const time = recent(), { live } = ui, filter = ui.form.filter ?? '', troubled = new Set(time.seen.filter((e) => e.seen && e.t >= time.from).map((e) => e.node));
   const events = time.told.filter((e) => e.text.includes(filter));
-  const all = [...live.nodes, ...f.nodes.filter((n) => !live.node(n.id).seen)];
+  // Only the event of its removal still has the name of a node that is in neither frame.
+  const removed = time.told.filter((e) => e.kind === 'removed' && e.t > time.from).slice(-TRACKS_MAX)
+    .map((e) => ({ id: e.node, name: e.text.replace(/^the former | was removed.*/g, ''), seen: 'live', up: true }));
+  const all = [...live.nodes, ...f.nodes, ...removed].filter((n, i, nodes) => nodes.findIndex((m) => m.id === n.id) === i);
   const nodes = live.nodes.length > TRACKS_MAX ? urgent(all).filter((n) => !n.up || troubled.has(n.id)).slice(0, TRACKS_MAX) : all;
   const jobs = live.jobs.map((j) => ({ from: j.begun_ms / 1000, to: j.ended_ms / 1000 || time.to, text: j.kind, look: 'led' }));
   return html`${Head(ui.at === null ? { timeless: true, say: `What happened since ${dated(time.from).slice(0, -3)}.`, rest: 'Click a time, or drag the bar below: every view then shows that moment.' }

@@ -28,7 +28,7 @@ export const quoted = (word) => (/^[\w.:@/-]+$/.test(word) ? word : `'${word.rep
 
 const PAST = {
   have: 'had', has: 'had', are: 'were', is: 'was', do: 'did', does: 'did', cannot: 'could not', can: 'could',
-  may: 'could', holds: 'held', lack: 'lacked', lacks: 'lacked', leads: 'led', wait: 'waited', works: 'worked',
+  may: 'could', goes: 'went', holds: 'held', lack: 'lacked', lacks: 'lacked', leads: 'led', wait: 'waited', works: 'worked',
   answer: 'answered', answers: 'answered', accept: 'accepted', accepts: 'accepted', needs: 'needed', go: 'went',
   expires: 'would expire',
 };
@@ -106,7 +106,8 @@ export function remedy(shards) {
 function aboutSilent(f, when) {
   const heir = (n) => f.nodes.find((m) => m.up && !m.observer && m.id > n.id && m.host === n.host && m.resp_port === n.resp_port);
   const silent = f.silent.filter((n) => !n.observer), old = silent.find(heir), rest = silent.filter((n) => !heir(n));
-  return [rest.length && `Start ${names(rest)} again with ${verb(rest.length, 'its', 'their')} data${when}.`,
+  return [rest.length && `Start ${names(rest)} again with ${verb(rest.length, 'its', 'their')} data${when}. `
+      + `If ${verb(rest.length, 'it', 'one')} still runs or has lost its disk, see its page.`,
     old && `${heir(old).name} has the address of ${old.name} now. If it is a replacement, decommission ${old.name} and turn rebalance on. `
       + `Otherwise start ${old.name} at another address.`].filter(Boolean).join(' ');
 }
@@ -166,7 +167,7 @@ function truth(f) {
   }
   if (f.differed) {
     return { level: 'bad', say: 'Replicas of a shard have differed.', advice: 'Read the logs of the nodes.',
-      rest: `${whole(f.differed)} of ${count(f.digests, 'comparison')} found a difference. ${away}${say}` };
+      rest: `${f.digests === 1 ? 'The only comparison' : `${whole(f.differed)} of ${count(f.digests, 'comparison')}`} found a difference. ${away}${say}` };
   }
   const full = up.filter((n) => n.full || isAlmostFull(n));
   const have = (nodes, what) => (nodes.length ? ` ${names(nodes)} ${verb(nodes.length, 'has', 'have')} ${what}.` : '');
