@@ -255,9 +255,12 @@ class Connection:
 
     def close(self) -> None:
         """Roll back the open transaction, and close the connection."""
-        if self._session is not None:
-            self._open().close()
-            self._session = None
+        if (session := self._session) is not None:
+            self._check_thread()
+            with session.turn():
+                if self._session is not None:
+                    session.close()
+                    self._session = None
 
     def __enter__(self) -> Self:
         self._open()
@@ -315,27 +318,30 @@ class Connection:
 
     def interrupt(self) -> None:
         """End the statement that another thread runs."""
-        if self._session is not None:
-            self._session.interrupt()
+        if (session := self._session) is not None:
+            session.interrupt()
 
-    def _open(self) -> Session:
+    def _check_thread(self) -> None:
         if self._thread not in (None, threading.get_ident()):
             raise sqlite3.ProgrammingError(
                 "SQLite objects created in a thread can only be used in that same thread."
             )
+
+    def _open(self) -> Session:
+        """The session. Call this again after waiting for its turn: another thread may have closed it."""
+        self._check_thread()
         if self._session is None:
             raise sqlite3.ProgrammingError("Cannot operate on a closed database.")
         return self._session
 
     def _in_turn(self, use: Callable[[Session], _T]) -> _T:
         """Call `use` once no other thread uses the session. apsw would raise an error instead of waiting."""
-        session = self._open()
-        with session.turn():
-            return use(session)
+        with self._open().turn():
+            return use(self._open())
 
     def _run(self, sql: str, bindings: Any = (), *, begins: bool = False) -> Result:
-        session = self._open()
-        with session.turn():
+        with self._open().turn():
+            session = self._open()
             begins = begins and self._begins_by_itself and not session.in_transaction
             if begins:
                 self._run(f"BEGIN {self._isolation_level}")
@@ -356,14 +362,14 @@ class Connection:
                 raise
 
     def _end(self, sql: str) -> None:
-        session = self._open()
-        with session.turn():
+        with self._open().turn():
+            session = self._open()
             if session.in_transaction:
                 self._run(sql)
 
     def _queue(self, task: Task) -> None:
-        session = self._open()
-        with session.turn():
+        with self._open().turn():
+            session = self._open()
             if session.in_transaction:
                 session.queue(task)
                 return

@@ -146,7 +146,8 @@ class Session:
         """End the present statement. Any thread may call this."""
         # SQLite forgets an interruption from before it runs the statement, which may wait for the store.
         self._interrupted = True
-        self.sqlite.interrupt()
+        with suppress(apsw.ConnectionClosedError):
+            self.sqlite.interrupt()
 
     def close(self) -> None:
         """Roll back, and close SQLite."""
