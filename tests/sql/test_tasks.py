@@ -162,6 +162,7 @@ def test_a_command_that_fails_undoes_everything(
         (("del", "shop"), "database itself"), (("get", MAILS), "not a command that writes"),
         (("flushall",), "not a command that writes"), (("eval", "return 1", 0), "not a command that writes"),
         (("lpush", MAILS), "number of arguments"), (("lpush", MAILS, *range(8000)), "several commands"),
+        (("",), "no name"),
     ],
 )  # fmt: skip
 def test_what_cannot_commit_together_is_refused_at_once(

@@ -249,6 +249,8 @@ class Narrator:
         if lost > most:
             have = "has" if lost == 1 else "have"
             text = f"{lost} of {count(len(frame.shards), 'shard')} {have} no leader"
+            if len(frame.shards) == 1:
+                text = "the only shard has no leader"
             yield self._event("note", "bad", text)
         elif most and not lost:
             name, seconds = self._name(frame.asked), max(1, round(frame.t - since))

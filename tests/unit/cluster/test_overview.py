@@ -140,7 +140,7 @@ def test_the_events_tell_an_election_a_lost_quorum_and_its_end(cluster: Cluster)
     assert [one.why for one in events if one.kind == "leader"] == [
         "no quorum: 1 of 3 voters answer"
     ]
-    assert [one.text for one in events if one.level == "bad"] == ["1 of 1 shard has no leader"]
+    assert [one.text for one in events if one.level == "bad"] == ["the only shard has no leader"]
     cluster.start(second)
     texts = [one.text for one in told()]
     assert f"n{second} answers again" in texts

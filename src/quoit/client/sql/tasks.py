@@ -83,6 +83,8 @@ class Queued(DataAccessCommands, PubSubCommands):
 
 
 def _keys(words: list[bytes]) -> list[bytes]:
+    if not words:
+        raise _refusal("the command has no name")
     name = _shown(words[0])
     if name in ("PUBLISH", "SPUBLISH"):
         return []
