@@ -438,6 +438,17 @@ CLIENT_MUTANTS = [
         test="tests/client/test_once.py::test_a_task_waits_for_the_future_that_queues_its_writes",
     ),
     Mutant(
+        id="xAbeginsAnew",
+        what="a consumer that begins with new changes skips some if its first commit is cancelled",
+        module="quoit.client.changes",
+        function="Changes._take",
+        old='self._after == "+"',
+        new="False",
+        checks="test",
+        test="tests/users/test_changes.py::"
+        "test_a_new_consumer_keeps_its_beginning_if_storing_it_is_cancelled",
+    ),
+    Mutant(
         id="xA19",
         what="a consumer skips a change whose commit has failed during the next read",
         module="quoit.client.changes",

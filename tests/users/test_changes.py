@@ -157,6 +157,27 @@ def test_progress_is_committed_only_behind_committed_changes(cluster):
         next(quoit.changes(db, name="old", start="$"))
 
 
+def test_a_new_consumer_keeps_its_beginning_if_storing_it_is_cancelled(cluster, monkeypatch):
+    """A program may limit each wait for a change with `asyncio.wait_for`."""
+
+    async def cancelled(*arguments):
+        raise asyncio.CancelledError
+
+    async def main():
+        db = cluster.async_client()
+        consumer = quoit.changes(db, "a", name="n", start="$", block=False)
+        with monkeypatch.context() as patch, pytest.raises(asyncio.CancelledError):
+            patch.setattr("quoit.client.changes.commit_if_async", cancelled)
+            await anext(consumer)
+        await db.set("a", 1)
+        assert [change.value async for change in consumer] == [b"1"]
+        # The beginning is stored now, so a successor gets the change that was not committed.
+        successor = quoit.changes(db, "a", name="n", start="$", block=False)
+        assert [change.value async for change in successor] == [b"1"]
+
+    asyncio.run(main())
+
+
 def test_consumers_and_tasks_work_with_asyncio(cluster):
     async def main():
         db = cluster.async_client()

@@ -77,6 +77,7 @@ class Changes:
     _needs_end  whether a call that has read only refused keys stops at the present ID. The wider stream may
               never be empty
     _start    where to go on if the store has no offset. FLUSHDB deletes it, so this follows the offset
+    _present  the ID that the node has given for `+`, or None. Asking again would skip the changes since then
     _stored   the offset in the store, as far as this consumer knows
     _after    the ID behind which to read; None if the offset has to be read first
     _may_lag  whether the client's `max_age` could show an offset from before this consumer
@@ -103,6 +104,7 @@ class Changes:
         self._key = b"" if name is None else _OFFSETS + name.encode()
         # Unlike `$`, `+` is answered with an ID, so nothing is missed between two reads.
         self._start = "+" if _text(start) == "$" else start
+        self._present: str | None = None
         self._stored: str | None = None
         self._after = None if self._key else self._start
         self._may_lag = bool(self._key and options.get("max_age"))
@@ -225,6 +227,9 @@ class Changes:
             if self._after is None:  # Another thread or task may have been faster.
                 self._stored, self._handed = _text(stored) if stored else None, None
                 self._after = self._start = self._stored or self._start
+                if self._stored is None and self._start == self._present:
+                    # A successor with this name has to begin there, too.
+                    self._entries.append((self._start, {"progress": ""}))
 
     def _read_offset(self) -> Any:
         return uncached(self._db, self._db.get, self._key)
@@ -259,6 +264,8 @@ class Changes:
             if not reply:
                 return self._block is not None
             for id, fields in _entries_of(reply):
+                if self._after == "+":
+                    self._start = self._present = _text(id)
                 self._after = _text(id)
                 key = fields.get(b"key") if self._filters else None
                 if key is not None and not self._is_wanted(key):
