@@ -10,6 +10,8 @@ import select
 import socket
 from collections.abc import Callable, Sequence
 from contextlib import suppress
+from functools import partial
+from typing import Any
 
 from quoit.runtime.descriptors import others_possible, shortened
 
@@ -32,6 +34,47 @@ class Refused(asyncio.Protocol):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """Close it."""
         transport.close()
+
+
+class _Arrival(asyncio.Protocol):
+    """Hands a new TCP connection to its protocol, with a transport that knows the client's address.
+
+    The event loop asks the kernel for that address, which refuses once the client has reset the connection.
+    What the client has sent before still runs, so the audit log needs the address that `accept` has given.
+    """
+
+    __slots__ = ("_address", "_protocol")
+
+    def __init__(self, factory: Factory, address: object) -> None:
+        self._protocol = factory()
+        self._address = address
+
+    def connection_made(self, transport: Any) -> None:
+        transport.set_protocol(self._protocol)
+        peer = None
+        with suppress(ValueError):  # uvloop raises this for a socket that it has closed.
+            peer = transport.get_extra_info("peername")
+        if not peer:
+            transport = _Addressed(transport, self._address)
+        self._protocol.connection_made(transport)
+
+
+class _Addressed:
+    """A transport with the address that it lacks."""
+
+    __slots__ = ("_address", "_transport")
+
+    def __init__(self, transport: asyncio.Transport, address: object) -> None:
+        self._transport = transport
+        self._address = address
+
+    def get_extra_info(self, name: str, default: object = None) -> object:
+        if name == "peername":
+            return self._address
+        return self._transport.get_extra_info(name, default)
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._transport, name)
 
 
 class Port:
@@ -61,7 +104,7 @@ class Port:
     def _accept(self, listening: socket.socket) -> None:
         for _ in range(self._at_once - len(self._starting)):
             try:
-                connection, _ = listening.accept()
+                connection, address = listening.accept()
             except BlockingIOError:
                 return
             except ConnectionAbortedError:
@@ -70,16 +113,18 @@ class Port:
                 self._loop.remove_reader(listening.fileno())
                 self._loop.call_later(_PAUSE_S, self._watch, listening)
                 return
-            task = self._loop.create_task(self._start(connection))
+            task = self._loop.create_task(self._start(connection, address))
             self._starting.add(task)
             task.add_done_callback(self._starting.discard)
 
-    async def _start(self, connection: socket.socket) -> None:
+    async def _start(self, connection: socket.socket, address: object) -> None:
+        factory = self._factory
         try:
             connection.setblocking(False)
             if connection.family != socket.AF_UNIX:
                 connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-            await self._loop.connect_accepted_socket(self._factory, connection)
+                factory = partial(_Arrival, factory, address)
+            await self._loop.connect_accepted_socket(factory, connection)
         except OSError:
             connection.close()  # The other side has gone already.
 

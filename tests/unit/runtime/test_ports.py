@@ -4,6 +4,7 @@ import asyncio
 import contextlib
 import errno
 import socket
+import struct
 
 import pytest
 import uvloop
@@ -130,3 +131,28 @@ def test_a_name_with_two_addresses_works_on_a_machine_without_ipv6(monkeypatch, 
     (listening,) = ports.bind("localhost", 0)
     with listening:
         assert listening.family == socket.AF_INET
+
+
+@pytest.mark.parametrize("run", [uvloop.run, asyncio.run])
+def test_a_client_that_has_reset_its_connection_before_it_was_accepted_keeps_its_address(run):
+    """Its commands still run, so the audit log has to name it."""
+
+    async def main():
+        received = asyncio.get_running_loop().create_future()
+
+        class Reading(asyncio.Protocol):
+            def connection_made(self, transport):
+                self.transport = transport
+
+            def data_received(self, data):
+                self.transport.abort()
+                received.set_result((data, self.transport.get_extra_info("peername")))
+
+        with contextlib.closing(ports.Port(Reading, ports.bind("127.0.0.1", 0), 16)) as port:
+            with socket.create_connection(port.sockets[0].getsockname()) as client:
+                address = client.getsockname()
+                client.sendall(b"FLUSHALL\r\n")
+                client.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+            assert await asyncio.wait_for(received, 60) == (b"FLUSHALL\r\n", address)
+
+    run(main())
