@@ -167,6 +167,17 @@ DISK_MUTANTS = [
         + "test_a_start_with_one_key_does_not_spread_damage_to_the_wrap_of_another",
     ),
     Mutant(
+        id="xKeyEarly",
+        what="a key encrypts a new directory before the start is known to be allowed",
+        module="quoit.cli.key",
+        function="unsealed",
+        old="not sealed_directory.is_unused(Path(outer))",
+        new="True",
+        checks="test",
+        test="tests/unit/cli/test_empty_directory.py::"
+        + "test_a_key_creates_nothing_until_the_check_has_passed",
+    ),
+    Mutant(
         id="xE4c",
         what="an outdated copy replaces a small file that an older release has written",
         module=_KEPT_FILE,

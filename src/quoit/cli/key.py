@@ -3,8 +3,9 @@ module also opens such a directory for `quoit serve`."""
 
 import os
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
-from typing import Annotated, Any
+from typing import Annotated, Any, NamedTuple
 
 import typer
 
@@ -17,26 +18,50 @@ from quoit.cli.shared import FAILED, OK, UNHEALTHY, USAGE, fail, new_app, print_
 from quoit.runtime import sealed_directory
 from quoit.runtime.paths import expanded
 
-__all__ = ["at_rest_text", "main", "unsealed"]
+__all__ = ["Unsealed", "at_rest_text", "main", "unsealed"]
 
 app = new_app("Manage the keys of encrypted data directories.", group=True)
 
 _KEY_SETTINGS = ("key", "key_file", "key_command")
 
 
-def unsealed(values: dict[str, Any], warn: Callable[[str], object]) -> dict[str, Any]:
-    """The values of `quoit serve` without the key, and with the directory that it opens as `data_dir`. Raises
-    BadRequest."""
+class Unsealed(NamedTuple):
+    """What `quoit serve` goes on with.
+
+    values    its values without the key, and with the directory of the node's files as `data_dir`
+    data_dir  the directory that the user has named
+    create    encrypts a new directory, and must be called before anything is written to it. Until then, a
+              start that is refused leaves nothing at a place where a disk may be missing. Raises BadRequest
+    """
+
+    values: dict[str, Any]
+    data_dir: str
+    create: Callable[[], object] = lambda: None
+
+
+def unsealed(values: dict[str, Any], warn: Callable[[str], object]) -> Unsealed:
+    """Open the data directory with the key in the values of `quoit serve`. Raises BadRequest or OSError."""
     rest = {name: value for name, value in values.items() if name not in _KEY_SETTINGS}
+    outer = expanded(str(values.get("data_dir", ServeConfig().data_dir)))
     if WORKER in os.environ:
-        return rest  # The supervisor has opened the directory of all workers.
+        return Unsealed(rest, outer)  # The supervisor has opened the directory of all workers.
     key, file, command = (str(values.get(name, "")) for name in _KEY_SETTINGS)
     master = sealed_directory.master_key(key, expanded(file), command)
-    outer = expanded(str(values.get("data_dir", ServeConfig().data_dir)))
-    directory = sealed_directory.unseal(Path(outer), master)
-    if master is None and any(name in values for name in _KEY_SETTINGS):
-        warn("the key's setting or variable is empty, so this node does not encrypt its directory")
-    return rest if master is None else {**rest, "data_dir": str(directory)}
+    unseal = partial(sealed_directory.unseal, Path(outer), master)
+    if master is None:
+        unseal()
+        if any(name in values for name in _KEY_SETTINGS):
+            warn(
+                "the key's setting or variable is empty, so this node does not encrypt its directory"
+            )
+        return Unsealed(rest, outer)
+    rest["data_dir"] = str(sealed_directory.files_of(Path(outer)))
+    if not sealed_directory.is_unused(Path(outer)):
+        unseal()
+        return Unsealed(rest, outer)
+    if not outer:
+        raise BadRequest("data_dir is empty; name a directory, or leave the setting out")
+    return Unsealed(rest, outer, unseal)
 
 
 @app.command()

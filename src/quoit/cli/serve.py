@@ -71,7 +71,8 @@ def serve(
     flags = {name: value for name, value in given.items() if value not in (None, [])}
     try:
         named = merged(flags, None, config, _warn)
-        protection = protect(placed(unsealed(named, _warn)), flags)
+        directory = unsealed(named, _warn)
+        protection = protect(placed(directory.values), flags)
         values = protection.values
         settings = settled(values)
         if not settings.password and os.path.isfile(settings.password_file):
@@ -87,13 +88,15 @@ def serve(
             check_files({**named, "config": config}, _warn)
             machine = workers_of(passed, values, _warn)
             check_free(machine)
-            check_empty([worker.config for worker in machine], settings.data_dir, {})
+            check_empty([worker.config for worker in machine], directory.data_dir, {})
+            directory.create()
             protection.save()
         else:
             check_directory(settings)
             settings, sockets = open_ports(settings, values)
             if WORKER not in os.environ:
-                check_empty([settings], settings.data_dir, sockets)
+                check_empty([settings], directory.data_dir, sockets)
+            directory.create()
             keep_foreign_data(Path(settings.data_dir), _warn)
             protection.save()
             # Ask first, because the node that lets this one join may fail right afterwards.

@@ -26,12 +26,14 @@ from pathlib import Path
 
 from quoit.base.errors import BadRequest, DiskFault
 from quoit.runtime.disk import RealDisk, RealFile
-from quoit.runtime.paths import is_file
+from quoit.runtime.paths import is_file, may_exist
 
 __all__ = [
     "advice_for_copy",
+    "files_of",
     "is_encrypted",
     "is_sealed",
+    "is_unused",
     "master_key",
     "rotate",
     "unseal",
@@ -103,6 +105,17 @@ def is_sealed(directory: Path) -> bool:
     return any(os.path.exists(directory / name) for name in _FILES)
 
 
+def is_unused(directory: Path) -> bool:
+    """Whether this data directory is missing, or has neither keys nor data. Raises OSError."""
+    names = (*_FILES, _SEALED, _WORKERS_GUARD, *_SIGNS_OF_DATA)
+    return not any(may_exist(directory / name) for name in names)
+
+
+def files_of(directory: Path) -> Path:
+    """Where a node with a key has its files in this data directory."""
+    return directory / _SEALED
+
+
 def is_encrypted(directory: Path) -> bool:
     """Whether the kernel encrypts the files in this directory with fscrypt, whoever has set that up."""
     return _policy_error(directory) is None
@@ -151,7 +164,7 @@ def unseal(directory: Path, master: bytes | None) -> Path:
                 (directory / _WORKERS_GUARD).mkdir(0o700, exist_ok=True)
     except OSError as error:
         raise BadRequest(advice_for_copy(directory) or _explained(directory, error)) from None
-    return directory / _SEALED
+    return files_of(directory)
 
 
 def rotate(directory: Path, old: bytes, new: bytes, *, keep_old: bool = False) -> None:
@@ -208,8 +221,9 @@ def advice_for_copy(directory: Path) -> str:
 def _explained(directory: Path, error: OSError) -> str:
     if error.errno in (errno.EOPNOTSUPP, errno.ENOTTY):
         return (
-            f"the file system of {directory} cannot encrypt; for ext4, run once as root: tune2fs -O encrypt "
-            "DEVICE. Or use an encrypted volume, and start the node without a key"
+            f"the file system of {directory} cannot encrypt. If the disk is not mounted or data_dir is "
+            "wrong, correct that. Otherwise, for ext4, run once as root: tune2fs -O encrypt DEVICE. Or use "
+            "an encrypted volume, and start the node without a key"
         )
     return f"{directory} cannot be opened with a key: {error}"
 

@@ -1,5 +1,7 @@
 """A node without data does not create a store at an address where a cluster expects a member."""
 
+import errno
+import fcntl
 import socket
 import ssl
 from contextlib import ExitStack, suppress
@@ -7,7 +9,7 @@ from contextlib import ExitStack, suppress
 import msgspec
 import pytest
 
-from quoit.cli import empty_directory
+from quoit.cli import empty_directory, serve
 from quoit.cli.config import ServeConfig
 from quoit.cli.listening import Unusable
 from quoit.wire import handshake
@@ -91,3 +93,57 @@ def test_with_auto_join_refuse_does_not_advise_the_join_that_a_founder_ignores(c
     with pytest.raises(Unusable, match="start the node once with --if-empty check") as refusal:
         check(if_empty="refuse", auto_join=True)
     assert "--join" not in str(refusal.value)
+
+
+@pytest.fixture
+def start(tmp_path, monkeypatch):
+    """Runs `quoit serve` with a key in `tmp_path`, up to the start of its node or workers. The file system
+    only pretends to encrypt."""
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("QUOIT_KEY", "k" * 32)
+    monkeypatch.setattr(fcntl, "ioctl", lambda *args: 0)
+    monkeypatch.setattr(serve, "open_ports", lambda settings, values: (settings, {}))
+    monkeypatch.setattr(serve, "check_free", lambda machine: None)
+    monkeypatch.setattr("quoit.cli.process.run_node", lambda *_: 0)
+    monkeypatch.setattr("quoit.cli.workers.run_workers", lambda *_: 0)
+    return lambda *flags: serve.main(["--data-dir", "data", *flags])
+
+
+@pytest.mark.parametrize("workers", ["1", "2"])
+def test_a_key_creates_nothing_until_the_check_has_passed(start, tmp_path, capsys, workers):
+    assert start("--workers", workers, "--if-empty", "refuse") == 1
+    assert "data has no data, and if_empty is refuse" in capsys.readouterr().err
+    assert not list(tmp_path.iterdir())
+    assert start("--workers", workers, "--if-empty", "create") == 0
+    assert (tmp_path / "data" / "key.json").exists()
+
+
+def test_a_file_system_that_cannot_encrypt_may_be_the_wrong_one(start, monkeypatch, capsys):
+    def refuse(*args):
+        raise OSError(errno.EOPNOTSUPP, "not supported")
+
+    monkeypatch.setattr(fcntl, "ioctl", refuse)
+    assert start("--if-empty", "refuse") == 1
+    assert "tune2fs" not in capsys.readouterr().err
+    assert start("--if-empty", "create") == 2
+    assert "not mounted" in capsys.readouterr().err.partition("tune2fs")[0]
+
+
+@pytest.mark.parametrize(
+    ("file", "reason"),
+    [("node.json", "not encrypted"), ("sealed/scrambled", "key.json is missing")],
+)
+def test_data_that_the_key_cannot_open_are_not_called_missing(
+    start, tmp_path, capsys, file, reason
+):
+    path = tmp_path / "data" / file
+    path.parent.mkdir(parents=True)
+    path.touch()
+    assert start("--if-empty", "refuse") == 2
+    assert reason in capsys.readouterr().err
+
+
+def test_a_key_does_not_turn_an_empty_data_dir_into_the_working_directory(start, tmp_path, capsys):
+    assert start("--data-dir", "", "--if-empty", "create") == 2
+    assert "data_dir is empty" in capsys.readouterr().err
+    assert not list(tmp_path.iterdir())
