@@ -167,8 +167,8 @@ def copy(
         )
     state = _state_directory(json)
     with (
-        _errors(json),
-        _signals(operator),
+        _errors(json, only_check=check),
+        _signals(operator, only_check=check),
         announcing_waits(operator.say),
         closing(_store(source, "source", json, must_exist=True)) as old,
         closing(_store(target, "target", json, must_exist=check)) as new,
@@ -228,7 +228,7 @@ def _warn_of_numbered_directory(target: Store, operator: _Operator) -> None:
 
 
 @contextmanager
-def _signals(operator: _Operator) -> Iterator[None]:
+def _signals(operator: _Operator, *, only_check: bool = False) -> Iterator[None]:
     """Let SIGUSR1 cut over. Other signals act as Ctrl-C does, so that the source gets its setting back."""
 
     def note_interrupt(error: "sys.UnraisableHookArgs") -> None:
@@ -244,7 +244,7 @@ def _signals(operator: _Operator) -> Iterator[None]:
         with interruptible():
             yield
     except KeyboardInterrupt:
-        operator.say(f"interrupted; {_AGAIN}")
+        operator.say("interrupted" if only_check else f"interrupted; {_AGAIN}")
         raise
     finally:
         signal.signal(signal.SIGUSR1, before)
@@ -252,8 +252,10 @@ def _signals(operator: _Operator) -> Iterator[None]:
 
 
 @contextmanager
-def _errors(as_json: bool) -> Iterator[None]:
+def _errors(as_json: bool, *, only_check: bool = False) -> Iterator[None]:
     """End the command with the exit code that fits an error."""
+    again = "" if only_check else _AGAIN
+    trust = "--ca FILE names the authority to trust, unless the address has ssl_ca_certs"
     try:
         yield
     except (Unsuitable, CommandError) as error:
@@ -266,12 +268,12 @@ def _errors(as_json: bool) -> Iterator[None]:
             hint += f"; this command ignores {unread[0]}, which does not say whose password it is"
         fail(shared.AUTH, "UNAUTHENTICATED", str(error), hint, as_json=as_json)
     except Unreachable as error:
-        trust = "--ca FILE names the authority to trust, unless the address has ssl_ca_certs"
-        hint = trust if "CERTIFICATE" in str(error) else _AGAIN
+        hint = trust if "CERTIFICATE" in str(error) else again
         hint = certificate_advice(error, hint) or hint
         fail(shared.CONNECT, "CANNOT_CONNECT", str(error), hint, as_json=as_json)
     except (QuoitError, sqlite3.Error) as error:
-        fail(shared.FAILED, "FAILED", str(error), _AGAIN, as_json=as_json)
+        hint = trust if "this port needs TLS" in str(error) else again
+        fail(shared.FAILED, "FAILED", str(error), hint, as_json=as_json)
 
 
 def _report(tally: Tally, as_json: bool, *, only_check: bool) -> None:

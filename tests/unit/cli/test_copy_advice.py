@@ -1,0 +1,36 @@
+"""What `quoit copy` advises when it cannot finish."""
+
+import pytest
+
+from quoit.cli import copy
+from quoit.copying.errors import Refused, Unreachable
+from quoit.runtime.tls import NEEDS_TLS
+
+
+@pytest.fixture
+def end_with(monkeypatch, capsys, tmp_path):
+    """Runs a copy that ends with this error before it connects. Returns the exit code and standard error."""
+    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path))
+
+    def run(error, *options):
+        def move(*_, **__):
+            raise error
+
+        monkeypatch.setattr(copy, "move", move)
+        code = copy.main(["redis://127.0.0.1:1", "redis://127.0.0.1:2", *options])
+        return code, capsys.readouterr().err
+
+    return run
+
+
+@pytest.mark.parametrize("error", [Unreachable("gone"), Refused("no"), KeyboardInterrupt()])
+def test_only_a_copy_is_said_to_continue_and_a_check_is_not(end_with, error):
+    code, text = end_with(error)
+    assert "the same command continues the copy" in text
+    code_of_check, text = end_with(error, "--check")
+    assert code_of_check == code and "continues" not in text
+
+
+def test_a_port_that_needs_tls_is_not_worth_the_same_command(end_with):
+    code, text = end_with(Refused(NEEDS_TLS.decode().removeprefix("-ERR ").strip()))
+    assert code == 1 and "--ca FILE" in text and "same command" not in text
