@@ -146,7 +146,7 @@ class NodeStatus(msgspec.Struct):
     """The shard that holds the cluster's record. It is not among `shards`, which hold clients' data. None
     if the cluster was created without one."""
     missing_founders: list[str] = []
-    """A new cluster begins when this node has met these. Empty once the cluster has begun."""
+    """A new cluster begins when this node has met these. Empty once this node has seen it begin."""
 
     level: int = 0
     """The cluster's level: the newest protocol that all nodes read for good. 0 if there is no record."""

@@ -111,6 +111,25 @@ def test_a_founder_that_others_had_to_leave_behind_follows_them():
     assert cluster.members[3].status().missing_founders == []
 
 
+def test_a_founder_that_shares_no_shard_with_a_leader_waits_although_the_cluster_has_begun():
+    """run-a-cluster.md states this limit."""
+    cluster = Cluster(3, shards=3, meta_shard=True, replication_factor=1)
+    for number in (1, 2, 3):
+        cluster.stop(number)
+        wipe(cluster, number)
+    for number in (1, 2):
+        cluster.start(number)
+    cluster.stop(2)
+    cluster.start(3)
+    cluster.pass_s(4)
+    assert cluster.nodes[1].serving
+    assert cluster.members[3].cluster.state.nodes
+    assert not cluster.nodes[3].serving
+    assert cluster.members[3].status().missing_founders == ["n2"]
+    cluster.start(2)
+    cluster.settle()
+
+
 def test_the_admin_port_shows_default_settings_until_the_cluster_has_begun():
     """run-a-cluster.md states this limit."""
     cluster = Cluster(2, meta_shard=True, replication_factor=2)
