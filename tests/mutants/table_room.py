@@ -380,4 +380,26 @@ ROOM_MUTANTS = [
         test="tests/unit/node/test_full_disk.py::"
         "test_a_large_write_holds_up_its_shard_if_only_the_leader_has_room_for_it",
     ),
+    Mutant(
+        id="xGheld1",
+        what="one absent voter hides that the leader cannot commit",
+        module="quoit.cluster.member",
+        function="Member._is_held_up",
+        old="quorums(self.config.quorum, len(voters)).write",
+        new="len(voters)",
+        checks="test",
+        test="tests/unit/node/test_full_disk.py::"
+        "test_a_leader_that_is_held_up_shows_in_the_status_although_a_spare_voter_is_away",
+    ),
+    Mutant(
+        id="xGheld2",
+        what="a voter that is catching up says that its shard has no leader",
+        module="quoit.cluster.member",
+        function="Member._is_held_up",
+        old="own in able and ",
+        new="",
+        checks="test",
+        test="tests/unit/node/test_full_disk.py::"
+        "test_a_voter_that_lacks_the_first_entry_of_a_serving_leader_still_names_it",
+    ),
 ]

@@ -6,7 +6,7 @@ import pytest
 from quoit.base import limits
 from quoit.cli.status import sentence
 from quoit.cluster.overview import frame_of
-from quoit.gateways.admin.health import losses
+from quoit.gateways.admin.health import leaderless, losses
 from quoit.storage.segments import size_of
 from tests.unit.node.harness import Client, Cluster
 from tests.unit.node.held_letters import key_in
@@ -413,6 +413,36 @@ def test_a_large_write_that_holds_up_a_restarted_leader_shows_in_the_status(monk
         del cluster.disks[number].free_bytes
     cluster.pass_s(3)
     assert all(are_healthy(cluster))
+
+
+def test_a_leader_that_is_held_up_shows_in_the_status_although_a_spare_voter_is_away(monkeypatch):
+    cluster, client, followers = hold_up(monkeypatch)
+    cluster.stop(followers[0])
+    cluster.stop(client.number)
+    cluster.start(client.number)
+    cluster.pass_s(8)
+    assert leaderless(cluster.members[client.number].status())
+    del cluster.disks[followers[1]].free_bytes
+    cluster.pass_s(3)
+    assert not any(leaderless(member.status()) for member in cluster.members.values())
+
+
+def test_a_voter_that_lacks_the_first_entry_of_a_serving_leader_still_names_it():
+    cluster = Cluster()
+    leader, late = cluster.leader(), cluster.follower()
+
+    def drop_entries(source, target, frame):
+        if target == late:
+            frame.core[:] = [one for one in frame.core if not getattr(one[1], "entries", ())]
+        return frame
+
+    cluster.edit = drop_entries
+    assert Client(cluster, leader).ask("SET", "k", "v") == OK
+    cluster.stop(leader)
+    cluster.start(leader)
+    cluster.pass_s(6)
+    assert cluster.members[late].announcements.is_stuck(0)
+    assert not any(leaderless(member.status()) for member in cluster.members.values())
 
 
 @pytest.mark.only("paxos")
