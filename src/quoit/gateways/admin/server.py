@@ -123,7 +123,7 @@ async def serve_admin(
     await runner.setup()
     http = cast(web.Server, runner.server)
     http.request_factory = partial(_make_request, http.request_factory)
-    http.request_handler = _in_turns(http.request_handler)
+    http.request_handler = _in_turns(partial(_without_unpacking_the_rest, http.request_handler))
     accept: Callable[[], Any] = partial(_accept, http)
     if encryption is not None:
         accept = encryption.guarded("local admin" if local else "admin", accept)
@@ -175,6 +175,22 @@ def _in_turns(
         return await handle(request)
 
     return in_turn
+
+
+async def _without_unpacking_the_rest(
+    handle: Callable[[web.BaseRequest], Awaitable[web.StreamResponse]], request: web.BaseRequest
+) -> web.StreamResponse:
+    """Ends the connection after the response if a part of a compressed body is unread. aiohttp would unpack
+    that part only to discard it, and the event loop would stand still for hundreds of megabytes."""
+    try:
+        response = await handle(request)
+    finally:
+        has_rest = "Content-Encoding" in request.headers and not request.content.is_eof()
+        if has_rest:
+            request.content.set_exception(web.RequestPayloadError())
+    if has_rest:
+        response.force_close()
+    return response
 
 
 def _accept(server: web.Server, /) -> asyncio.BaseProtocol:

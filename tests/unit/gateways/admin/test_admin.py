@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import gzip
 import socket
 from collections.abc import Awaitable, Callable
 from contextlib import closing, nullcontext
@@ -481,3 +482,27 @@ def test_other_work_goes_on_between_pipelined_requests() -> None:
         assert steps == ["request", "other work"] * 50
 
     asyncio.run(run())
+
+
+@pytest.mark.parametrize("line", [b"GET /livez", b"POST /livez"])
+@pytest.mark.parametrize(("size", "responses"), [(100, 2), (4_000_000, 1)])
+def test_the_unread_rest_of_a_compressed_body_is_not_unpacked(
+    line: bytes, size: int, responses: int, caplog: pytest.LogCaptureFixture
+) -> None:
+    body = gzip.compress(bytes(size))
+    head = b"%s HTTP/1.1\r\nHost: localhost\r\nContent-Encoding: gzip\r\nContent-Length: %d\r\n\r\n"
+    behind = b"GET /livez HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n"
+
+    async def run() -> bytes:
+        port = choose(1, 0)[0][0]
+        runner = await serve_admin(FakeDriver(), "127.0.0.1", port)
+        try:
+            reader, writer = await asyncio.open_connection("127.0.0.1", port)
+            with closing(writer):
+                writer.write(head % (line, len(body)) + body + behind)
+                return await reader.read()
+        finally:
+            await runner.cleanup()
+
+    assert asyncio.run(run()).count(b"HTTP/1.1 ") == responses
+    assert not caplog.records
