@@ -14,6 +14,9 @@ from quoit.runtime.output import Output
 
 __all__ = ["configure_logging"]
 
+_CLIENT_GONE = "socket.send() raised exception."
+"""Without uvloop, asyncio logs this for each message to a client that has just reset its connection."""
+
 
 def configure_logging(settings: ServeConfig) -> Output:
     """Log to standard error, in the format and from the level that the settings name. Call `finish` of the
@@ -37,6 +40,10 @@ def configure_logging(settings: ServeConfig) -> Output:
         ),
         logger_factory=structlog.WriteLoggerFactory(cast(TextIO, output)),
     )
+    # asyncio and aiohttp would write to standard error in the event loop, which must not wait for that.
+    logging.lastResort = logging.StreamHandler(output)
+    logging.lastResort.setLevel(logging.WARNING)
+    logging.lastResort.addFilter(lambda record: record.msg != _CLIENT_GONE)
     sys.unraisablehook = partial(_report_unraisable, sys.unraisablehook)
     return output
 
