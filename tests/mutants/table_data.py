@@ -141,4 +141,15 @@ DATA_MUTANTS = [
         test="tests/unit/node/test_long_computations.py"
         "::test_the_deadline_ends_a_transaction_that_looks_through_all_keys",
     ),
+    Mutant(
+        id="xLONGNAME1",
+        what="nothing interrupts the search for a pattern in one long member",
+        module="quoit.data.glob",
+        function="_Segment.find",
+        old="spend(_STEP_BYTES >> 6)",
+        new="pass",
+        checks="test",
+        test="tests/unit/data/test_late_deadlines.py"
+        "::test_the_deadline_ends_the_search_in_one_long_member",
+    ),
 ]

@@ -11,6 +11,8 @@ no search is repeated. `bytes.find` finds literal segments. The Shift-And algori
 1992) finds the others, with one integer as its bit vector.
 """
 
+from collections.abc import Callable
+
 from quoit.base import limits
 from quoit.data.errors import CommandError
 
@@ -18,6 +20,8 @@ __all__ = ["Glob"]
 
 _ANY = bytes(range(256))
 _STAR, _QUESTION, _OPEN, _CLOSE, _CARET, _DASH, _ESCAPE = b"*?[]^-\\"
+_STEP_BYTES = 64 * 1024
+"""Shift-And reads this many bytes in 10 to 50 milliseconds, depending on the length of the segment."""
 
 _Token = int | bytes
 """A single byte, or all the bytes that a class allows. A frozenset would take far more memory."""
@@ -97,7 +101,9 @@ class _Segment:
                 return False
         return True
 
-    def find(self, subject: bytes, start: int, end: int) -> int:
+    def find(
+        self, subject: bytes, start: int, end: int, spend: Callable[[int], None] | None
+    ) -> int:
         """The position after the leftmost match within [start, end), or -1 if there is none."""
         if self.literal is not None:
             found = subject.find(self.literal, start, end)
@@ -107,11 +113,16 @@ class _Segment:
         masks, kinds = self._masks, self._kinds
         goal = 1 << (self.length - 1)
         state = 0
-        for at in range(start, end):
-            state = (state << 1 | 1) & masks[kinds[subject[at]]]
-            if state & goal:
-                return at + 1
-        return -1
+        while True:
+            stop = end if spend is None else min(start + _STEP_BYTES, end)
+            for at in range(start, stop):
+                state = (state << 1 | 1) & masks[kinds[subject[at]]]
+                if state & goal:
+                    return at + 1
+            if spend is None or stop == end:
+                return -1
+            spend(_STEP_BYTES >> 6)
+            start = stop
 
     def _prepare(self) -> None:
         """Compute for each byte the tokens that match it."""
@@ -157,8 +168,9 @@ class Glob:
         self.everything = self._last is not None and not self._least
         self.literal = self._first.literal if self._last is None else None
 
-    def matches(self, subject: bytes) -> bool:
-        """Whether the pattern matches the whole subject."""
+    def matches(self, subject: bytes, spend: Callable[[int], None] | None = None) -> bool:
+        """Whether the pattern matches the whole subject. A long search reports its work to `spend`, which may
+        raise Overdue."""
         if self.everything:
             return True
         length = len(subject)
@@ -173,7 +185,7 @@ class Glob:
         if not (first.at(subject, 0) and last.at(subject, end)):
             return False
         for segment in self._middle:
-            start = segment.find(subject, start, end)
+            start = segment.find(subject, start, end, spend)
             if start < 0:
                 return False
         return True

@@ -264,10 +264,11 @@ def _search_reply(view: View, members: SortedSet, query: _Query, context: Contex
         return store(view, context.db, query.target, scores)
     if not query.shown:
         return resp.bulk_array([one.member for one in found])
-    return resp.array([_shown(one, query, context.proto) for one in found])
+    return resp.array([_shown(view, one, query, context.proto) for one in found])
 
 
-def _shown(one: _Found, query: _Query, proto: int) -> bytes:
+def _shown(view: View, one: _Found, query: _Query, proto: int) -> bytes:
+    view.spend(1)
     parts = [resp.bulk(one.member)]
     if b"WITHDIST" in query.shown:
         parts.append(resp.bulk(_length(one.metres / query.unit)))

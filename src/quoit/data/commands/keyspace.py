@@ -95,7 +95,7 @@ def scan_filter(view: View, glob: Glob | None) -> Callable[[bytes], bool] | None
 
     def matches(name: bytes) -> bool:
         view.spend(len(name) >> 6)
-        return glob.matches(name)
+        return glob.matches(name, view.spend)
 
     return matches
 

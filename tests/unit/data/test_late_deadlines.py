@@ -1,0 +1,43 @@
+"""A deadline that passes after a command has read its last page still ends the command."""
+
+import pytest
+
+from quoit.data.commands import geo
+from quoit.data.deadline import Deadline
+from quoit.data.glob import Glob, _Segment
+
+OVERDUE = b"-ERR the command ran for too long"
+LONG = bytes(200_000)
+
+
+def pass_deadline_in(shard, monkeypatch, owner, name) -> list[None]:
+    """Let the deadline pass when a function is first called. Returns one item for each call."""
+    calls = []
+    function = getattr(owner, name)
+    monkeypatch.setattr(owner, name, lambda *args: calls.append(None) or function(*args))
+    shard.view.deadline = Deadline().begin(lambda: len(calls), 0, 0)
+    return calls
+
+
+@pytest.mark.parametrize(
+    ("add", "scan"),
+    [(("SADD", LONG), "SSCAN"), (("HSET", LONG, 1), "HSCAN"), (("ZADD", 1, LONG), "ZSCAN")],
+)
+def test_the_deadline_ends_the_search_in_one_long_member(shard, monkeypatch, add, scan):
+    shard.run(add[0], "k", *add[1:])
+    pass_deadline_in(shard, monkeypatch, _Segment, "find")
+    assert shard.run(scan, "k", 0, "MATCH", "*[0-9]x*").startswith(OVERDUE)
+
+
+@pytest.mark.parametrize("before", range(65_533, 65_538))
+def test_a_match_may_span_two_steps_of_the_search(before):
+    glob = Glob(b"*a[0-9]x*")
+    assert glob.matches(bytes(before) + b"a1x", lambda work: None)
+    assert not glob.matches(bytes(before) + b"a1\0x", lambda work: None)
+
+
+def test_the_deadline_ends_a_long_reply_of_places(shard, monkeypatch):
+    shard.run("GEOADD", "k", *[word for number in range(1_000) for word in (1, 1, number)])
+    calls = pass_deadline_in(shard, monkeypatch, geo, "_coordinates")
+    assert shard.run("GEORADIUS_RO", "k", 1, 1, 1, "km", "WITHCOORD").startswith(OVERDUE)
+    assert len(calls) < 600
