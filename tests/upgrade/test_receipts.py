@@ -63,6 +63,36 @@ def test_all_replicas_of_a_merge_keep_the_receipt_of_a_move_and_not_its_void_cop
         assert repeating(cluster, releases, number).ask(*words) == b"$3\r\none\r\n"
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize("has_led", [False, True])
+def test_an_older_leader_keeps_the_receipt_of_a_waiting_pop_unless_it_has_led_before(
+    releases, old_commit, monkeypatch, has_led
+):
+    """This is a limit, which docs/reference/limits.md states."""
+    if old_commit != "f5008c81":
+        pytest.skip("needs the last release without lasting receipts")
+    monkeypatch.setattr(releases[1].part("shard.receipts"), "FORGET_MS", 1_000)
+    cluster = cluster_of(releases)
+    cluster.pass_ms(2000)
+    cluster.lead(NEW)
+    other = cluster.client(1)
+    repeating(cluster, releases, NEW).send("BLPOP", "b", "0")
+    cluster.run()
+    replica = cluster.nodes[NEW].replicas[0]
+    (key,) = replica.receipts.copy_for(0)
+    if has_led:
+        cluster.lead(1)
+        other.ask("INCR", "busy")
+        cluster.lead(NEW)
+    cluster.pass_ms(1500)
+    # The write comes before the pop's node asks the new leader, which would renew the receipt.
+    replica.core.transfer(1, cluster.clock.now_us())
+    cluster.run()
+    assert cluster.leader() == 1
+    assert other.ask("INCR", "busy").startswith(b":")
+    assert (key in cluster.nodes[1].replicas[0].receipts.copy_for(0)) != has_led
+
+
 def test_a_seal_holds_whichever_release_leads(releases):
     """No repetition may take an element after the client was told that its time is over."""
     cluster = cluster_of(releases)
