@@ -403,6 +403,17 @@ ONCE_MUTANTS = [
         "test_a_merge_brings_back_no_job_although_nothing_has_renewed_its_receipt",
     ),
     Mutant(
+        id="xST2jumps",
+        what="a jump of the clock ends the receipt of a waiting pop, so a merge brings back its copy",
+        module="quoit.shard.receipts",
+        function="Receipts._forget",
+        old="ended_ms = before_ms - LASTING_MS",
+        new="ended_ms = now_ms - LASTING_MS",
+        checks="test",
+        test="tests/unit/node/test_merged_receipts.py::"
+        "test_a_waiting_pop_keeps_its_receipt_when_the_clocks_jump_ahead_by_days",
+    ),
+    Mutant(
         id="xST2empty",
         what="a void receipt that never had an element is forgotten, so a merge prefers its copy",
         module="quoit.shard.receipts",

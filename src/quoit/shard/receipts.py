@@ -410,16 +410,19 @@ class Receipts:
         """Add the changes for the receipts up to the stamp `before_ms`."""
         most, shortened = len(old) + _FORGOTTEN_MAX, 0
         surplus = len(self._lasting) - LASTING_MAX
+        # If the shard's time jumps ahead, `before_ms` follows late enough for waiting pops to renew theirs.
+        ended_ms = before_ms - LASTING_MS
         for key, receipt in self._applied.items():
             stamp_ms = _head.unpack_from(receipt)[1]
             if stamp_ms > before_ms:
                 break
-            if key in in_flight:
-                continue
             has_reply = self._lasting.get(key)
+            if key in in_flight:
+                surplus -= has_reply is not None  # That batch may delete it.
+                continue
             if has_reply is None:
                 old[key] = None
-            elif surplus > 0 or stamp_ms < now_ms - LASTING_MS:
+            elif surplus > 0 or stamp_ms < ended_ms:
                 old[key] = None
                 surplus -= 1
             elif has_reply and shortened < _SHORTENED_MAX:
@@ -436,6 +439,8 @@ class Receipts:
         for key, receipt in self._applied.items():
             if _head.unpack_from(receipt)[1] >= before_ms or len(old) == _FORGOTTEN_MAX:
                 break
+            if self._lasting.get(key) is False:
+                continue
             if Holders.split(receipt[_HEAD_SIZE:])[1] not in (_TOO_OLD, b"+OK\r\n"):
                 old[key] = _with_reply(receipt, _TOO_OLD)
         return old

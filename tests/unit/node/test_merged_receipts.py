@@ -133,6 +133,37 @@ def test_a_merge_brings_back_no_job_although_nothing_has_renewed_its_receipt(mon
     assert second.replies == {1: b"*2\r\n$1\r\nb\r\n$4\r\nnext\r\n"}
 
 
+@pytest.mark.slow
+def test_a_waiting_pop_keeps_its_receipt_when_the_clocks_jump_ahead_by_days(monkeypatch):
+    monkeypatch.setattr(receipts, "FORGET_MS", 2_000)
+    monkeypatch.setattr(waiting, "_RECEIPT_US", 500_000)
+    cluster = Cluster()
+    other = Client(cluster, cluster.leader())
+    first, second = (Client(cluster, number) for number in cluster.followers())
+    count(first, 1, again=1)
+    first.ask("BLPOP", "b", "0")
+    lose_replies(cluster, first.number)
+    other.ask("RPUSH", "b", "job")
+    split(cluster)
+    first.node.commands.close_session(first.session)
+    cluster.edit = None
+    cluster.disconnect(first.number, other.number)
+    cluster.connect(first.number, other.number)
+    cluster.pass_ms(300, tick_ms=50)
+    assert other.ask("LPOP", "b") == b"$3\r\njob\r\n"
+    count(second, 1, again=1)
+    second.ask("BLPOP", "b", "0")
+    for shift_ms in (0, 2 * receipts.LASTING_MS):
+        cluster.clock.wall_shift_ms = shift_ms
+        for _ in range(14):
+            other.ask("INCR", "{b}busy")
+            cluster.pass_ms(250, tick_ms=50)
+    merge(cluster)
+    other.ask("RPUSH", "b", "next")
+    cluster.pass_s(1)
+    assert second.replies == {1: b"*2\r\n$1\r\nb\r\n$4\r\nnext\r\n"}
+
+
 @pytest.mark.only("paxos")
 def test_with_write_all_a_waiting_pop_opens_no_write_while_a_replica_is_away(monkeypatch):
     monkeypatch.setattr(receipts, "FORGET_MS", 2_000)

@@ -93,12 +93,8 @@ def left_at(kept, now_ms):
 def test_the_receipt_of_a_returned_job_lasts_a_day_and_that_of_a_delivered_one_does_not():
     kept = returned(1)
     kept.apply(kept.note([(pop(1, 2), JOB, None)], 0))
-    assert [left_at(kept, ms) for ms in (1000, FORGET_MS, LASTING_MS, LASTING_MS + 1000)] == [
-        2,
-        1,
-        1,
-        0,
-    ]
+    times = 1000, FORGET_MS, LASTING_MS, LASTING_MS + FORGET_MS, LASTING_MS + 2 * FORGET_MS
+    assert [left_at(kept, ms) for ms in times] == [2, 1, 1, 1, 0]
 
 
 def test_the_oldest_lasting_receipts_go_if_there_are_too_many_but_not_early(monkeypatch):
@@ -126,3 +122,17 @@ def test_a_lasting_receipt_loses_its_reply_and_still_beats_an_old_copy():
     assert not kept.outdated(FORGET_MS + 1000, (FORGET_MS + 1000) * 1000, [])
     assert not kept.merge(copy.items())
     assert kept.answer(pop(0, 5), [], None)[0].startswith(b"-UNKNOWN this was applied long ago")
+
+
+def test_deletions_in_flight_count_against_the_surplus_of_lasting_receipts(monkeypatch):
+    monkeypatch.setattr(receipts, "LASTING_MAX", 6)
+    monkeypatch.setattr(receipts, "_FORGOTTEN_MAX", 2)
+    assert dropped_in_flight(returned(9), FORGET_MS) == [2, 1, 0, 0]
+
+
+def test_erasure_does_not_rewrite_a_void_receipt():
+    kept = returned(1)
+    assert not kept.without_replies(LASTING_MS)
+    kept.apply(kept.note([(pop(0, 3), JOB, None)], 0))
+    kept.apply(kept.without_replies(LASTING_MS))
+    assert not any(b"job" in receipt for receipt in kept.copy_for(1).values())
