@@ -402,7 +402,8 @@ class Receipts:
         if max(self._large_bytes) > LARGE_BYTES_MAX:
             self._drop_large(old, set().union(*below))
         if now_ms >= self._next_ms and self._forgets:
-            self._next_ms = now_ms + 1000
+            # Each look passes over all lasting receipts.
+            self._next_ms = now_ms + max(1000, len(self._lasting))
             self._forget(old, now_ms, self._forget_before(now_ms, now_us), set().union(*below))
         return old
 
@@ -428,6 +429,7 @@ class Receipts:
             elif has_reply and shortened < _SHORTENED_MAX:
                 old[key] = _with_reply(receipt, _TOO_OLD)
                 shortened += 1
+                self._next_ms = now_ms + 1000
             if len(old) == most:
                 self._next_ms = now_ms
                 break

@@ -136,3 +136,10 @@ def test_erasure_does_not_rewrite_a_void_receipt():
     kept.apply(kept.note([(pop(0, 3), JOB, None)], 0))
     kept.apply(kept.without_replies(LASTING_MS))
     assert not any(b"job" in receipt for receipt in kept.copy_for(1).values())
+
+
+def test_a_leader_looks_through_many_lasting_receipts_less_often():
+    kept = returned(3000)
+    kept.apply(kept.note([(pop(3000, 2), JOB, None)], 0))
+    times_ms = (FORGET_MS - 1000, FORGET_MS, FORGET_MS + 2000)
+    assert [left_at(kept, ms) for ms in times_ms] == [3001, 3001, 3000]
