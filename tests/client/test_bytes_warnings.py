@@ -15,6 +15,9 @@ for decodes in (False, True):
     for id in ("text", b"bytes", 0):
         assert quoit.once(db, id, lambda tx: tx.incr("strict"))
     assert next(quoit.changes(db, "strict", name="strict")).commit()
+    # XREAD returns its IDs as bytes.
+    for name in (None, "other"):
+        assert next(quoit.changes(db, "strict", name=name, start=b"0")).key
     assert db.pipeline().select(1).incr("a").select(0).execute() == [True, 1, True]
 
 subscriber = quoit.connect("memory:", protocol=3).pubsub()

@@ -103,7 +103,7 @@ class Changes:
         self._stream = b"__keyspace@%d__:%b" % (number, pattern)
         self._key = b"" if name is None else _OFFSETS + name.encode()
         # Unlike `$`, `+` is answered with an ID, so nothing is missed between two reads.
-        self._start = "+" if _text(start) == "$" else start
+        self._start = "+" if _text(start) == "$" else _text(start)
         self._present: str | None = None
         self._stored: str | None = None
         self._after = None if self._key else self._start
