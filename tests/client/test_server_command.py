@@ -1,8 +1,11 @@
 """With which program and modules a client starts the server of a directory."""
 
 import os
+import signal
+import subprocess
 import sys
 from pathlib import Path
+from typing import Any
 
 import pytest
 
@@ -50,3 +53,35 @@ def test_a_program_that_keeps_adding_the_same_path_can_start_a_server(
     monkeypatch.setattr(sys, "path", [*sys.path, *[str(tmp_path / ("x" * 200))] * 700])
     with quoit.connect(f"file:{tmp_path}/data?idle_s=0") as db:
         assert db.set("k", "v")
+
+
+@pytest.mark.parametrize(
+    ("number", "reason"),
+    [(signal.SIGKILL, "stops at once"), (signal.SIGSTOP, "no server answered")],
+)
+def test_a_signal_to_the_group_of_the_program_reaches_the_launcher(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, number: int, reason: str
+) -> None:
+    """A documented limit."""
+
+    class Signalled(subprocess.Popen):
+        def __init__(self, words: Any, **options: Any) -> None:
+            super().__init__(["sleep", "600"], **options)
+            groups.add(os.getpgid(self.pid))
+            self.send_signal(number)
+
+        def wait(self, timeout: float | None = None) -> int:
+            # Without a time-out, the command waits here until the launcher goes on.
+            assert timeout is None
+            self.kill()
+            return super().wait()
+
+    groups: set[int] = set()
+    monkeypatch.setattr(subprocess, "Popen", Signalled)
+    monkeypatch.setattr("quoit.client.directory._left", left := {})
+    wait_s = 0.2 if number == signal.SIGSTOP else 600
+    with pytest.raises(DirectoryUnusable, match=reason):
+        quoit.connect(f"file:{tmp_path}/data?wait={wait_s}").ping()
+    assert groups <= {os.getpgrp()}
+    for pipe, _until_s in left.values():
+        os.close(pipe)
