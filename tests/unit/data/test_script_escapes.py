@@ -3,6 +3,7 @@
 import itertools
 import subprocess
 import sys
+import time
 import tracemalloc
 from pathlib import Path
 
@@ -558,3 +559,16 @@ def test_a_script_whose_time_is_over_loads_no_further_source(
     script = f"local source = {source} while true do loadstring(source) end"
     assert b"ran for too long" in shard.run("EVAL", script, 0)
     assert len(read) == 3  # The first one is the script itself.
+
+
+def test_nothing_stops_a_script_while_lua_enlarges_a_table_with_colliding_keys() -> None:
+    """A documented limit. These keys collide only in the larger table, so they are quick to insert."""
+
+    def longest_step_ns(distance: int) -> int:
+        shard, looks = Shard(), []
+        shard.scripts.now_us = lambda: looks.append(time.thread_time_ns()) or 0
+        source = "local t, d = {}, ARGV[1] + 0 for i = 1, 2^13 + 1 do t[2^52 + i * d] = true end"
+        assert shard.run("EVAL", source, 0, distance) == b"$-1\r\n"
+        return max(later - earlier for earlier, later in itertools.pairwise(looks))
+
+    assert longest_step_ns(2**14 - 1) > 5 * min(longest_step_ns(1) for _ in range(3))
