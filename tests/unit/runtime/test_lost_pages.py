@@ -109,6 +109,22 @@ def test_a_loss_stays_when_the_bad_block_can_be_read_again(tmp_path: Path) -> No
         assert engine.read(KEY) is None
 
 
+def test_a_key_counts_as_missing_if_only_its_own_of_two_bad_blocks_can_be_read_again(
+    tmp_path: Path,
+) -> None:
+    """This is a documented limit. The key looks like one that was salvaged and then deleted."""
+    older = add_table(tmp_path, 0, ShardState(seq=11, slot_high=16383), PAGES)
+    newer = add_table(tmp_path, 0, ShardState(seq=12, slot_high=16383), [KEY])
+    intact = newer.read_bytes()
+    newer.write_bytes(bytes(8) + intact[8:])
+    lose_first_block(tmp_path, older)
+    with opened(tmp_path) as engine, pytest.raises(CommandError, match="LOST"):
+        engine.read(KEY)
+    (kept_at(tmp_path, 1) / newer.name).write_bytes(intact)
+    with opened(tmp_path) as engine:
+        assert engine.read(KEY) is None
+
+
 def test_a_salvaged_key_in_a_gap_is_not_lost_after_its_deletion(tmp_path: Path) -> None:
     """The damaged files still have its value, and its deletion leaves no mark."""
     table = add_table(tmp_path, 0, ShardState(seq=11, slot_high=16383), PAGES)
