@@ -110,13 +110,14 @@ def renew_ends(data: Path, sessions: list[bytes]) -> list[str]:
     these tables. `sessions`: see `find_sessions`. Raises OSError, and EngineDamaged if the engine cannot be
     opened."""
     found = []
-    tables, unreadable = _tables(data)
+    tables, sizes, unreadable = _tables(data)
     for place, (name, first, last) in enumerate(tables):
         # A copy does not help if it was made of a table that had the damage already.
         if has_copy(data, name) and name not in unreadable:
             continue
         path = data / name
-        table = bytes(read_around(path))
+        # RocksDB looks for the end where the manifest says, even if the file was cut short.
+        table = bytes(read_around(path)).ljust(sizes[name], b"\0")
         # Without its range deletions, a table would no longer hide what older tables have.
         is_oldest = all(last < low or high < first for _, low, high in tables[place + 1 :])
         is_whole = _has_whole_end(table)
@@ -160,11 +161,12 @@ def keys_behind_damage(table: bytes) -> list[bytes]:
     return keys
 
 
-def _tables(data: Path) -> tuple[list[tuple[str, bytes, bytes]], set[str]]:
-    """(name, first key, last key) of each table, and the names of those that may have a damaged end."""
+def _tables(data: Path) -> tuple[list[tuple[str, bytes, bytes]], dict[str, int], set[str]]:
+    """(name, first key, last key) of each table, their sizes, and the names of those that may have a damaged
+    end."""
     with closing(RocksEngine(str(data), read_only=True)) as engine:
         tables = engine.tables()
-        return tables, {name for name, first, _ in tables if _errors(engine, first)}
+        return tables, engine.sizes(), {name for name, first, _ in tables if _errors(engine, first)}
 
 
 def _is_accepted(data: Path, file: int, first: bytes, last: bytes) -> bool:

@@ -274,6 +274,10 @@ class RocksEngine:
         """File name -> level of each table."""
         return {table["name"].lstrip("/"): table["level"] for table in self._rocks.db.live_files()}
 
+    def sizes(self) -> dict[str, int]:
+        """File name -> size of each table according to the manifest."""
+        return {table["name"].lstrip("/"): table["size"] for table in self._rocks.db.live_files()}
+
     def new_tables(self) -> list[str]:
         """The names of the tables that are not merged with others yet. Each has newer data than the next one,
         and all of them have newer data than the other tables."""

@@ -89,6 +89,22 @@ def test_a_table_gets_back_its_end_although_a_newer_one_has_its_first_and_last_k
     assert read_all(tmp_path) == model
 
 
+@pytest.mark.parametrize("missing", [1, 2000])
+def test_a_table_that_was_cut_short_gets_back_its_end(tmp_path: Path, missing: int) -> None:
+    """RocksDB looks for the end at the size that the manifest has."""
+    with closing(RocksEngine(str(tmp_path))) as engine:
+        table, model = two_tables(engine, tmp_path)
+    table.write_bytes(table.read_bytes()[:-missing])
+    assert renew_ends(tmp_path, find_sessions(tmp_path)) == [table.name]
+    with closing(RocksEngine(str(tmp_path), read_only=True)) as engine:
+        assert engine.get(b"m050") == model[b"m050"]
+        if missing == 1:
+            assert dict(engine.scan(b"", b"\xff")) == model
+        else:
+            with pytest.raises(EngineDamaged):
+                engine.get(b"m098")
+
+
 @pytest.mark.parametrize("is_reopened", [False, True])
 @pytest.mark.parametrize(
     "damage", [Path.unlink, lambda path: path.write_bytes(b"x" * 36)], ids=["missing", "changed"]
