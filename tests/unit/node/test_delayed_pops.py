@@ -206,9 +206,12 @@ def test_a_repetition_does_not_always_stop_the_pop_on_a_broken_connection(level,
     assert producer.ask("LLEN", "queue") == (b":0\r\n" if is_lost else b":1\r\n")
 
 
-@pytest.mark.parametrize(("wait_s", "pause_s", "left"), [(0, 60, 1), (0, 150, 0), (60, 150, 1)])
-def test_a_pop_on_a_broken_connection_can_outlive_the_receipt_that_stops_it(wait_s, pause_s, left):
+@pytest.mark.parametrize(("wait_s", "pause_s", "left"), [(0, 150, 1), (0, 400, 0), (60, 400, 1)])
+def test_a_pop_on_a_broken_connection_can_outlive_the_receipt_that_stops_it(
+    monkeypatch, wait_s, pause_s, left
+):
     """This limit is in what-acknowledged-means.md."""
+    monkeypatch.setattr("quoit.shard.receipts.LASTING_MS", 200_000)
     cluster = Cluster(size=1)
     old, new = connection(cluster, 1), connection(cluster, 1, again=1)
     for attempt in (old, new):

@@ -127,7 +127,7 @@ def test_a_command_learns_before_its_turn_what_an_earlier_repetition_has_taken(l
     assert not other.replies
 
 
-def test_repetitions_that_wait_for_long_keep_their_order_and_only_renew_their_receipts():
+def test_repetitions_that_wait_for_long_keep_their_order_and_write_nothing():
     cluster = Cluster()
     workers = [Client(cluster, 2), connection(cluster, 2, again=1), Client(cluster, 2)]
     for worker in workers:
@@ -135,6 +135,6 @@ def test_repetitions_that_wait_for_long_keep_their_order_and_only_renew_their_re
     state = cluster.nodes[cluster.leader()].replicas[0].state
     before = state.applied_index
     cluster.pass_ms(31_000, tick_ms=100)
-    assert state.applied_index == before + 1
+    assert state.applied_index == before
     Client(cluster, 1).ask("RPUSH", "queue", "a", "b", "c")
     assert [worker.replies[1].split()[-1] for worker in workers] == [b"a", b"b", b"c"]
