@@ -581,6 +581,7 @@ def test_a_damaged_replica_counts_again_once_the_others_brought_it_past_what_it_
     assert max(cluster.committed) >= index, "two of three, one of them healed, are enough"
 
 
+@pytest.mark.slow
 def test_with_write_all_a_replica_that_stays_alone_adds_ever_fewer_entries() -> None:
     cluster = Cluster(2, protocol="paxos", quorum="all")
     core = cluster.elect(1)
@@ -769,6 +770,7 @@ def test_with_write_all_a_new_learner_does_not_keep_the_sound_voter_from_leading
     assert not cluster.core(1).damaged
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("voters", [3, 5])
 def test_with_write_all_the_log_stays_short_while_a_damaged_voter_cannot_heal(voters: int) -> None:
     """It needs all the others, and one of them is away. It lost more entries than the others have."""
@@ -788,6 +790,7 @@ def test_with_write_all_the_log_stays_short_while_a_damaged_voter_cannot_heal(vo
     assert not cluster.core(1).damaged
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("quorum", MODES)
 def test_the_log_stays_short_while_a_damaged_voter_waits_for_a_full_one(quorum: str) -> None:
     """The full one answers heartbeats, so the leader stays in office."""

@@ -5,6 +5,8 @@ import subprocess
 import sys
 from typing import Any
 
+import pytest
+
 PROGRAM = """
 import sys
 import quoit
@@ -26,5 +28,6 @@ assert next(subscriber.listen())["type"] == "subscribe"
 """
 
 
+@pytest.mark.slow
 def test_the_client_compares_bytes_only_with_bytes(quoit_server: Any) -> None:
     subprocess.run([sys.executable, "-bb", "-c", PROGRAM, quoit_server.url], check=True)

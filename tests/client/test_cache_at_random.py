@@ -64,6 +64,7 @@ def _agree(db: Any, plain: Any, keys: list[str]) -> bool:
     return bool(db.mget(keys) == values and db.get(keys[0]) == values[0])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["memory", pytest.param("file", marks=pytest.mark.real)])
 def test_a_cache_changes_no_reply(kind: str, tmp_path: Path) -> None:
     url = f"memory:{tmp_path.name}" if kind == "memory" else f"file:{tmp_path}/data?idle_s=1"
@@ -86,6 +87,7 @@ def test_a_cache_changes_no_reply(kind: str, tmp_path: Path) -> None:
             assert agree() or (kind == "file" and until(agree, "the news")), step
 
 
+@pytest.mark.slow
 def test_an_interrupted_read_does_not_make_a_later_write_fail(tmp_path: Path) -> None:
     """Since 8.2, the cache has an index of its keys, and updates it in a separate step."""
     db = quoit.connect(f"memory:{tmp_path.name}", protocol=3, cache_config=cache.CacheConfig())

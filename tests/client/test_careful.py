@@ -158,6 +158,7 @@ def test_the_rest_of_a_write_does_not_arrive_after_it_was_sent_elsewhere(connect
     assert (first.names, second.names) == ([], [b"SET"])
 
 
+@pytest.mark.slow
 def test_a_transaction_that_was_not_sent_completely_goes_to_another_node(connect: Connect) -> None:
     first = FakeNode(b"+OK\r\n", STOP_READING)
     second = FakeNode(b"+OK\r\n", b"+QUEUED\r\n", b"*1\r\n+OK\r\n")

@@ -161,6 +161,7 @@ print([os.wait()[1] for _ in range(4)], len(set(os.read(servers, 1000).split()))
 """
 
 
+@pytest.mark.slow
 def test_clients_that_start_at_the_same_moment_start_one_server(directory: Path) -> None:
     assert _run(MEET, f"file:{directory}") == "[0, 0, 0, 0] 1\n"
 

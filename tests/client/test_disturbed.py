@@ -72,6 +72,7 @@ def disturb(db: Any, choose: Callable[[range], Any]) -> None:
     assert isinstance(db, Plain) or not db.connection_pool._lock._is_owned()
 
 
+@pytest.mark.slow
 def test_no_reply_reaches_another_caller_after_an_interruption(connect: Connect, url: str) -> None:
     chance = random.Random(1)
     disturb(connect(url, decode_responses=True), lambda all: chance.sample(all, 10))
@@ -284,6 +285,7 @@ assert asyncio.run_coroutine_threadsafe(db.client_id(), loop).result() == before
 """
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_used", [False, True])
 def test_the_end_of_a_child_leaves_its_parents_stream_open(url: str, is_used: bool) -> None:
     words = [sys.executable, "-c", _ENDING, url, str(is_used)]

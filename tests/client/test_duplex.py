@@ -122,6 +122,7 @@ def test_a_blocking_command_extends_the_time_for_sending_the_rest_of_its_pipelin
         assert (time_outs.pop(), connection.socket_timeout) == (120, 100)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("options", [{}, {"parser_class": _RESP3Parser}], ids=["hiredis", "python"])
 def test_replies_keep_their_order_if_several_pipelines_are_sent_before_the_first_read(
     options: dict[str, Any],

@@ -22,11 +22,13 @@ def _imported_by_first_command(url):
     return subprocess.check_output([sys.executable, "-c", _PROGRAM, url], text=True).split()
 
 
+@pytest.mark.slow
 def test_the_first_command_for_a_node_imports_nothing():
     with closing(FakeNode()) as node:
         assert _imported_by_first_command(f"redis://{node.address}?socket_connect_timeout=30") == []
 
 
+@pytest.mark.slow
 def test_the_first_command_for_a_directory_imports_nothing(tmp_path):
     assert _imported_by_first_command(f"file:{tmp_path}?idle_s=1") == []
 
@@ -47,6 +49,7 @@ def _output(program):
     return subprocess.check_output([sys.executable, "-c", program], text=True).strip()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "start", ["threading.Thread(target=outlive).start()", "atexit.register(count)"]
 )
@@ -82,6 +85,7 @@ asyncio.run(main())
 """
 
 
+@pytest.mark.slow
 def test_the_first_lookup_of_a_host_name_with_asyncio_imports_nothing():
     """Only older releases of redis-py, such as 7.1, leave the thread pool for asyncio to import."""
     with closing(FakeNode()) as node:

@@ -26,6 +26,7 @@ def german(tmp_path, monkeypatch):
     locale.setlocale(locale.LC_ALL, before)
 
 
+@pytest.mark.slow
 def test_scripts_keep_their_decimal_point_and_their_order(german):
     db = quoit.connect("memory:locale")
     script = (
@@ -35,6 +36,7 @@ def test_scripts_keep_their_decimal_point_and_their_order(german):
     assert locale.str(1.5) == "1,5"
 
 
+@pytest.mark.slow
 def test_scripts_take_no_part_of_a_character_for_a_letter(german):
     # Python takes this category alone from the environment, also in a server.
     locale.setlocale(locale.LC_ALL, "C")

@@ -213,6 +213,7 @@ def test_a_loop_can_release_a_connection_while_another_one_finds_the_pool_exhaus
     assert set(pool._in_use_connections) == {taken}
 
 
+@pytest.mark.slow
 def test_the_pool_keeps_a_waiting_task_to_which_nobody_else_refers() -> None:
     db = quoit.connect_async(f"memory:{uuid.uuid4().hex}")
 

@@ -142,6 +142,7 @@ def aged(request, cluster):
         yield lambda **options: Plain(make(max_age=5, **options), lambda one: runner.run(wait(one)))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("protocol", [2, 3])
 def test_a_client_does_not_return_to_a_first_address_that_is_cut_off(
     cluster, aged, protocol, monkeypatch, caplog

@@ -594,6 +594,7 @@ def test_threads_wait_until_their_own_time_is_over(name: str) -> None:
     assert sorted(found) == [(0.05, None), (0.1, None), (PATIENCE_S, (b"q", b"a"))]
 
 
+@pytest.mark.slow
 @pytest.mark.filterwarnings("ignore::ResourceWarning")
 def test_an_asyncio_client_that_is_dropped_after_its_loop_leaves_the_store(name: str) -> None:
     subscriber = quoit.connect_async(f"memory:{name}").pubsub()
@@ -796,6 +797,7 @@ def test_a_transaction_fails_if_its_client_is_closed_while_it_waits_for_the_stor
     assert db.get("k") == b"newer"
 
 
+@pytest.mark.slow
 def test_expired_keys_do_not_pile_up_in_a_program_that_sends_only_long_pipelines(
     name: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -49,6 +49,7 @@ def test_after_a_jump_of_the_clock_keys_count_until_they_are_read(
     assert (db.dbsize(), db.exists("hash")) == (0, 0)
 
 
+@pytest.mark.slow
 def test_thousands_of_expired_keys_need_several_calls(
     db: redis.Redis, clock: SimpleNamespace
 ) -> None:

@@ -419,6 +419,7 @@ def test_an_error_whose_reply_got_lost_is_raised_although_it_begins_like_a_refus
         db.xgroup_create("stream", "group")
 
 
+@pytest.mark.slow
 @pytest.mark.quoit(nodes=1)
 @pytest.mark.parametrize("command", ["LMOVE a b LEFT LEFT", "BLMOVE a b LEFT LEFT 0"])
 def test_a_write_is_not_repeated_after_its_machine_has_slept(

@@ -704,6 +704,7 @@ def test_a_task_begins_again_if_a_read_breaks_after_its_writes_were_queued(
     asyncio.run(main())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_async", [False, True])
 def test_a_task_gives_up_while_only_the_shard_of_its_writes_is_down(
     monkeypatch: pytest.MonkeyPatch, is_async: bool
@@ -762,6 +763,7 @@ def test_a_task_ends_although_other_keys_of_its_slot_are_deleted_in_each_attempt
     assert len(calls) == (2 * late if watches and is_done else late)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_async", [False, True])
 def test_a_task_gives_up_if_the_shard_of_its_key_goes_down_after_conflicts(
     monkeypatch: pytest.MonkeyPatch, is_async: bool

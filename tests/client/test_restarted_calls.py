@@ -3,6 +3,8 @@
 import subprocess
 import sys
 
+import pytest
+
 _PROGRAM = """
 import ctypes, errno, os, signal, quoit
 signal.signal(signal.SIGALRM, lambda *facts: None)
@@ -15,5 +17,6 @@ assert (count, ctypes.get_errno()) == (-1, errno.EINTR)
 """
 
 
+@pytest.mark.slow
 def test_a_command_in_memory_lets_signals_interrupt_system_calls_again():
     subprocess.run([sys.executable, "-c", _PROGRAM], check=True, timeout=120)

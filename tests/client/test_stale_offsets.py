@@ -79,6 +79,7 @@ def test_a_consumer_with_max_age_begins_again_without_its_offset(
     assert found == [(b"o:1", True), (b"o:2", True)]
 
 
+@pytest.mark.slow
 def test_a_consumer_with_max_age_can_begin_while_its_node_is_cut_off(quoit_cluster: Any) -> None:
     db, other = clients(quoit_cluster, max_age=60)
     quoit_cluster.partition(quoit_cluster.leader("o:1") % 3 + 1)
@@ -108,6 +109,7 @@ def refuse_watch(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("redis.asyncio.client.Pipeline.watch", watch)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_async", [False, True])
 def test_a_consumer_that_begins_before_a_cut_does_not_end_the_old_reads_of_others(
     monkeypatch: pytest.MonkeyPatch, is_async: bool

@@ -155,6 +155,7 @@ def test_a_paused_node_is_replaced_and_goes_on_later(quoit_cluster: SimulatedClu
     assert quoit_cluster.client(paused).incr("a") == 2
 
 
+@pytest.mark.slow
 def test_a_node_that_wakes_late_does_not_run_old_commands(quoit_cluster: SimulatedCluster) -> None:
     near = quoit_cluster.client(1, socket_timeout=6, socket_connect_timeout=0.01)
     far = quoit_cluster.client(2)
@@ -427,6 +428,7 @@ def test_a_fault_cannot_be_planned_for_the_past(quoit_cluster: SimulatedCluster)
     assert not quoit_cluster._planned, "a long run would simulate every second"
 
 
+@pytest.mark.slow
 def test_data_grow_old_during_a_long_run(quoit_cluster: SimulatedCluster) -> None:
     leader = quoit_cluster.leader("a")
     follower = leader % 3 + 1
@@ -442,6 +444,7 @@ def test_data_grow_old_during_a_long_run(quoit_cluster: SimulatedCluster) -> Non
         near.get("a")
 
 
+@pytest.mark.slow
 def test_a_blocking_command_ends_during_a_long_run(quoit_cluster: SimulatedCluster) -> None:
     async def run() -> None:
         async with quoit_cluster.async_client() as db:
@@ -510,6 +513,7 @@ def test_a_loop_that_waits_for_a_subscriber_ends(
             db.aclose()
 
 
+@pytest.mark.slow
 def test_a_loop_that_waits_for_a_cached_value_to_change_ends(
     quoit_cluster: SimulatedCluster,
 ) -> None:
@@ -620,6 +624,7 @@ def test_pytest_6_can_load_the_plugin(package: str, monkeypatch: pytest.MonkeyPa
     runpy.run_path(f"{quoit.__path__[0]}/{package}/testing.py")
 
 
+@pytest.mark.slow
 def test_a_write_counts_once_if_minutes_pass_before_it_is_repeated():
     async def main():
         cluster = SimulatedCluster()

@@ -148,6 +148,7 @@ db.set("key", 2)
 """
 
 
+@pytest.mark.slow
 def test_a_program_may_fork_while_its_tls_connections_are_idle(pool, pair):
     """A thread that is inside OpenSSL could leave the child a lock, as docs/how-to/errors.md says."""
     [(host, port)] = pool.connection_kwargs["hosts"]

@@ -361,6 +361,7 @@ def test_a_wait_for_a_message_in_memory_ends_although_the_program_has_frozen_tim
             assert subscriber.get_message(timeout=0.01) is None
 
 
+@pytest.mark.slow
 def test_a_consumer_learns_that_its_stream_in_memory_has_expired() -> None:
     """No other client calls the store meanwhile."""
     db = quoit.connect("memory:")

@@ -113,6 +113,7 @@ def _fields(size: int) -> list[str]:
     return [f"field:{number}" for number in range(size)]
 
 
+@pytest.mark.slow
 def test_a_walk_finds_what_is_there_all_the_time(shard):
     stay, others = _fields(500), [f"other:{number}" for number in range(3000)]
     shard.run("HSET", "h", *(part for name in stay for part in (name, "1")))

@@ -89,6 +89,7 @@ def _runnable(shared):
     ]
 
 
+@pytest.mark.slow
 def test_random_rules_allow_the_same_commands(ask, shared):
     rng = random.Random(SEED)
     runnable = _runnable(shared)

@@ -194,6 +194,7 @@ RENAME k k
 """
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", SEEDS)
 def test_random_commands(shard, real_port, seed):
     real = Connection(real_port, 2 + seed % 2)

@@ -116,6 +116,7 @@ def test_random_commands(shard, real_port, seed):
         compare(shard, real, args)
 
 
+@pytest.mark.slow
 def test_glob_as_in_redis(shard, real_port):
     """Random patterns and names over a small alphabet, through KEYS."""
     rng = random.Random(5)

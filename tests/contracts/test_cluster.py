@@ -95,6 +95,7 @@ def test_nothing_of_a_refused_write_is_published(cluster):
     assert listener.take(1) is ...
 
 
+@pytest.mark.slow
 def test_a_contract_has_all_rights_and_shows_only_its_error(cluster):
     admin = cluster.line()
     rule = """local secret = redis.call('GET', 'secret') redis.call('INCR', 'log')

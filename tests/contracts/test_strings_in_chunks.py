@@ -38,6 +38,7 @@ def lines_to_delete(db, count):
     return lines
 
 
+@pytest.mark.slow
 def test_the_work_grows_only_linearly_with_the_number_of_keys(db):
     db.function_load(library("k*", ""))
     assert lines_to_delete(db, 300) < 12 * lines_to_delete(db, 30)

@@ -216,6 +216,7 @@ def test_the_command_tries_a_library_on_a_copy(db, url, tmp_path, capsys):
     assert dispatch(["contract", "test", str(tmp_path / "missing.lua"), url]) == 4
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("name", "code"), [("shop", 0), ("stock:shop", 6)])
 def test_the_command_names_and_skips_a_database_that_is_too_large_to_copy(
     name, code, db, url, tmp_path, capsys

@@ -120,6 +120,7 @@ def item(rng, line):
     return Item(None, 0, find(words[0]), words, 0, 2)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", SEEDS)
 def test_commands_do_the_same_together_as_one_by_one(seed):
     rng = random.Random(seed)

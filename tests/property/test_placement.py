@@ -72,6 +72,7 @@ counts = st.integers(1, 64)
 sizes = st.integers(3, 12)
 
 
+@pytest.mark.slow
 @given(counts, st.integers(1, 12))
 @examples(60)
 def test_a_new_map_is_sound_and_balanced(count, size):
@@ -82,6 +83,7 @@ def test_a_new_map_is_sound_and_balanced(count, size):
     assert_balanced(shard_map, nodes, factor)
 
 
+@pytest.mark.slow
 @given(counts, sizes)
 @examples(40)
 def test_a_node_that_joins_costs_at_most_a_tenth_more_than_the_minimum(count, size):
@@ -96,6 +98,7 @@ def test_a_node_that_joins_costs_at_most_a_tenth_more_than_the_minimum(count, si
     assert copies(before, after) <= least * 1.1
 
 
+@pytest.mark.slow
 @given(counts, st.integers(4, 12), st.data())
 @examples(40)
 def test_a_node_that_leaves_costs_at_most_a_tenth_more_than_the_minimum(count, size, data):

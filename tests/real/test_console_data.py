@@ -260,6 +260,7 @@ def test_all_keys_of_another_database_have_its_home_slot(node, db, root):
     assert {root.get(f"{path_of(key)}?db=1")["slot"] for key in (b"a", b"b")} == {home_slot(1)}
 
 
+@pytest.mark.slow
 def test_a_read_that_a_pause_holds_does_not_blame_a_shard(db, root):
     db.client_pause(600_000)
     try:

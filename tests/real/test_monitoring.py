@@ -18,6 +18,7 @@ ONLY_WITH_TLS = "quoit_certificate_expires_seconds"
 """For this one, the reference counts, which is made from the code."""
 
 
+@pytest.mark.slow
 def test_alerts_and_panels_name_only_metrics_and_labels_that_exist(tmp_path):
     with Cluster(tmp_path).started(1) as cluster:
         text = download(cluster.nodes[0]["admin"], "/metrics", timeout_s=PATIENCE_S).decode()

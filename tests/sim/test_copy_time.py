@@ -43,6 +43,7 @@ def has_copy(world: World) -> bool:
     return node is not None and node.counters["snapshots_installed"] > 0
 
 
+@pytest.mark.slow
 def test_a_copy_that_late_frames_keep_interrupting_may_end_without_them() -> None:
     world = with_a_replica_behind()
     deadline_us = world.now_us + WITHIN_US
@@ -51,6 +52,7 @@ def test_a_copy_that_late_frames_keep_interrupting_may_end_without_them() -> Non
     assert world.network.tail_share == 0.15
 
 
+@pytest.mark.slow
 def test_a_copy_that_does_not_end_without_late_frames_either_fails(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -60,6 +62,7 @@ def test_a_copy_that_does_not_end_without_late_frames_either_fails(
     assert world.failure is None
 
 
+@pytest.mark.slow
 def test_a_copy_gets_no_more_time_if_late_frames_are_within_the_election_time_out(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:

@@ -84,6 +84,7 @@ def test_a_cut_between_two_nodes_kills_none_while_a_third_reaches_both() -> None
     assert not world.seen.get("peer_unreachable")
 
 
+@pytest.mark.slow
 def test_a_stopped_process_is_unreachable_soon_and_dead_after_the_time_given() -> None:
     world, _ = told([{"at": 4, "do": "pause", "node": 3, "seconds": 60}], 6)
     assert state(world, 1, 3) is state(world, 2, 3) is PeerState.SUSPECT
@@ -94,6 +95,7 @@ def test_a_stopped_process_is_unreachable_soon_and_dead_after_the_time_given() -
     assert not world.machines[1].member.liveness.returned()  # type: ignore[union-attr]
 
 
+@pytest.mark.slow
 def test_a_process_that_was_stopped_accuses_nobody_when_it_goes_on() -> None:
     world, _ = told([{"at": 4, "do": "pause", "node": 3, "seconds": 4}], 8.1)
     node = world.machines[3].member
@@ -115,6 +117,7 @@ def test_a_hanging_disk_makes_its_node_doubt_itself() -> None:
     assert list(scores.values()) == [0, 0]
 
 
+@pytest.mark.slow
 def test_a_restarted_node_is_live_at_once_in_its_next_life() -> None:
     world, _ = told([{"at": 4, "do": "kill", "node": 3, "restart": 5}], 8.9)
     assert state(world, 1, 3) is PeerState.UNREACHABLE

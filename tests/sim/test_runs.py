@@ -41,6 +41,7 @@ def test_later_seed_passes(seed: int) -> None:
     test_seed_passes(seed)
 
 
+@pytest.mark.slow
 def test_each_connection_of_a_repeater_has_its_own_id(monkeypatch: pytest.MonkeyPatch) -> None:
     ids: list[int] = []
     monkeypatch.setattr(

@@ -330,6 +330,7 @@ assert shell[1] == {"QUOIT_URL": "rediss://ada:sesame%2F%2541@a,b"}
 """
 
 
+@pytest.mark.slow
 def test_django_takes_the_password_from_where_it_hides_it() -> None:
     _run(_DJANGO_PASSWORD)
 
@@ -406,6 +407,7 @@ with transaction.atomic(), transaction.atomic("mirror"):  # as a TestCase does
 """
 
 
+@pytest.mark.slow
 def test_a_mirror_in_tests_has_the_login_of_its_primary_and_does_not_wait_for_it() -> None:
     _run(_DJANGO_MIRROR)
 
@@ -435,6 +437,7 @@ assert [one.msg.split("'")[1] for one in found] == ["default", "text", "plain"],
 """
 
 
+@pytest.mark.slow
 def test_django_warns_of_a_cache_that_would_delete_the_database() -> None:
     _run(_DJANGO_CACHES)
 
@@ -456,6 +459,7 @@ assert pickle.loads(pickle.dumps(raised.value)).sqlite_errorname == "SQLITE_BUSY
 """
 
 
+@pytest.mark.slow
 def test_the_errors_of_tasks_are_those_of_django_and_of_sqlite3() -> None:
     _run(_DJANGO_ERRORS)
 
@@ -471,6 +475,7 @@ with pytest.raises(ImproperlyConfigured, match="Django 5.1 or later"):
 """
 
 
+@pytest.mark.slow
 def test_the_error_for_an_old_django_names_the_version_that_works() -> None:
     _run(_OLD_DJANGO)
 

@@ -100,6 +100,7 @@ def test_sqlite_keeps_copies_of_a_deleted_value_until_they_are_renewed(db, proce
     assert b"secret" not in db.get("shop")
 
 
+@pytest.mark.slow
 @pytest.mark.real
 @pytest.mark.usefixtures("patience", "unused_ports")
 def test_cached_pages_do_not_pass_for_those_of_another_database_number(tmp_path):

@@ -5,6 +5,8 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
 _PROGRAM = """
 import sys, quoit.sql
 con = quoit.sql.connect(sys.argv[1], "shop")
@@ -18,6 +20,7 @@ print(*sorted(set(sys.modules) - before))
 """
 
 
+@pytest.mark.slow
 def test_the_first_transaction_with_a_task_imports_nothing(tmp_path: Path) -> None:
     command = [sys.executable, "-c", _PROGRAM, f"file:{tmp_path}?idle_s=1&wait=120"]
     assert subprocess.check_output(command, text=True).split() == []

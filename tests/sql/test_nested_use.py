@@ -50,6 +50,7 @@ def count_with_handler(
     return None if step > 0 else found
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_cached", [False, True])
 @pytest.mark.parametrize("change", ["small", "large", "import"])
 def test_a_handler_that_reads_does_not_mix_up_two_versions(url, db, process, change, is_cached):

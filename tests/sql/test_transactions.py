@@ -620,6 +620,7 @@ class TimeLimit(Exception):
     pass
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", [KeyboardInterrupt, TimeLimit])
 @pytest.mark.parametrize("step", [13, pytest.param(1, marks=pytest.mark.long)])
 def test_an_exception_at_any_call_never_gives_a_wrong_answer(
@@ -766,6 +767,7 @@ def test_a_forked_child_keeps_the_size_of_the_cache(
     assert child is not parent and child.cache.pages_max == 256
 
 
+@pytest.mark.slow
 def test_threads_of_several_processes_lose_no_update(url: str, con: Connection) -> None:
     con.executescript("insert into t values(0)")
     clients = [quoit.connect(url), quoit.connect(url)]

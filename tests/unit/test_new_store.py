@@ -2,6 +2,8 @@
 
 import tracemalloc
 
+import pytest
+
 from quoit.backup.new_store import _index
 from quoit.data.keys import index_key, physical_key
 from quoit.data.record import STRING, encode_record
@@ -16,6 +18,7 @@ class LongStrings(MemoryEngine):
         return ((key, raw + bytes(1 << 20)) for key, raw in super().scan(low, high))
 
 
+@pytest.mark.slow
 def test_large_strings_are_not_all_in_memory_together():
     engine = LongStrings()
     keys = [physical_key(0, b"%d" % number) for number in range(101)]

@@ -36,6 +36,7 @@ def pop_and_recount(cluster, releases):
     assert cluster.client(1).ask("DBSIZE") == b":1\r\n"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("tool", [1, NEW])
 def test_either_release_continues_and_restores_a_backup(releases, tool, tmp_path):
     cluster = cluster_of(releases)
@@ -56,6 +57,7 @@ def test_either_release_continues_and_restores_a_backup(releases, tool, tmp_path
     assert found == {b"a": b"after"}
 
 
+@pytest.mark.slow
 def test_digests_agree_and_an_older_leader_erases_a_large_reply(releases):
     cluster = cluster_of(releases, digest_interval_us=500_000)
     cluster.pass_ms(2000)

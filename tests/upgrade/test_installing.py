@@ -31,6 +31,7 @@ run()
 """
 
 
+@pytest.mark.slow
 def test_a_node_loads_nothing_after_its_start(tmp_path):
     resp, admin, peer = ports._free_run(3)
     words = f"--data-dir d --ready-file ready --resp-port {resp} --admin-port {admin} --peer-port {peer}"
@@ -65,6 +66,7 @@ connect(sys.argv[2]).incr("runs")
 """
 
 
+@pytest.mark.slow
 def test_a_program_must_have_created_its_first_client_before_another_release_is_installed(tmp_path):
     """This pins a limit of docs/how-to/upgrade.md."""
     older, url = unpack("52d8a66b"), f"file:{tmp_path / 'data'}?idle_s=0"

@@ -39,6 +39,7 @@ def change(cluster, releases, name, *arguments):
     return shards
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_given", [False, True])
 def test_all_replicas_of_a_merge_keep_the_receipt_of_a_move_and_not_its_void_copy(
     releases, is_given
@@ -93,6 +94,7 @@ def test_an_older_leader_keeps_the_receipt_of_a_waiting_pop_unless_it_has_led_be
     assert (key in cluster.nodes[1].replicas[0].receipts.copy_for(0)) != has_led
 
 
+@pytest.mark.slow
 def test_a_seal_holds_whichever_release_leads(releases):
     """No repetition may take an element after the client was told that its time is over."""
     cluster = cluster_of(releases)
@@ -113,6 +115,7 @@ def test_a_seal_holds_whichever_release_leads(releases):
     cluster.check_replicas()
 
 
+@pytest.mark.slow
 def test_an_older_leader_answers_from_the_receipt_of_a_large_pop(releases):
     job = b"x" * (POPPED_BYTES_MAX - 100)
     cluster = cluster_of(releases)
@@ -125,6 +128,7 @@ def test_an_older_leader_answers_from_the_receipt_of_a_large_pop(releases):
     cluster.check_replicas()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("leader", "node"), [(1, NEW), (NEW, 1)])
 def test_a_pop_waits_for_two_shards_that_another_release_leads(releases, leader, node):
     cluster = cluster_of(releases)

@@ -1,8 +1,11 @@
 """With write-all, a follower that is still writing its promise says so with a BeatReply of ballot 0."""
 
+import pytest
+
 from tests.upgrade.releases import cluster_of
 
 
+@pytest.mark.slow
 def test_an_older_leader_ignores_the_reply_of_a_follower_that_still_writes_its_promise(
     old, new, monkeypatch
 ):

@@ -21,6 +21,7 @@ def reader(cluster, options=""):
     return line
 
 
+@pytest.mark.slow
 def test_a_cache_has_no_old_value_when_a_right_returns(cluster):
     config = pytest.importorskip("redis.cache").CacheConfig()
     cluster.add("shop", "+@all ~price")
@@ -72,6 +73,7 @@ def test_the_target_of_a_redirection_needs_the_right_to_the_keys(cluster, rule, 
     assert [keys for *_, keys in news(target)] == heard
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("options", ["", "BCAST"])
 def test_a_redirected_cache_forgets_a_reply_that_comes_after_the_right_was_lost(cluster, options):
     cluster.add("shop", "+@all ~price")

@@ -63,6 +63,7 @@ def test_rights_that_change_during_a_wait_count(cluster):
     assert shop.take()[0][1][0][1] == [b"progress", b"1"]
 
 
+@pytest.mark.slow
 def test_a_log_out_does_not_bring_the_changes_of_a_lost_key_back(cluster):
     cluster.add("shop", "~shop:* ~lost:* +@all")
     admin, shop = cluster.line(), cluster.line(2, "shop")
@@ -249,6 +250,7 @@ def test_no_consumer_group_hides_the_changes(cluster):
     assert line("XGROUP CREATE __keyspace@x__:* group 0 MKSTREAM") == b"OK"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("start", ["0", "$"])
 def test_a_consumer_keeps_its_place_if_a_flush_deletes_its_offset(cluster, start):
     db = cluster.client()
@@ -330,6 +332,7 @@ def test_a_task_that_ends_its_watch_still_takes_effect_once(steps, is_overtaken)
     assert db.get("count") == b"2"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("node", [1, 2, 3])
 def test_a_task_takes_effect_once_if_a_node_dies_between_watch_and_exec(cluster, node):
     db, calls = cluster.client(), []
@@ -423,6 +426,7 @@ def test_tasks_that_share_a_consumer_get_each_change_once(cluster, name):
     asyncio.run(main())
 
 
+@pytest.mark.slow
 def test_event_loops_may_use_a_consumer_in_turn(cluster):
     db = cluster.client()
     consumer = quoit.changes(cluster.async_client(), "orders:*", name="sum", block=False)
@@ -690,6 +694,7 @@ def test_a_consumer_of_new_changes_misses_none_between_two_reads(cluster, start)
     assert [change.value for change in consumer] == [b"1"]
 
 
+@pytest.mark.slow
 def test_a_change_or_task_counts_as_done_although_one_of_its_commands_has_failed(cluster):
     db = cluster.client()
     db.set("orders:1", 30)

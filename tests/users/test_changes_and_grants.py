@@ -60,6 +60,7 @@ def test_a_grant_of_all_rights_can_be_taken_back_within_the_same_wait(waiting):
     assert keys_in(shop.take()) == [b"old:{a}"]
 
 
+@pytest.mark.slow
 def test_a_grant_that_is_taken_back_does_not_reveal_when_its_keys_change(waiting):
     cluster, admin, shop = waiting
     assert admin("ACL SETUSER shop ~new:*") == b"OK"
@@ -69,6 +70,7 @@ def test_a_grant_that_is_taken_back_does_not_reveal_when_its_keys_change(waiting
     assert shop.take(1.2) is ...
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("block", ["", "BLOCK 0"])
 @pytest.mark.parametrize(("selected", "is_shown"), [(0, False), (3, True)])
 def test_a_grant_does_not_count_for_a_database_that_it_forbids(waiting, block, selected, is_shown):

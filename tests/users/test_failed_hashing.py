@@ -55,6 +55,7 @@ def test_a_failed_check_is_not_remembered_and_costs_no_try(monkeypatch):
     assert results == [FAILED] * 30 + [RIGHT] * 30
 
 
+@pytest.mark.slow
 def test_clients_whose_check_fails_are_disconnected_and_can_come_again(cluster):
     cluster.line()("ACL SETUSER default >sesame")
     node, checks = cluster.served[2].gateway.access.logins, []

@@ -39,6 +39,7 @@ def pipeline(rng, key):
     return b"".join(commands), replies
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("count", [40, pytest.param(1500, marks=pytest.mark.long)])
 def test_pipelines_with_slow_log_ins_get_all_replies_in_order(cluster, count):
     cluster.line()("ACL SETUSER default >sesame")
@@ -120,6 +121,7 @@ def start_alone(cluster):
     return ring
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("way", ["password", "certificate"])
 def test_a_node_that_starts_refuses_no_log_in_before_it_has_heard_of_new_users(
     cluster, monkeypatch, way
@@ -138,6 +140,7 @@ def test_a_node_that_starts_refuses_no_log_in_before_it_has_heard_of_new_users(
     assert line("AUTH shop wrong").startswith("WRONGPASS") and not ring()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("certified", [None, "shop"])
 def test_a_node_that_hears_nothing_judges_log_ins_by_the_users_that_it_knows(
     cluster, monkeypatch, certified

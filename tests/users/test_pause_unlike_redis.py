@@ -20,6 +20,7 @@ def test_keys_expire_during_a_pause(cluster, admin):
     assert listener.take() == [b"message", b"__keyevent@0__:expired", b"key"]
 
 
+@pytest.mark.slow
 def test_a_paused_client_is_neither_denied_nor_counted_as_blocked(cluster, admin):
     cluster.add("shop", "+get")
     shop = cluster.line(admin.node, "shop")

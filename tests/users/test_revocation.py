@@ -10,6 +10,7 @@ from quoit.gateways.resp import access
 from quoit.node.links import _encode
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "seed", [1, 2, 3, *(pytest.param(n, marks=pytest.mark.long) for n in range(4, 60))]
 )
@@ -76,6 +77,7 @@ def test_a_command_behind_a_blocked_one_does_not_run_later(cluster):
     assert admin("EXISTS a") == 0 and shop.pipe.closed
 
 
+@pytest.mark.slow
 def test_even_an_added_right_ends_a_pipeline_that_stays_blocked(cluster):
     cluster.add("shop", "+@all ~a ~b")
     alone, followed = cluster.line(2, "shop"), cluster.line(2, "shop")
@@ -100,6 +102,7 @@ def test_subscribers_and_monitors_lose_their_connection_with_their_right(cluster
     assert [line.pipe.closed for line in (news, sport, monitor)] == [True, False, True]
 
 
+@pytest.mark.slow
 def test_a_deleted_user_is_disconnected_everywhere_after_its_own_reply(cluster):
     cluster.add("shop", "+@all ~* &*")
     own, other = cluster.line(1, "shop"), cluster.line(3, "shop")
@@ -119,6 +122,7 @@ def test_an_older_record_does_not_bring_a_right_back(cluster):
     assert cluster.line(2, "shop")("GET a").startswith("NOPERM")
 
 
+@pytest.mark.slow
 def test_a_node_that_was_cut_off_gets_the_rules_before_it_forwards_again(cluster):
     cluster.add("shop", "+@all ~*")
     shop = cluster.line(3, "shop")
@@ -178,6 +182,7 @@ def behind_the_back_of_node_3(cluster, *commands):
     cluster.run(3)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("old", "new"), [(">old", "on >new"), ("nopass", "on >new"), ("nopass", "off nopass")]
 )
@@ -189,6 +194,7 @@ def test_a_client_of_a_deleted_user_does_not_become_the_new_user_of_that_name(cl
     assert shop.pipe.closed
 
 
+@pytest.mark.slow
 def test_clients_stay_if_their_user_cannot_have_been_replaced(cluster):
     admin, default, shop = cluster.line(), cluster.line(3), cluster.line(3)
     admin("ACL SETUSER shop on >first +@all ~shop:*")
@@ -271,6 +277,7 @@ def test_a_change_leaves_the_writes_of_other_users_clients_alone(cluster, monkey
     assert cluster.line(shop.node)("GET", key) == b"1"
 
 
+@pytest.mark.slow
 def test_a_log_out_does_not_give_a_waiting_command_its_lost_right_back(cluster):
     cluster.add("shop", "+@all ~a ~b")
     admin, shop = cluster.line(), cluster.line(2, "shop")

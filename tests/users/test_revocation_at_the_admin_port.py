@@ -13,6 +13,7 @@ from tests.unit.runtime.test_driver import options
 from tests.unit.runtime.test_erasure import until
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("revocation", "waits"),
     [("ACL DELUSER ops", True), ("ACL SETUSER ops -quoit", True), ("ACL SETUSER other on", False)],

@@ -21,6 +21,7 @@ def assert_that_nothing_is_set(cluster, admin):
     assert admin("GET done") is None
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("sends_more", [False, True])
 def test_a_second_change_gives_a_forbidden_command_no_more_time(cluster, sends_more):
     shop, admin = revoke_during(cluster, "BLPOP jobs 0", "SET done 1")
@@ -30,6 +31,7 @@ def test_a_second_change_gives_a_forbidden_command_no_more_time(cluster, sends_m
     assert_that_nothing_is_set(cluster, admin)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("change", ["ACL SETUSER shop -del", "ACL DELUSER shop"])
 def test_a_command_between_two_changes_has_the_time_of_the_second(cluster, change):
     shop, _ = revoke_during(cluster, "BLPOP jobs 3.6", "SET done 1")
@@ -38,12 +40,14 @@ def test_a_command_between_two_changes_has_the_time_of_the_second(cluster, chang
     assert [shop.take() for _ in range(4)][1::2] == [b"OK", b"1"]
 
 
+@pytest.mark.slow
 def test_a_clock_that_is_set_back_gives_a_forbidden_command_no_more_time(cluster):
     _, admin = revoke_during(cluster, "BLPOP jobs 0", "SET done 1")
     cluster.member(1).clock.jump_wall(-60_000)
     assert_that_nothing_is_set(cluster, admin)
 
 
+@pytest.mark.slow
 def test_a_clock_that_is_set_ahead_disconnects_nobody_early(cluster):
     shop, _ = revoke_during(cluster, "BLPOP jobs 3.6", "SET done 1")
     cluster.member(1).clock.jump_wall(60_000)

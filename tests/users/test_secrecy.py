@@ -66,6 +66,7 @@ def test_no_command_of_the_table_shows_or_changes_other_keys(cluster, count):
     assert [admin("DUMP", key) for key in OTHERS] == before
 
 
+@pytest.mark.slow
 def test_listings_have_only_the_users_keys(cluster):
     fill(cluster)
     shop = cluster.line(2, "shop")
@@ -138,6 +139,7 @@ def among_others(cluster, count):
     return shop, sorted(position_of(physical_key(3, key)) for key in others)
 
 
+@pytest.mark.slow
 def test_one_more_key_of_others_hardly_changes_how_often_a_scan_ends_early(cluster, monkeypatch):
     monkeypatch.setattr(fanout, "_OWN_PAGE_KEYS", 50)
     monkeypatch.setattr(fanout, "_OWN_PAGES", (1, 3))
@@ -179,6 +181,7 @@ def test_a_script_has_the_rights_of_its_user_in_every_shard(cluster):
     assert cluster.line()("FCALL f 0 bank:0") == b"secret"
 
 
+@pytest.mark.slow
 def test_a_script_can_list_the_keys_below_a_prefix_of_its_user(cluster):
     """dramatiq does so when it returns the jobs of a crashed worker to their queue."""
     fill(cluster)

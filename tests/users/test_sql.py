@@ -73,6 +73,7 @@ def test_a_commit_ends_what_others_have_cached(cluster):
     assert line.take() == [b"invalidate", [b"db"]]
 
 
+@pytest.mark.slow
 def test_only_commits_are_announced(quoit_memory):
     client = quoit_memory.client()
     client.config_set("notify-keyspace-events", "K$")

@@ -36,6 +36,7 @@ def log_in(port, password):
     return asyncio.run(port.guard.log_in(request, "shop", password))
 
 
+@pytest.mark.slow
 def test_a_request_of_a_new_user_waits_for_the_cluster(port):
     port.heals = True
     assert status(port.guard, "GET", "/v1/status", Authorization=SHOP) == 200
@@ -44,11 +45,13 @@ def test_a_request_of_a_new_user_waits_for_the_cluster(port):
     assert not port.pauses
 
 
+@pytest.mark.slow
 def test_a_new_user_gets_a_session(port):
     port.heals = True
     assert port.guard.sessions.user(log_in(port, b"sesame")) == "shop"
 
 
+@pytest.mark.slow
 def test_a_wrong_password_is_refused_after_the_wait(port):
     port.heals = True
     with pytest.raises(Wrong) as wrong:
@@ -56,6 +59,7 @@ def test_a_wrong_password_is_refused_after_the_wait(port):
     assert wrong.value.answer.status == 401
 
 
+@pytest.mark.slow
 def test_a_node_that_hears_nothing_refuses_before_a_command_gives_up(port):
     assert status(port.guard, "GET", "/v1/status", Authorization="Bearer first") == 200
     assert status(port.guard, "GET", "/v1/status") == 401
@@ -64,6 +68,7 @@ def test_a_node_that_hears_nothing_refuses_before_a_command_gives_up(port):
     assert sum(port.pauses) == pytest.approx(1)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("path", ["/v1/certificates", "/v1/tokens"])
 def test_a_retired_password_gets_no_credentials(cluster, port, path):
     admin = cluster.line()

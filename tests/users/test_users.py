@@ -56,6 +56,7 @@ def test_a_removed_password_stops_working_at_once(cluster):
     assert cluster.line(2)("AUTH shop new").startswith("WRONGPASS")
 
 
+@pytest.mark.slow
 def test_a_line_of_acl_list_makes_the_same_user_again(cluster):
     admin = cluster.line()
     sha256 = hashlib.sha256(b"sesame").hexdigest()
@@ -73,6 +74,7 @@ def test_a_wrong_rule_changes_nothing(cluster):
     assert admin("ACL USERS") == [b"default"]
 
 
+@pytest.mark.slow
 def test_a_password_for_default_closes_all_nodes(cluster):
     admin = cluster.line(1)
     assert admin("ACL SETUSER default >sesame") == b"OK"
@@ -85,6 +87,7 @@ def test_a_password_for_default_closes_all_nodes(cluster):
     assert line("GET a").startswith("NOAUTH")
 
 
+@pytest.mark.slow
 def test_commands_after_a_slow_log_in_wait_for_it(cluster):
     cluster.line()("ACL SETUSER default >sesame")
     checks = []
@@ -207,6 +210,7 @@ def test_a_selector_that_is_sent_again_is_added_once(cluster):
     assert cluster.line()("ACL LIST")[1].count(b"(") == 1
 
 
+@pytest.mark.slow
 def test_requirepass_is_the_password_of_the_default_user_on_all_nodes(cluster):
     admin = cluster.line()
     assert admin("CONFIG SET requirepass sesame") == b"OK"
@@ -241,6 +245,7 @@ def test_the_stars_that_hide_a_password_do_not_become_one(cluster):
     assert cluster.line(2)("GET a") is None
 
 
+@pytest.mark.slow
 def test_new_users_begin_with_all_channels_on_all_nodes_if_that_is_the_default(cluster):
     def publishes(user):
         return cluster.line(3, user)("PUBLISH news 1") == 0

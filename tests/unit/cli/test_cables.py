@@ -5,6 +5,7 @@ import socket
 import warnings
 
 import msgspec
+import pytest
 
 from quoit.cli.cables import Cables
 from quoit.wire.handshake import Hello
@@ -27,6 +28,7 @@ def test_a_node_that_was_added_later_reaches_the_others() -> None:
             cables.close()
 
 
+@pytest.mark.slow
 def test_closed_cables_leave_no_socket_open() -> None:
     gc.collect()
     with warnings.catch_warnings(record=True) as caught:

@@ -41,6 +41,7 @@ def test_all_nodes_are_listed_whoever_is_asked(
     assert "n1, n2, n3" in capsys.readouterr().err
 
 
+@pytest.mark.slow
 def test_a_drained_node_is_live_again(served: Served, capsys: pytest.CaptureFixture[str]) -> None:
     assert quoit(served, "node", "drain", "2") == 0
     assert "quoit node recommission" in capsys.readouterr().out
@@ -58,6 +59,7 @@ def test_zone_and_weight_are_set(served: Served, capsys: pytest.CaptureFixture[s
     assert quoit(served, "node", "set", "n5", "--zone", "", "--weight", "1") == 0
 
 
+@pytest.mark.slow
 def test_a_node_that_keeps_something_is_not_removed(
     served: Served, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -78,6 +80,7 @@ def test_settings_are_shown_and_changed(served: Served, capsys: pytest.CaptureFi
     assert "rebalance must be on or off" in capsys.readouterr().err
 
 
+@pytest.mark.slow
 def test_a_token_is_made_and_only_its_digest_is_kept(
     served: Served, capsys: pytest.CaptureFixture[str]
 ) -> None:

@@ -25,6 +25,7 @@ def project(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
 
 
+@pytest.mark.slow
 def test_a_local_node_starts(tmp_path: Path) -> None:
     cluster = LocalCluster(tmp_path / "c")
     cluster.create(1)
@@ -32,11 +33,13 @@ def test_a_local_node_starts(tmp_path: Path) -> None:
     assert subprocess.run(words, capture_output=True, check=False).returncode == 0
 
 
+@pytest.mark.slow
 def test_a_worker_starts() -> None:
     worker = Worker(config=ServeConfig(ready_file="ready"), words=["--help"])
     assert asyncio.run(workers._Process(worker, Output(io.StringIO())).run("json")) == 0
 
 
+@pytest.mark.slow
 def test_the_processes_of_the_demo_start(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(demo, "PROCESSES", 1)
     monkeypatch.setattr(demo, "COUNTS", 0)

@@ -27,6 +27,7 @@ def start(tmp_path: Path) -> Iterator[Start]:
     served.stop()
 
 
+@pytest.mark.slow
 def test_a_node_that_has_joined_as_a_voter_does_not_start_as_an_observer(start: Start) -> None:
     start()
     with pytest.raises(BadRequest, match="cannot become an observer"):
@@ -68,6 +69,7 @@ def test_a_node_of_another_cluster_with_the_same_number_does_not_decide_the_role
         start(observer=True, join="other.test:1")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("changed", [{"peer_port": 1}, {"request": ""}])
 def test_a_voter_knows_its_entry_by_its_request_or_by_its_address(
     start: Start, monkeypatch: pytest.MonkeyPatch, changed: dict[str, Any]

@@ -76,6 +76,7 @@ def test_a_job_that_waits_says_for_what_and_can_be_cancelled(
     assert "job 1 is cancelled" in capsys.readouterr().err
 
 
+@pytest.mark.slow
 def test_who_stops_looking_is_told_how_to_look_again(
     served: Served, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -225,6 +226,7 @@ def test_a_token_may_come_from_the_environment() -> None:
     assert load({}, {"QUOIT_JOIN_TOKEN": "abc", "QUOIT_JOIN": "h:1"}).join_token == "abc"
 
 
+@pytest.mark.slow
 def test_a_node_whose_name_is_the_number_of_another_one_is_not_mistaken(
     served: Served, monkeypatch: pytest.MonkeyPatch
 ) -> None:

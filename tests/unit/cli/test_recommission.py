@@ -123,6 +123,7 @@ def served() -> Iterator[Served]:
     found.stop()
 
 
+@pytest.mark.slow
 def test_a_dead_node_is_not_called_live_when_its_decommission_is_stopped(
     served: Served, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -138,6 +139,7 @@ def test_a_dead_node_is_not_called_live_when_its_decommission_is_stopped(
     assert ask(admin, "/v1/nodes/3")["record"]["state"] == DEAD
 
 
+@pytest.mark.slow
 def test_a_drained_node_is_called_live_only_if_it_answers(
     served: Served, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -156,6 +158,7 @@ def test_a_drained_node_is_called_live_only_if_it_answers(
     assert capsys.readouterr().out == SILENT
 
 
+@pytest.mark.slow
 def test_a_recommission_succeeds_although_the_admin_port_closes_right_after_it(
     served: Served, capsys: pytest.CaptureFixture[str]
 ) -> None:

@@ -49,6 +49,7 @@ def begin_start(store: Path) -> None:
     Quarantine(str(store), alone=True, node=1).repair(partial(read_log, log), 1)
 
 
+@pytest.mark.slow
 def test_a_bad_block_does_not_cost_the_writes_behind_a_gap(store, capsys):
     repair = ["repair", str(store), "--accept-loss", "--json"]
     assert dispatch(repair) == 1

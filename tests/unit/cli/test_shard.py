@@ -92,6 +92,7 @@ def test_adding_removing_and_leading(served: Served, capsys: pytest.CaptureFixtu
     assert sorted(row["role"] for row in members) == ["follower", "follower", "leader"]
 
 
+@pytest.mark.slow
 def test_a_dry_run_changes_nothing_and_says_what_stands_against_it(
     served: Served, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -104,6 +105,7 @@ def test_a_dry_run_changes_nothing_and_says_what_stands_against_it(
     assert served.voters(0) == {1, 2, 3}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("words", "code", "said"),
     [
@@ -161,6 +163,7 @@ def test_a_merge_names_the_merged_shard_although_the_asked_node_has_not_heard_of
     assert [one["id"] for one in ask(served.admins[4], "/v1/status")["shards"]] == [0, -1]
 
 
+@pytest.mark.slow
 def test_a_web_page_cannot_begin_an_operation(served: Served) -> None:
     path = "/v1/shards/0/operations"
     body = b'{"kind": "remove-replica", "node": 1}'
@@ -173,6 +176,7 @@ def test_a_web_page_cannot_begin_an_operation(served: Served) -> None:
     assert served.voters(0) == {1, 2, 3}
 
 
+@pytest.mark.slow
 def test_a_node_that_does_not_lead_names_the_one_that_does(served: Served) -> None:
     body = b'{"kind": "add-replica", "node": 4}'
     path = "/v1/shards/0/operations"
@@ -182,6 +186,7 @@ def test_a_node_that_does_not_lead_names_the_one_that_does(served: Served) -> No
     assert (told["error"]["leader"], told["error"]["admin"]) == (leader, served.admins[leader])
 
 
+@pytest.mark.slow
 def test_a_joining_node_takes_over_what_the_cluster_has_in_common(
     served: Served, tmp_path: Path
 ) -> None:
@@ -211,6 +216,7 @@ def test_the_only_node_of_a_cluster_does_not_join_another_one(tmp_path: Path) ->
     assert joined(ServeConfig(data_dir=str(tmp_path))).node_id == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("changes", "said"),
     [
@@ -230,6 +236,7 @@ def test_what_cannot_join_is_told_why(
     assert len(served.cluster.members[1].cluster.state.nodes) == NODES
 
 
+@pytest.mark.slow
 def test_an_operation_whose_first_answer_is_lost_is_not_called_refused(
     served: Served, monkeypatch: pytest.MonkeyPatch
 ) -> None:

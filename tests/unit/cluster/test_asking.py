@@ -53,6 +53,7 @@ def test_an_ask_is_done_once(cluster):
     assert report(cluster) == done
 
 
+@pytest.mark.slow
 def test_an_old_ask_to_take_a_replica_away_takes_none_that_came_since(cluster):
     node = others(cluster)[0]
     old = ask(cluster, "remove-replica", node)
@@ -78,6 +79,7 @@ def test_why_nothing_is_begun_is_reported(cluster):
     assert not cluster.members[other].membership.operations
 
 
+@pytest.mark.slow
 def test_who_leaves_and_leads_hands_over_first(cluster):
     old = cluster.leader(0)
     ask(cluster, "move", 4, old)

@@ -9,6 +9,7 @@ from tests.unit.cluster.test_observers import sealed_site
 from tests.unit.node.harness import Client
 
 
+@pytest.mark.slow
 def test_the_checks_fail_for_a_moment_while_clients_only_wait():
     site = sealed_site(shards=1)
     site.until(site.all_well)
@@ -29,6 +30,7 @@ def test_the_checks_fail_for_a_moment_while_clients_only_wait():
     assert client.replies[ticket] == b":1\r\n"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("ends", [False, True])
 def test_status_checks_once_more_before_it_fails(monkeypatch, ends):
     site = sealed_site(shards=1)

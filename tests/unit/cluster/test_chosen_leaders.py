@@ -13,6 +13,7 @@ def site():
     return found
 
 
+@pytest.mark.slow
 def test_a_chosen_leader_stays_although_it_was_preferred_when_it_last_led(site):
     preferred, chosen, _ = site.state.shards[0].replicas
     for action in ("drain", "recommission"):
@@ -35,6 +36,7 @@ def recommission_at_the_start_of_a_leadership(site, node, leader):
     site.wait(3)
 
 
+@pytest.mark.slow
 def test_a_node_that_leads_again_notices_a_new_preferred_leader_in_its_first_second(site):
     preferred, second, third = site.state.shards[0].replicas
     site.command("drain", f"n{preferred}")
@@ -44,6 +46,7 @@ def test_a_node_that_leads_again_notices_a_new_preferred_leader_in_its_first_sec
     assert site.cluster.leader() == preferred
 
 
+@pytest.mark.slow
 def test_a_node_that_leads_for_the_first_time_misses_such_a_change(site):
     preferred, _, third = site.state.shards[0].replicas
     site.command("drain", f"n{preferred}")
@@ -55,6 +58,7 @@ def test_a_node_that_leads_for_the_first_time_misses_such_a_change(site):
     assert site.cluster.leader() == preferred
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("event", ["reconnection", "members", "drain", "lead_zones"])
 def test_some_events_return_the_shard_to_its_preferred_leader_early(site, event):
     preferred, chosen, other = site.state.shards[0].replicas
@@ -74,6 +78,7 @@ def test_some_events_return_the_shard_to_its_preferred_leader_early(site, event)
     assert site.cluster.leader() == preferred
 
 
+@pytest.mark.slow
 def test_a_node_that_is_chosen_right_after_a_recommission_may_have_to_be_chosen_again(site):
     preferred, _, chosen = site.state.shards[0].replicas
     for node in (chosen, preferred):

@@ -5,6 +5,8 @@ import json
 import random
 from types import SimpleNamespace
 
+import pytest
+
 from quoit.base.slots import META_SHARD
 from quoit.gateways.admin.nodes import NodeRoutes
 from quoit.node.services.peers import Peers
@@ -74,6 +76,7 @@ def test_a_new_cluster_begins_as_soon_as_the_last_founder_is_there():
     assert all(not member.status().missing_founders for member in cluster.members.values())
 
 
+@pytest.mark.slow
 def test_the_first_record_waits_a_while_for_the_names_of_the_founders(monkeypatch):
     cluster = Cluster(3, meta_shard=True)
     for number in (1, 2, 3):

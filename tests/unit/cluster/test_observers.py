@@ -250,6 +250,7 @@ def test_leaders_are_in_the_lead_zones_while_a_voter_there_is_live():
     site.until(lambda: led_by(1), seconds=5)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("consensus", ["raft", "paxos"])
 def test_an_observer_that_is_cut_off_refuses_writes_and_so_goes_on_reading(consensus):
     cluster = observed_site(consensus=consensus).cluster
@@ -268,6 +269,7 @@ def test_an_observer_that_is_cut_off_refuses_writes_and_so_goes_on_reading(conse
     assert writer.replies[ticket] == b":1\r\n"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("keys", ["ab", "ba"])
 def test_a_wait_for_several_shards_goes_on_while_its_observer_is_cut_off(keys):
     site = observed_site()

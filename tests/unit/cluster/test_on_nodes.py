@@ -493,6 +493,7 @@ def test_one_large_value_in_the_sample_does_not_stand_for_many():
     assert reported == pytest.approx(stored, rel=0.1)
 
 
+@pytest.mark.slow
 def test_a_shard_is_not_split_again_for_a_large_value_that_it_has_given_away():
     cluster = Cluster(3, meta_shard=True)
     client = fill(cluster, 150)
@@ -505,6 +506,7 @@ def test_a_shard_is_not_split_again_for_a_large_value_that_it_has_given_away():
     assert len(record.state.shards) == 3
 
 
+@pytest.mark.slow
 def test_a_growing_cluster_does_not_take_new_halves_for_empty():
     cluster = Cluster(6, absent=(4, 5, 6), founders=(1, 2, 3), meta_shard=True)
     fill(cluster, 300)

@@ -29,6 +29,7 @@ def _error_of(cluster, client, *command):
     return client.replies[ticket].split()[0]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("has_replica", [True, False])
 @pytest.mark.parametrize("pop", [("LPOP", "jobs"), ("BLPOP", "jobs", "0")], ids=lambda pop: pop[0])
 def test_a_silent_leader_gets_no_pops(has_replica, pop):
@@ -42,6 +43,7 @@ def test_a_silent_leader_gets_no_pops(has_replica, pop):
     assert client.ask("LLEN", "jobs") == b":3\r\n"
 
 
+@pytest.mark.slow
 def test_only_the_pop_that_meets_the_break_loses_its_element():
     """docs/explanation/what-acknowledged-means.md states this limit."""
     cluster, leader, client = _clients(has_replica=False)
@@ -51,6 +53,7 @@ def test_only_the_pop_that_meets_the_break_loses_its_element():
     assert leader.ask("LLEN", "jobs") == b":2\r\n"
 
 
+@pytest.mark.slow
 def test_an_idle_leader_is_not_silent():
     cluster, leader, client = _clients(has_replica=False)
     for _ in range(150):

@@ -79,6 +79,7 @@ def test_a_link_that_stays_open_but_carries_nothing_is_named(
     assert not lines(1) and not lines(2)
 
 
+@pytest.mark.slow
 def test_a_very_late_answer_is_not_taken_for_a_wrong_clock(cluster: Cluster) -> None:
     cluster.slow.add((4, 3))
     look(cluster)
@@ -117,6 +118,7 @@ def test_a_dead_node_leads_nothing_for_a_node_without_a_replica(cluster: Cluster
     assert cluster.members[4].status().shards[0].leader == 0
 
 
+@pytest.mark.slow
 def test_the_events_tell_an_election_a_lost_quorum_and_its_end(cluster: Cluster) -> None:
     narrator = Narrator()
 

@@ -74,6 +74,7 @@ def test_unreachable_is_not_dead_until_the_time_is_over_then_it_is_rebuilt_elsew
     model.check_placement()
 
 
+@pytest.mark.slow
 def test_a_leader_that_sees_few_nodes_declares_nobody_dead():
     model = Model(5, nodes=5, shards=8, dead_after_s=10)
     model.until_settled()
@@ -216,6 +217,7 @@ def test_a_crash_of_the_leader_at_any_point_repeats_and_loses_nothing(crash_at):
     model.check_placement()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", seeds(6, 60))
 def test_whatever_happens_it_ends_as_planned(seed):
     rng = random.Random(seed)
@@ -270,6 +272,7 @@ def test_a_shard_splits_and_its_halves_spread():
     assert [one.id for one in model.state.shards] == [0, 1, 2]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", seeds(4, 20))
 def test_splits_and_merges_end_whatever_happens(seed):
     model = Model(seed, nodes=3 + seed % 3, shards=1 + seed % 2)
@@ -346,6 +349,7 @@ def test_a_merge_holds_up_a_new_node_for_a_minute_at_most(monkeypatch):
     assert model.state.merges and model.state.running() is not None
 
 
+@pytest.mark.slow
 def test_large_and_busy_shards_split():
     model = Model(7, nodes=3, shards=1, split_bytes=10 * SIZE, split_ops=500)
     model.until_settled()
@@ -431,6 +435,7 @@ def test_a_refused_merge_is_not_repeated_at_once_and_does_not_hold_up_others(cal
     assert len(model.state.shards) == 3
 
 
+@pytest.mark.slow
 def test_a_shard_below_its_factor_replaces_a_dead_replica_before_it_grows():
     model = Model(0, nodes=4, shards=6, factor=5, zones=3, dead_after_s=8)
     model.until_settled()

@@ -9,6 +9,7 @@ from quoit.runtime import chronicler
 from tests.unit.node.harness import Cluster
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("burst_s", [2, 6])
 @pytest.mark.parametrize("visitor", ["nobody", "maintenance", "status"])
 def test_a_burst_of_writes_counts_once(monkeypatch, visitor, burst_s):
@@ -33,6 +34,7 @@ def test_a_burst_of_writes_counts_once(monkeypatch, visitor, burst_s):
     assert counted == pytest.approx(1000, rel=0.01)
 
 
+@pytest.mark.slow
 def test_a_visitor_distorts_the_curves_of_a_far_node(monkeypatch):
     """run-a-cluster.md states this limit."""
     monkeypatch.setattr(chronicler, "_ANSWERS_S", 0)

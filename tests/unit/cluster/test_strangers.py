@@ -20,6 +20,7 @@ def test_a_store_forgets_the_peers_that_were_listed_after_its_creation() -> None
     assert not cluster.members[1].status().isolated
 
 
+@pytest.mark.slow
 def test_a_forgotten_node_can_still_join() -> None:
     cluster = Cluster(4, absent=(4,), founders=(1, 2, 3), meta_shard=True)
     record = Record(cluster)
@@ -31,6 +32,7 @@ def test_a_forgotten_node_can_still_join() -> None:
     record.until(lambda: record.state.node(4).state == LIVE, 5_000)
 
 
+@pytest.mark.slow
 def test_a_node_with_an_old_record_forgets_nobody() -> None:
     """The other node may have joined since."""
     cluster = Cluster(4, absent=(4,), founders=(1, 2, 3), meta_shard=True)

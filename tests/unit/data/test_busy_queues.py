@@ -36,6 +36,7 @@ def lend_without_scan(shard, get=None):
     return list(records), is_excerpt
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", QUEUES)
 @pytest.mark.parametrize("length", [1, 20, 420])
 def test_a_busy_queue_is_lent_without_a_scan_and_whole_if_it_is_short(kind, length):
@@ -79,6 +80,7 @@ def test_a_lost_page_is_an_error_until_the_loss_is_accepted(kind):
     assert lend_without_scan(shard) == (sorted(shard.engine.items()), False)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "lines",
     [
@@ -107,6 +109,7 @@ def test_the_trees_lead_to_the_same_pages_as_a_scan(lines, monkeypatch):
         shard.run(*line.split())
 
 
+@pytest.mark.slow
 def test_a_hash_with_changing_expiry_times_is_still_scanned():
     """docs/reference/limits.md states this limit."""
     shard = Shard()

@@ -47,6 +47,7 @@ def test_a_pop_whose_reply_does_not_fit_loses_nothing(shard: Shard) -> None:
     assert shard.run("LLEN", "jobs") == b":300\r\n"
 
 
+@pytest.mark.slow
 def test_a_function_does_not_take_large_json_for_invalid(shard: Shard) -> None:
     shard.run("SET", "job", "[" + "1," * 140_000 + "1]")
     library = """#!lua name=jobs

@@ -50,6 +50,7 @@ CASES = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("case", CASES)
 def test_resuming_a_coroutine_without_memory_does_not_end_the_process(case: str) -> None:
     command = [sys.executable, "-c", PROGRAM, RESUME + CASES[case]]

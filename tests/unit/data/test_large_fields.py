@@ -10,6 +10,7 @@ from quoit.data.record import field_expiry_of
 ROOM = 2 << 20
 
 
+@pytest.mark.slow
 def test_removing_expired_fields_needs_little_room_in_a_batch(shard: Shard) -> None:
     """A removal writes the other fields of the same page again. With all removals at once, the batch had no
     room for them, so no command could use the hash any more."""
@@ -66,6 +67,7 @@ def test_a_table_that_grows_moves_only_what_fits_into_the_batch(shard: Shard, ki
     assert shard.run("SCARD" if kind == "SADD" else "HLEN", "k") == b":280\r\n"
 
 
+@pytest.mark.slow
 def test_a_command_reads_only_a_few_expired_fields_with_long_names(shard: Shard) -> None:
     shard.run("HSET", "h", "stays", "v")
     for number in range(100):
@@ -118,6 +120,7 @@ def test_expired_fields_do_not_pile_up_under_large_commands(
     assert shard.run("HLEN", "h") == b":%d\r\n" % (count + 1)
 
 
+@pytest.mark.slow
 def test_making_up_for_new_fields_leaves_room_for_the_command(shard: Shard) -> None:
     """Each removal writes the other fields of its page again."""
     shard.run("HSET", "h", *[word for number in range(4000) for word in (number, bytes(200))])

@@ -172,6 +172,7 @@ def draw_peak(shard, *options) -> tuple[bytes, int]:
         tracemalloc.stop()
 
 
+@pytest.mark.slow
 def test_a_draw_holds_large_values_that_hide_among_many_small_ones(shard):
     """A documented limit."""
     shard.run("HSET", "k", *range(1000, 13_000))

@@ -103,6 +103,7 @@ def test_a_sorted_set_that_fits_into_no_batch_is_refused_before_it_is_built(
     assert shard.run("ZUNIONSTORE", "to", 1, "set").startswith(b"-ERR too much would change")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("command", ["PFCOUNT", "PFMERGE"])
 def test_counters_are_merged_one_after_the_other(shard: Shard, command: str) -> None:
     shard.run("PFADD", "dense", *range(3_000))

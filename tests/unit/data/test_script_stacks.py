@@ -42,6 +42,7 @@ def interrupt_soon(shard: Shard) -> None:
     shard.scripts.now_us = now_us
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("call", "most"), [("pcall(nest, n - 1)", 200), ("nest(n - 1)", 20_000)])
 def test_xpcall_does_not_escape_the_time_limit_where_the_hook_has_no_stack(
     call: str, most: int
@@ -60,6 +61,7 @@ for depth in range({most} - 15, {most}):
     assert status_of(program, source) == 0
 
 
+@pytest.mark.slow
 def test_many_results_from_python_that_enlarge_a_large_stack_do_not_hang_the_process() -> None:
     source = f"""
     local format, kept = ('b'):rep(6000), {{}}
@@ -84,6 +86,7 @@ assert any(reply.startswith(b"-ERR the script needed too much memory") for reply
     assert status_of(program, source) == 0
 
 
+@pytest.mark.slow
 def test_a_caught_stack_overflow_leaves_the_next_script_its_memory(shard: Shard) -> None:
     source = f"""{OVERFLOW}
     local function nest(n)
@@ -96,6 +99,7 @@ def test_a_caught_stack_overflow_leaves_the_next_script_its_memory(shard: Shard)
         assert shard.run("EVAL", "for i = 1, 1.1e6 do ARGV[i] = i end return 1", 0) == b":1\r\n"
 
 
+@pytest.mark.slow
 def test_the_arguments_of_an_interrupted_script_do_not_crowd_out_libraries(shard: Shard) -> None:
     interrupt_soon(shard)
     with pytest.raises(KeyboardInterrupt):
@@ -112,6 +116,7 @@ def test_loading_a_library_does_not_swallow_an_interruption(shard: Shard) -> Non
     assert shard.run("EVAL", "return redis.call('PING')", 0) == b"+PONG\r\n"
 
 
+@pytest.mark.slow
 def test_the_deepest_script_fits_into_the_documented_stack_of_a_thread() -> None:
     program = """
 from concurrent.futures import ThreadPoolExecutor
@@ -121,6 +126,7 @@ assert b"stack overflow" in ThreadPoolExecutor().submit(shard.run, "EVAL", sys.a
     assert status_of(program, "local function f() return (('a'):gsub('a', f)) end f()") == 0
 
 
+@pytest.mark.slow
 def test_an_interruption_without_any_free_memory_hangs_as_documented() -> None:
     """lupa needs Lua's memory for the exception. Remove the limit from limits.md if this test fails."""
     program = """

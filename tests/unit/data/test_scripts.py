@@ -397,6 +397,7 @@ def test_nothing_of_a_script_reaches_the_next(shard):
     )
 
 
+@pytest.mark.slow
 def test_many_scripts_and_much_garbage_leave_memory_for_the_next(shard):
     for number in range(40):
         source = f"local s = ('x'):rep(3e6) for i = 1, 5 do local t = s .. i end return {number}"

@@ -39,6 +39,7 @@ def test_the_series_continues_where_erfc_underflows() -> None:
 times = st.floats(-1e9, 1e12, allow_nan=False)
 
 
+@pytest.mark.slow
 @settings(deadline=None)
 @given(times, times, st.floats(1.0, 1e9), st.floats(1.0, 1e9))
 def test_phi_never_falls_as_time_passes(
@@ -49,6 +50,7 @@ def test_phi_never_falls_as_time_passes(
     assert 0.0 <= found <= phi_of(late, mean, deviation) + 1e-6
 
 
+@pytest.mark.slow
 @settings(deadline=None)
 @given(st.lists(st.integers(1, 5_000_000), max_size=60), st.integers(4, 20))
 def test_the_ring_is_the_newest_intervals(gaps: list[int], size: int) -> None:

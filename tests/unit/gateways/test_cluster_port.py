@@ -190,6 +190,7 @@ def test_nothing_is_counted_while_a_shard_has_no_leader() -> None:
     assert sorted(reply.count(b"$") for reply in replies) == [1, 61]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("command", ["DBSIZE", "SCAN 0", "KEYS *"])
 def test_commands_on_all_keys_that_wait_for_a_leader_do_not_starve_their_pipeline(
     command: str,

@@ -726,6 +726,7 @@ def test_a_pass_of_the_event_loop_reads_only_some_pipelines(
     assert clients[2].taken().endswith(b":600\r\n") and clients[2].transport.reading
 
 
+@pytest.mark.slow
 def test_a_bug_in_a_queued_command_of_the_gateway_does_not_stop_the_node(
     place: Place, monkeypatch: pytest.MonkeyPatch
 ) -> None:

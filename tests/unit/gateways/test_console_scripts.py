@@ -102,6 +102,7 @@ def start(t):
     return {"t": t, "kind": "start", "node": 1, "text": "n1 started"}
 
 
+@pytest.mark.slow
 def test_a_tab_forgets_its_values_when_another_user_has_logged_in(shown):
     before, after = shown(("ada", "bank", "secret"), ("shop", "bank", None))
     assert "secret" in before and "secret" not in after
@@ -145,6 +146,7 @@ def test_a_new_tab_follows_the_cluster_if_its_link_names_the_future(tab, moment,
     assert tab(script, [moment, frame_at(600)]) == [at]
 
 
+@pytest.mark.slow
 def test_a_headline_names_the_moment_of_its_frame(tab):
     """The node was down from the second minute on, so it knows nothing about the fifth."""
     script = """
@@ -157,6 +159,7 @@ def test_a_headline_names_the_moment_of_its_frame(tab):
     assert tab(script, [frame_at(60), frame_at(600)])[0].startswith("At 00:01:00, ")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("down", "started", "unknown"),
     [
@@ -181,6 +184,7 @@ def test_lanes_claim_nothing_about_the_time_when_the_node_was_down(tab, down, st
     assert ("unknown" in text) == unknown
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("events", "lane"),
     [
@@ -215,6 +219,7 @@ def test_views_that_are_opened_while_the_node_is_silent_tell_what_the_page_has_h
     assert "n2, term 7" in shard
 
 
+@pytest.mark.slow
 def test_a_user_who_loses_its_right_is_not_told_that_the_node_is_silent(tab):
     script = """
     await connect();
@@ -226,6 +231,7 @@ def test_a_user_who_loses_its_right_is_not_told_that_the_node_is_silent(tab):
     assert tab(script, frame_at(60)) == [[None, False, False]]
 
 
+@pytest.mark.slow
 def test_the_button_read_again_reads_again(tab):
     press = """
     const tags = (all) => all.flat(Infinity).flatMap((p) => (p?.children ? [p, ...tags(p.children)] : []));
@@ -242,6 +248,7 @@ def test_a_key_that_is_opened_again_is_read_again(shown):
     assert "second" in again
 
 
+@pytest.mark.slow
 def test_a_backslash_in_the_beginning_of_a_key_stands_for_itself(tab):
     script = """
     ui.form.search = { match: given };
@@ -257,6 +264,7 @@ def test_a_link_to_another_console_keeps_what_the_view_is_about(tab):
     assert tab(script, frame_at(60))[0].endswith("/#/shard/1")
 
 
+@pytest.mark.slow
 def test_no_promise_about_writes_counts_as_held_while_keys_are_lost(tab):
     member = large_member(3, 2)
     member.lost = "some keys in database 0, slot 7"
@@ -278,6 +286,7 @@ def test_no_shard_can_lose_a_replica_while_another_one_has_a_full_disk(tab, reco
     ]
 
 
+@pytest.mark.slow
 def test_writes_are_not_said_to_need_the_voters_of_the_record(tab):
     member = large_member(4, 1)
     status = member.status()
@@ -288,6 +297,7 @@ def test_writes_are_not_said_to_need_the_voters_of_the_record(tab):
     assert promise[1:] == ["good", "each shard can lose a replica"]
 
 
+@pytest.mark.slow
 def test_writes_do_not_count_as_possible_while_all_disks_are_full(tab):
     frame = large_frame(4, 2)
     for node in frame.nodes:
@@ -296,6 +306,7 @@ def test_writes_do_not_count_as_possible_while_all_disks_are_full(tab):
     assert level == "warn" and "disk" in why
 
 
+@pytest.mark.slow
 def test_nodes_that_refuse_writes_are_shown_as_full_whatever_space_they_report(tab):
     member, chronicle = large_member(4, 2), Chronicle()
     member.room.full.update((1, 2, 3))
@@ -311,6 +322,7 @@ def test_nodes_that_refuse_writes_are_shown_as_full_whatever_space_they_report(t
     assert "or about to fail. n1, n2 and n3 have no room for writes." in truth["rest"]
 
 
+@pytest.mark.slow
 def test_a_past_moment_with_full_disks_is_told_in_the_past_tense(tab):
     frame = large_frame(3, 1)
     frame.full = [1, 2]
@@ -320,6 +332,7 @@ def test_a_past_moment_with_full_disks_is_told_in_the_past_tense(tab):
     ]
 
 
+@pytest.mark.slow
 def test_writes_do_not_count_as_possible_if_they_need_a_full_node_that_is_behind(tab):
     member = large_member(4, 1)
     frame = frame_of(member, member.status())
@@ -333,6 +346,7 @@ def test_writes_do_not_count_as_possible_if_they_need_a_full_node_that_is_behind
     assert tab(script, frame) == ["bad"]
 
 
+@pytest.mark.slow
 def test_slots_whose_new_shard_is_not_known_yet_are_no_outage_while_all_nodes_answer(tab):
     """A node sees this just after a split."""
     frame = frame_at(60)
@@ -341,6 +355,7 @@ def test_slots_whose_new_shard_is_not_known_yet_are_no_outage_while_all_nodes_an
     assert "Start" not in truth["advice"] and truth["level"] == "warn"
 
 
+@pytest.mark.slow
 def test_an_answer_that_breaks_off_is_not_taken_for_an_empty_one(tab):
     """Each drawing would fail, so the page could not even say that its node is silent."""
     script = """
@@ -351,12 +366,14 @@ def test_an_answer_that_breaks_off_is_not_taken_for_an_empty_one(tab):
     assert text.startswith("What happened since")
 
 
+@pytest.mark.slow
 def test_a_key_does_not_show_the_value_that_it_has_in_another_database(tab):
     script = "await visit(`#/data/1.${idOf('k')}`); say(textOf(DataView()));"
     before, loading = tab(VISITS + script, [("ada", "k", "of database 0")])
     assert "of database 0" in before and "of database 0" not in loading
 
 
+@pytest.mark.slow
 def test_the_advice_is_a_sentence_although_no_voter_of_a_shard_is_known(tab):
     frame = large_frame(5, 2, down=(1,))
     frame.shards[1] = msgspec.structs.replace(frame.shards[1], id=-1, leader=0, needs=1, members=[])
@@ -364,6 +381,7 @@ def test_the_advice_is_a_sentence_although_no_voter_of_a_shard_is_known(tab):
     assert advice == "Start the nodes that do not answer."
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("view", ["DataView", "QueuesView"])
 def test_a_list_does_not_show_the_rows_of_another_database(tab, view):
     script = """
@@ -377,6 +395,7 @@ def test_a_list_does_not_show_the_rows_of_another_database(tab, view):
     assert "of database 0" in before and "of database 0" not in loading
 
 
+@pytest.mark.slow
 def test_a_read_that_a_silent_node_never_answers_does_not_show_the_value_before_it(tab):
     script = """
     answers[`/v1/keys/${idOf('k')}`] = { cannotBeRead() {} };
@@ -389,6 +408,7 @@ def test_a_read_that_a_silent_node_never_answers_does_not_show_the_value_before_
     assert "did not answer" in failed and "of database 0" not in failed
 
 
+@pytest.mark.slow
 def test_the_open_key_is_not_taken_for_its_namesake_in_the_listed_database(tab):
     listed = "answers['/v1/keys'] = { keys: [{ key: 'k', id: idOf('k') }] };"
     script = """
@@ -402,6 +422,7 @@ def test_the_open_key_is_not_taken_for_its_namesake_in_the_listed_database(tab):
     assert marked and not namesake_marked and "database0" in text
 
 
+@pytest.mark.slow
 def test_three_nodes_with_missing_copies_get_advice(tab):
     script = """
     for (const s of given.shards) {
@@ -412,6 +433,7 @@ def test_three_nodes_with_missing_copies_get_advice(tab):
     assert "rebalance" in tab(script, frame_at(60))[0]
 
 
+@pytest.mark.slow
 def test_a_shard_without_a_leader_is_not_shown_as_empty(tab):
     """After a restart, a replica applies its log only when a leader tells it what is committed."""
     script = """
@@ -424,6 +446,7 @@ def test_a_shard_without_a_leader_is_not_shown_as_empty(tab):
     assert "keys\N{EN DASH}" in tab(script, frame_at(60))[0]
 
 
+@pytest.mark.slow
 def test_without_a_majority_the_console_names_the_rescue(tab):
     script = """
     for (const n of given.nodes) if (n.id !== given.asked) n.seen = 'unreachable';
@@ -432,6 +455,7 @@ def test_without_a_majority_the_console_names_the_rescue(tab):
     assert "quoit rescue" in tab(script, frame_at(60))[0]
 
 
+@pytest.mark.slow
 def test_events_that_have_not_arrived_are_not_shown_as_none(tab):
     script = """
     await connect();
@@ -447,6 +471,7 @@ def test_events_that_have_not_arrived_are_not_shown_as_none(tab):
     assert "Loading" in loading and "503" in failed and "Nothing in this time" in empty
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("leader", "name"), [(3, "n3"), (9, "node 9")])
 def test_a_former_leader_has_its_name_only_at_moments_when_it_is_a_member(tab, leader, name):
     event = {"t": 500, "kind": "leader", "shard": 0, "node": leader, "term": 2, "text": ""}
@@ -455,6 +480,7 @@ def test_a_former_leader_has_its_name_only_at_moments_when_it_is_a_member(tab, l
     assert f"{name}, term 2" in page
 
 
+@pytest.mark.slow
 def test_the_events_of_one_shard_do_not_pass_for_those_of_the_next(tab):
     script = """
     await connect();
@@ -470,6 +496,7 @@ def test_the_events_of_one_shard_do_not_pass_for_those_of_the_next(tab):
     assert "Loading" in loading and "not changed in this time" in empty
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("kind", "count"), [("leader", 6000), ("note", 600)])
 def test_many_later_events_do_not_hide_an_outage(tab, kind, count):
     script = """
@@ -493,6 +520,7 @@ def test_a_node_that_hears_only_observers_may_be_the_one_that_is_cut_off(tab):
     assert "may be cut off" in tab("say(prepare(given).truth.advice);", frame)[0]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("down", [(1,), (1, 2)])
 def test_a_new_cluster_waits_for_all_its_founders(tab, down):
     member = large_member(4, 1, down)
@@ -509,6 +537,7 @@ def test_a_new_cluster_waits_for_all_its_founders(tab, down):
         assert f"Start {' and '.join(missing)}, or check the network" in text
 
 
+@pytest.mark.slow
 def test_a_peer_with_another_secret_is_not_just_to_be_started(tab):
     frame = large_frame(4, 1, down=(1,))
     frame.rejected = ["n1"]
@@ -520,6 +549,7 @@ def test_a_peer_with_another_secret_is_not_just_to_be_started(tab):
     assert "secret" in advice and "n2" in advice
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("state", "text"), [("live", "delete its directory"), ("draining", "follows every shard")]
 )
@@ -546,6 +576,7 @@ await draw(NodeView);
 """
 
 
+@pytest.mark.slow
 def test_a_dead_observer_has_no_replicas_to_rebuild(tab):
     frame = large_frame(4, 1)
     frame.nodes[3].state = "dead"
@@ -553,11 +584,13 @@ def test_a_dead_observer_has_no_replicas_to_rebuild(tab):
     assert "n4 is dead" in page and "not been rebuilt" not in page
 
 
+@pytest.mark.slow
 def test_an_observer_is_not_called_a_needed_voter_while_the_quorum_is_lost(tab):
     _, page = tab(OBSERVED, large_frame(4, 1, down=(2, 3)))
     assert "has no vote" in page and "cannot be spared" not in page
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("down", "text"), [((3,), "Start n3 again"), ((), "have caught up")])
 def test_maintenance_does_not_wait_for_a_silent_observer(tab, down, text):
     frame = large_frame(4, 1, down)
@@ -569,6 +602,7 @@ def test_maintenance_does_not_wait_for_a_silent_observer(tab, down, text):
     assert text in advice and "n4" not in advice
 
 
+@pytest.mark.slow
 def test_writes_are_not_said_to_need_an_observer_while_the_record_has_no_leader(tab):
     frame = large_frame(4, 1)
     frame.record = False
@@ -578,6 +612,7 @@ def test_writes_are_not_said_to_need_an_observer_while_the_record_has_no_leader(
     assert promise[1:] == ["good", "each shard can lose a replica"]
 
 
+@pytest.mark.slow
 def test_a_node_that_was_replaced_at_its_address_is_not_to_be_started(tab):
     frame = large_frame(4, 1, down=(3,))
     frame.nodes[3].host = frame.nodes[2].host
@@ -593,6 +628,7 @@ def test_a_node_that_was_replaced_at_its_address_is_not_to_be_started(tab):
     assert "quoit node decommission n3" in page
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("events", "now", "pieces"),
     [
@@ -615,6 +651,7 @@ def test_a_start_does_not_make_a_stopped_peer_look_live(tab, events, now, pieces
     assert tab(CHRONICLE + script, {"frame": frame, "events": events})[1] == f"live {pieces}"
 
 
+@pytest.mark.slow
 def test_a_page_that_connects_again_fetches_the_events_that_it_has_missed(tab):
     script = """
     await draw(HistoryView);
@@ -628,6 +665,7 @@ def test_a_page_that_connects_again_fetches_the_events_that_it_has_missed(tab):
     assert "n3liveunreachable" in text and "news of n3" in text
 
 
+@pytest.mark.slow
 def test_the_overview_tells_of_a_certificate_that_expires(tab):
     ends = (0, 40 * 86_400, 5 * 86_400, 59)
     frames = [large_frame(4, 1, down) for down in [()] * len(ends) + [(1, 2)]]
@@ -650,6 +688,7 @@ def test_a_removed_voter_is_neither_awaited_nor_to_be_started(tab):
     assert cut["advice"].startswith("Start n2 again")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("leader", [0, 1])
 def test_slots_that_no_shard_will_serve_are_an_outage(tab, leader):
     member = large_member(4, 1)
@@ -660,6 +699,7 @@ def test_slots_that_no_shard_will_serve_are_an_outage(tab, leader):
     assert truth["level"] == promise[1] == "bad" and "Waiting does not help" in truth["advice"]
 
 
+@pytest.mark.slow
 def test_a_failed_log_out_is_told_until_one_succeeds(tab):
     failed, done = tab("""
     const { logOut } = await import('./state.js');
@@ -688,6 +728,7 @@ def test_a_failed_log_out_is_told_to_a_user_who_may_not_read_and_to_no_other(tab
     assert "may still be logged in" in own and not other
 
 
+@pytest.mark.slow
 def test_a_preview_without_an_answer_cannot_have_acted(tab):
     script = """
     const { call } = await import('./state.js');
@@ -698,6 +739,7 @@ def test_a_preview_without_an_answer_cannot_have_acted(tab):
     assert preview == "The node did not answer." and "may have acted" in action
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("events", "last"),
     [([seen(350, "dead")], "00:05:50 to 00:08:20: dead"), ([], "00:00:00 to 00:08:20: live")],
@@ -716,6 +758,7 @@ def test_the_past_has_a_lane_for_a_node_until_its_removal(tab, events, last):
     assert "n3live" in history and pieces[-1] == last
 
 
+@pytest.mark.slow
 def test_queues_admit_an_incomplete_search_while_the_past_is_shown(tab):
     (text,) = tab("""
     answers['/v1/queues'] = { queues: [], complete: false };
@@ -757,6 +800,7 @@ def test_the_ring_does_not_show_a_shard_of_unknown_size_as_empty(tab, size, text
     assert ring.endswith(text)
 
 
+@pytest.mark.slow
 def test_queues_do_not_call_the_next_task_the_oldest(tab):
     """With RQ's `at_front`, the next task is the newest."""
     (text,) = tab("""
@@ -766,6 +810,7 @@ def test_queues_do_not_call_the_next_task_the_oldest(tab):
     assert "age of next" in text and "oldest" not in text
 
 
+@pytest.mark.slow
 def test_times_that_are_a_day_old_have_a_date(tab):
     script = """
     ui.range = 604800;
@@ -789,6 +834,7 @@ def test_an_empty_last_page_does_not_deny_the_keys_before_it(tab):
     assert "No such key" in first and "No further key" in last
 
 
+@pytest.mark.slow
 def test_an_open_value_says_when_it_was_read(tab):
     """It is not read again by itself, so its time to live stands still."""
     script = """
@@ -816,6 +862,7 @@ def test_look_back_ends_after_a_week_or_at_the_oldest_state(tab, oldest_day, fir
     assert tab(script, {"frame": frame_at(10 * 86400), "oldest": oldest_day * 86400}) == [first_day]
 
 
+@pytest.mark.slow
 def test_an_axis_of_several_days_has_one_date_for_each(tab):
     day, week = tab("""
     const { Ticks } = await import('./parts.js');
@@ -825,6 +872,7 @@ def test_an_axis_of_several_days_has_one_date_for_each(tab):
     assert week == "".join(f"01-0{number}" for number in range(2, 8))
 
 
+@pytest.mark.slow
 def test_the_header_and_the_banner_give_old_times_a_date(tab, tmp_path):
     app = tmp_path / "app.js"
     app.write_text(app.read_text().partition("let arrived")[0] + "export { App };")
@@ -842,6 +890,7 @@ def test_the_header_and_the_banner_give_old_times_a_date(tab, tmp_path):
     assert "saw it at 1970-01-01 00:01:00" in text and "is from 1970-01-01 00:01:00" in text
 
 
+@pytest.mark.slow
 def test_the_ring_says_for_which_database_it_finds_a_key(tab):
     script = """
     Map.groupBy ??= (items, keyOf) => items.reduce( // Node.js 20 lacks it.
@@ -854,6 +903,7 @@ def test_the_ring_says_for_which_database_it_finds_a_key(tab):
     assert "In database 0, a is in slot 15495" in tab(script, frame_at(60))[0]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("state", "heard", "buttons"),
     [
@@ -878,6 +928,7 @@ def test_a_node_can_be_decommissioned_after_a_drain_or_a_cancelled_job(tab, stat
     ] == buttons
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_behind", [False, True])
 def test_the_advice_is_to_wait_only_if_a_replica_is_behind(tab, is_behind):
     """A node is also needed if it has the only copy of the cluster's record."""
@@ -889,6 +940,7 @@ def test_the_advice_is_to_wait_only_if_a_replica_is_behind(tab, is_behind):
     assert ("Wait" in truth["advice"]) == ("catching up" in truth["brief"]) == is_behind
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_kept", [True, False])
 def test_a_log_in_says_if_the_browser_has_not_kept_its_cookie(tab, is_kept):
     script = """
@@ -903,6 +955,7 @@ def test_a_log_in_says_if_the_browser_has_not_kept_its_cookie(tab, is_kept):
     assert ("cookie" in error) != is_kept
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("protocol", "status", "hints"),
     [("http:", 426, ["https://"]), ("https:", 0, ["certificate"]), ("http:", 0, [])],
@@ -924,6 +977,7 @@ def test_the_banner_says_if_tls_may_hide_a_running_node(tab, tmp_path, protocol,
     assert [hint for hint in ("https://", "certificate") if hint in text] == hints
 
 
+@pytest.mark.slow
 def test_the_console_starts_in_a_browser_that_blocks_site_data(tab):
     script = """
     Object.defineProperty(globalThis, 'localStorage', { get() { throw new Error('Access is denied'); } });
@@ -937,6 +991,7 @@ def test_the_console_starts_in_a_browser_that_blocks_site_data(tab):
     assert tab(script) == ["ada"]
 
 
+@pytest.mark.slow
 def test_the_page_of_a_node_puts_its_ipv6_address_in_brackets(tab):
     script = """
     Object.assign(given.frame.nodes[0], { host: 'fd00::1', resp_port: 7379 });
@@ -947,6 +1002,7 @@ def test_the_page_of_a_node_puts_its_ipv6_address_in_brackets(tab):
     assert "[fd00::1]:7379" in text
 
 
+@pytest.mark.slow
 def test_next_does_not_continue_a_new_search_at_the_cursor_of_the_old_one(tab):
     script = """
     const tags = (all) => all.flat(Infinity).flatMap((p) => (p?.children ? [p, ...tags(p.children)] : []));
@@ -966,6 +1022,7 @@ def test_next_does_not_continue_a_new_search_at_the_cursor_of_the_old_one(tab):
     assert tab(script) == [[], ["new"], ["new"]]
 
 
+@pytest.mark.slow
 def test_fast_clicks_neither_skip_nor_repeat_a_part_of_a_value(tab):
     script = """
     const tags = (all) => all.flat(Infinity).flatMap((p) => (p?.children ? [p, ...tags(p.children)] : []));
@@ -985,6 +1042,7 @@ def test_fast_clicks_neither_skip_nor_repeat_a_part_of_a_value(tab):
     assert tab(script, clicks) == [[1], [1, 2], [1], [1, 2], []]
 
 
+@pytest.mark.slow
 def test_the_time_bar_keeps_its_scale_while_it_is_dragged_from_an_old_moment(tab):
     script = """
     const { show } = await import('./state.js');
@@ -998,6 +1056,7 @@ def test_the_time_bar_keeps_its_scale_while_it_is_dragged_from_an_old_moment(tab
     assert tab(script, frame_at(43600)) == [1000, 1000, 1000, 40000, 1000, 2940]
 
 
+@pytest.mark.slow
 def test_an_event_from_before_the_clock_was_set_back_has_its_date(tab):
     script = """
     const { dated } = await import('./parts.js');
@@ -1007,6 +1066,7 @@ def test_an_event_from_before_the_clock_was_set_back_has_its_date(tab):
     assert tab(script, [-3600, 2, 90000]) == ["02:46:40", "03:46:42", "1970-01-03 04:46:40"]
 
 
+@pytest.mark.slow
 def test_the_link_of_a_node_that_shares_its_name_leads_to_that_node(tab):
     script = """
     const { Node } = await import('./parts.js');
@@ -1023,6 +1083,7 @@ def test_the_link_of_a_node_that_shares_its_name_leads_to_that_node(tab):
         assert f"quoit node drain {word}" in page
 
 
+@pytest.mark.slow
 def test_a_peer_with_another_secret_is_not_to_be_started_if_it_shares_its_name(tab):
     frame = large_frame(4, 1, down=(1,))
     frame.nodes[0].name = frame.nodes[1].name = "db"
@@ -1031,6 +1092,7 @@ def test_a_peer_with_another_secret_is_not_to_be_started_if_it_shares_its_name(t
     assert "secret" in advice and "Start" not in advice
 
 
+@pytest.mark.slow
 def test_the_number_of_a_node_that_shares_its_name_can_be_another_founders_name(tab):
     """This pins a limit in docs/how-to/console.md."""
     frame, member = large_frame(3, 1), Mock()
@@ -1050,6 +1112,7 @@ def with_a_removed_voter():
     return frame
 
 
+@pytest.mark.slow
 def test_a_removed_voter_has_no_link_because_it_has_no_page(tab):
     script = """
     const { Node } = await import('./parts.js');
@@ -1059,6 +1122,7 @@ def test_a_removed_voter_has_no_link_because_it_has_no_page(tab):
     assert tab(script, with_a_removed_voter()) == [["n2", "#/node/n2"], ["node 3", None]]
 
 
+@pytest.mark.slow
 def test_the_replica_of_a_removed_voter_can_be_moved(tab):
     script = """
     Object.assign(ui, { live: prepare(given), id: '0', session: { may: { operate: true } } });
@@ -1078,6 +1142,7 @@ def test_the_replica_of_a_removed_voter_can_be_moved(tab):
     assert sorted((body["source"], body["node"]) for body in bodies) == [(1, 4), (2, 4), (3, 4)]
 
 
+@pytest.mark.slow
 def test_the_dash_of_a_lost_queue_is_not_blamed_on_the_users_rights(tab):
     (text,) = tab("""
     answers['/v1/queues'] = { queues: [{ key: 'a', name: 'a', waiting: null }], complete: false };
@@ -1086,6 +1151,7 @@ def test_the_dash_of_a_lost_queue_is_not_blamed_on_the_users_rights(tab):
     assert "or that cannot be read" in text and "you may not" not in text
 
 
+@pytest.mark.slow
 def test_a_queue_links_to_the_key_that_the_node_names(tab):
     (links,) = tab("""
     answers['/v1/queues'] = { queues: [{ key: 'a', id: '_w' }, { key: 'b', id: null }] };
@@ -1099,6 +1165,7 @@ def test_a_queue_links_to_the_key_that_the_node_names(tab):
     assert links == ["#/data/0._w", None]
 
 
+@pytest.mark.slow
 def test_an_event_that_comes_while_the_list_is_on_its_way_is_fetched_too(tab):
     script = """
     const listeners = {};
@@ -1119,6 +1186,7 @@ def test_an_event_that_comes_while_the_list_is_on_its_way_is_fetched_too(tab):
     assert tab(CHRONICLE + script, given) == [["unreachable", "live"], 0]
 
 
+@pytest.mark.slow
 def test_one_lost_disk_among_three_silent_nodes_is_no_reason_for_a_rescue(tab):
     (advice,) = tab("say(prepare(given).truth.advice);", large_frame(4, 4, down=(1, 2, 3)))
     assert "Start n1, n2 and n3" in advice
@@ -1136,12 +1204,14 @@ async function hide(hidden) {
 """
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("opening", ["await hide(true); connect();", "connect(); hide(true);"])
 def test_a_tab_in_the_background_takes_no_connection_until_it_is_shown(tab, opening):
     script = "await answered(); say(streams); await hide(false); say(streams);"
     assert tab(HIDING + opening + script) == [0, 1]
 
 
+@pytest.mark.slow
 def test_the_title_of_a_hidden_tab_does_not_go_on_saying_that_all_is_well(tab):
     script = """
     await connect();
@@ -1152,6 +1222,7 @@ def test_the_title_of_a_hidden_tab_does_not_go_on_saying_that_all_is_well(tab):
     assert tab(HIDING + script) == ["quoit"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_asked", [False, True])
 def test_the_last_answers_of_a_silent_node_do_not_pass_for_other_ones(tab, is_asked):
     script = """

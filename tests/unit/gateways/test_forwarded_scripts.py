@@ -71,6 +71,7 @@ def test_copies_of_scripts_take_no_room_from_other_clients(follower):
     assert {writer.taken() for writer in writers} == {b"+OK\r\n"}
 
 
+@pytest.mark.slow
 def test_without_a_leader_a_pipeline_of_scripts_fails_together(follower):
     follower.cluster.stop(2)
     follower.cluster.stop(3)
@@ -91,6 +92,7 @@ def test_a_script_that_is_too_long_displaces_no_other_one(follower, monkeypatch)
     assert list(follower.commands.scripts.sources) == [digest(_LONG)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("reads_again", [True, False], ids=["reads", "disconnects"])
 def test_the_scripts_of_a_client_that_stops_reading_slow_down_no_other_pipeline(
     follower, reads_again

@@ -101,6 +101,7 @@ def _reads():
     yield from map(str.split, lines.split("|"))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("leader", [1, 2])
 @pytest.mark.parametrize("connect", [limited, Host.client])
 def test_no_read_at_the_end_of_a_pipeline_replaces_the_receipt_of_its_write(leader, connect):

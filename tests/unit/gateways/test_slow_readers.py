@@ -41,6 +41,7 @@ async def congested():
     return connection, other, expected, publish
 
 
+@pytest.mark.slow
 def test_small_messages_that_wait_for_a_client_take_about_the_memory_that_is_counted():
     async def main():
         connection, other, _, publish = await congested()

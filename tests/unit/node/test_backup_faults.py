@@ -111,6 +111,7 @@ def test_a_restore_that_cannot_write_beside_its_target_says_what_to_do(tmp_path,
         restore(archive, target)
 
 
+@pytest.mark.slow
 def test_a_restore_replaces_an_empty_target_by_a_private_directory(tmp_path):
     archive, target = Archive(open_place(str(tmp_path))), tmp_path / "empty"
     back_up(Cluster(1), archive)
@@ -121,6 +122,7 @@ def test_a_restore_replaces_an_empty_target_by_a_private_directory(tmp_path):
     assert (target.stat().st_uid, target.stat().st_mode & 0o777) == (os.geteuid(), 0o700)
 
 
+@pytest.mark.slow
 def test_a_restore_into_a_loop_of_links_fails_with_a_message(tmp_path):
     archive, target = Archive(open_place(str(tmp_path))), tmp_path / "loop"
     back_up(Cluster(1), archive)
@@ -170,6 +172,7 @@ def test_a_backup_warns_of_an_empty_variable_for_its_key(warnings_of, monkeypatc
     assert "warning" not in warnings_of("encrypted")
 
 
+@pytest.mark.slow
 def test_a_restore_accepts_a_target_with_a_long_name(tmp_path):
     archive, target = Archive(open_place(str(tmp_path))), tmp_path / ("x" * 250)
     back_up(Cluster(1), archive)
@@ -182,6 +185,7 @@ def test_a_backup_warns_of_an_empty_length_of_time(warnings_of, option):
     assert f"{option} is empty" in warnings_of("b", option, "")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("options", [[], ["--at", ""]])
 def test_a_restore_warns_of_an_empty_time(warnings_of, capsys, options):
     warnings_of("b")

@@ -28,12 +28,14 @@ def client_with_a_week(monkeypatch, totals, minutes):
     return client
 
 
+@pytest.mark.slow
 def test_skipped_keys_of_another_shard_do_not_fail_a_script(monkeypatch):
     """If the search reads them in several short rounds, they add up to more than the limit."""
     client = client_with_a_week(monkeypatch, "{a}", "{b}")
     assert client.ask("EVAL", WEEK, "0", "{a}", "{b}") == b":1\r\n"
 
 
+@pytest.mark.slow
 def test_skipped_keys_can_count_toward_the_limit_unless_the_tested_keys_are_named(monkeypatch):
     """This limit is in docs/reference/limits.md."""
     client = client_with_a_week(monkeypatch, "{a}", "{a}")

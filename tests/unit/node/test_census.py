@@ -57,6 +57,7 @@ def test_a_database_that_is_flushed_often_does_not_hold_up_the_count(reason, kep
     assert_counts_are_right(cluster)
 
 
+@pytest.mark.slow
 def test_four_shards_that_are_flushed_often_do_not_hold_up_a_fifth():
     cluster = Cluster(size=1, shards=5)
     shard_of = cluster.nodes[1].commands.router.slot_to_shard

@@ -537,6 +537,7 @@ def test_a_message_is_not_compared_with_the_patterns_of_all_other_users(cluster,
     assert len(users[7].got) == 1 and len(compared) == 2
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("head", [b"", b"x" * 126])
 def test_a_message_reaches_each_matching_pattern_in_the_order_of_subscribing(cluster, head):
     rng = random.Random(1)

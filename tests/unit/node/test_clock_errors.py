@@ -151,6 +151,7 @@ def test_a_merge_changes_no_time_to_live(wrong):
     assert cluster.nodes[1].commands.router.all_shards == [0, 2]
 
 
+@pytest.mark.slow
 def test_a_key_that_a_script_sets_after_a_flush_has_its_time_to_live(scene):
     _, client, ahead, right = scene
     source = "redis.call('FLUSHDB') for _, key in ipairs(ARGV) do redis.call('SETEX', key, 1800, 'v') end"
@@ -159,6 +160,7 @@ def test_a_key_that_a_script_sets_after_a_flush_has_its_time_to_live(scene):
     assert 1790 <= seconds(client, right) <= 1800
 
 
+@pytest.mark.slow
 def test_a_write_is_recognized_after_a_merge_although_its_leaders_clock_was_behind(monkeypatch):
     monkeypatch.setattr(receipts, "FORGET_MS", 2_000)
     cluster = Cluster()

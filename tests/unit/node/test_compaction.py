@@ -270,6 +270,7 @@ def test_the_log_is_kept_for_a_follower_that_is_catching_up():
     assert core.last_index - core.first_index < 40
 
 
+@pytest.mark.slow
 def test_no_more_of_it_is_kept_than_the_limit_allows():
     _, _, core, begun = catching_up(4_000)
     assert core.first_index > begun + 20

@@ -160,6 +160,7 @@ def test_reads_of_clients_that_have_hung_up_come_last_but_get_their_replies(clus
     assert [reader.replies[1] for reader in readers] == [b":2\r\n"] * 30
 
 
+@pytest.mark.slow
 def test_reads_of_clients_that_have_hung_up_do_not_wait_for_ever(cluster, keys):
     readers = start_crowd(cluster, keys, 240)
     cluster.run()

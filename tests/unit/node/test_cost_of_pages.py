@@ -28,6 +28,7 @@ def read_streams(monkeypatch, *, here, there, room, delay_ms=10):
     return client.replies[ticket], cluster.clock.us - began_us
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("here", [1, 15])
 def test_streams_that_their_shards_can_lend_are_copied_soon(monkeypatch, here):
     reply, took_us = read_streams(monkeypatch, here=here, there=15, room=1_000_000)
@@ -35,6 +36,7 @@ def test_streams_that_their_shards_can_lend_are_copied_soon(monkeypatch, here):
     assert took_us < limits.FETCH_US_MAX
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("delay_ms", [10, 20, 30])
 def test_a_read_that_needs_too_much_fetches_for_half_a_second_only_once(monkeypatch, delay_ms):
     reply, took_us = read_streams(monkeypatch, here=1, there=20, room=700_000, delay_ms=delay_ms)

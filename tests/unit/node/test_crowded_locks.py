@@ -9,6 +9,7 @@ from tests.unit.node.harness import Client, Cluster
 from tests.unit.node.held_letters import HeldLetters, key_in
 
 
+@pytest.mark.slow
 def test_a_crowd_of_transactions_makes_progress():
     cluster = Cluster(shards=2)
     a, b = key_in(cluster, 0), key_in(cluster, 1)
@@ -113,12 +114,14 @@ def beside_slow_scripts(monkeypatch):
     return [worker.replies[1] for worker in workers], list(spanning.replies.values())
 
 
+@pytest.mark.slow
 def test_a_transaction_gets_its_locks_although_slow_scripts_wait_for_seconds(monkeypatch):
     _, transactions = beside_slow_scripts(monkeypatch)
     assert len(transactions) > 10
     assert set(transactions) == {b"+OK\r\n"}
 
 
+@pytest.mark.slow
 def test_scripts_that_wait_for_each_other_are_not_refused_because_of_brief_locks(monkeypatch):
     scripts, _ = beside_slow_scripts(monkeypatch)
     assert scripts == [b":%d\r\n" % number for number in range(1, 31)]

@@ -165,6 +165,7 @@ def test_a_copy_takes_a_job_while_its_client_waits_behind_another_one(leaves):
     assert producer.ask("LLEN", "queue") == b":0\r\n"
 
 
+@pytest.mark.slow
 def test_a_job_that_the_client_has_fetched_elsewhere_does_not_go_back():
     cluster = Cluster()
     hand_over(cluster, 1)
@@ -206,6 +207,7 @@ def test_a_repetition_does_not_always_stop_the_pop_on_a_broken_connection(level,
     assert producer.ask("LLEN", "queue") == (b":0\r\n" if is_lost else b":1\r\n")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("wait_s", "pause_s", "left"), [(0, 150, 1), (0, 400, 0), (60, 400, 1)])
 def test_a_pop_on_a_broken_connection_can_outlive_the_receipt_that_stops_it(
     monkeypatch, wait_s, pause_s, left

@@ -1,5 +1,7 @@
 """All nodes set their engines aside, and an operator follows docs/explanation/storage-and-damage.md."""
 
+import pytest
+
 from quoit.cluster.changes import BeginSplit
 from tests.unit.node.harness import Client
 from tests.unit.node.test_lost_engine import lose_engine
@@ -19,6 +21,7 @@ def restart(cluster, engines):
     return {shard for node in cluster.nodes.values() for shard in node.serving} & {0, 1, 2}
 
 
+@pytest.mark.slow
 def test_a_shard_that_has_gone_on_needs_one_of_the_rebuilt_engines():
     cluster = Remembering(3, shards=2)
     cluster.pass_s(1)

@@ -114,6 +114,7 @@ def test_a_read_of_a_large_collection_outlasts_a_split(held):
     assert client.replies[client.ticket] == b"*3\r\n:0\r\n:0\r\n:1\r\n"
 
 
+@pytest.mark.slow
 def test_a_read_uses_no_pages_whose_times_a_merge_has_moved():
     cluster = Cluster()
     split(cluster)

@@ -38,6 +38,7 @@ def little_room(monkeypatch):
     monkeypatch.setattr(limits, "LENT_BYTES_MAX", 5000)
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("little_room")
 @pytest.mark.parametrize(
     ("command", "step"), [("BLPOP", 1), ("BRPOP", -1), ("BZPOPMIN", 1), ("BZPOPMAX", -1)]
@@ -200,6 +201,7 @@ _FORMS = (
 )  # fmt: skip
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("rounds", [2, 32])
 def test_random_transactions_answer_as_in_one_shard(cluster, monkeypatch, rounds):
     monkeypatch.setattr(limits, "FETCH_ROUNDS_MAX", rounds)
@@ -271,6 +273,7 @@ def test_slow_commands_do_not_run_again_for_each_page(cluster, keys, monkeypatch
     assert not reads.held and JOBS[10] in reply
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("read", ["XREAD COUNT 2", "XREADGROUP GROUP g c COUNT 2"])
 def test_a_small_entry_can_be_read_before_many_large_ones(monkeypatch, read):
     monkeypatch.setattr(limits, "LENT_BYTES_MAX", 6_000_000)

@@ -79,6 +79,7 @@ def test_keys_are_deleted_as_fast_as_a_busy_node_accepts_them():
     assert held(cluster)[1] <= 1_500
 
 
+@pytest.mark.slow
 @pytest.mark.only("paxos")
 def test_keys_expire_although_another_shard_cannot_commit():
     """Node 1 leads two shards of a cluster that needs all replicas. One of them has lost a replica."""
@@ -408,6 +409,7 @@ def set_expiring(cluster, db, count, seconds):
     return client
 
 
+@pytest.mark.slow
 def test_an_idle_node_soon_deletes_the_index_entries_of_flushed_keys():
     cluster = Cluster(size=1, idle_tick_us=60_000, heartbeat_us=60_000)
     client = set_expiring(cluster, 0, 12_000, 2_000)

@@ -38,6 +38,7 @@ def change_now_and_then(cluster, far, times):
         pass_slowly(cluster, 10, 120)
 
 
+@pytest.mark.slow
 def test_a_crowd_does_not_lock_a_list_that_changes_now_and_then():
     cluster, client, near, far = far_list()
     readers = start_crowd(cluster, near, far)
@@ -47,6 +48,7 @@ def test_a_crowd_does_not_lock_a_list_that_changes_now_and_then():
     assert not client.node.commands.moments.crowd
 
 
+@pytest.mark.slow
 def test_a_crowd_copies_a_changing_list_a_few_at_a_time_and_does_not_wait_for_ever():
     cluster, client, near, far = far_list()
     copies = HeldReads(cluster, b"SHOW")

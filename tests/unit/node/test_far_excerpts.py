@@ -137,6 +137,7 @@ def test_the_leader_may_stop_between_two_round_trips(first, after_ms):
     assert settled(cluster)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("block", [[], ["BLOCK", "0"]])
 def test_streams_that_cannot_be_copied_are_read_in_small_steps(monkeypatch, block):
     monkeypatch.setattr(limits, "LENT_BYTES_MAX", 400_000)

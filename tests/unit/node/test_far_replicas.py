@@ -2,6 +2,8 @@
 
 from collections import deque
 
+import pytest
+
 from quoit.cluster.membership import Request
 from tests.unit.node.harness import Client, Cluster
 
@@ -46,16 +48,19 @@ class BusyShard:
         return operation.state
 
 
+@pytest.mark.slow
 def test_a_far_learner_of_a_busy_shard_becomes_a_voter():
     assert BusyShard(far=4, one_way_ms=50).operate("add-replica") == "done"
 
 
+@pytest.mark.slow
 def test_a_far_voter_of_a_busy_shard_can_take_over():
     shard = BusyShard(far=None, one_way_ms=50)
     shard.pass_ms(200)
     assert shard.operate("leader") == "done"
 
 
+@pytest.mark.slow
 def test_a_far_voter_no_longer_keeps_up_when_its_disk_hangs():
     shard = BusyShard(far=None, one_way_ms=50)
     shard.pass_ms(300)
@@ -65,6 +70,7 @@ def test_a_far_voter_no_longer_keeps_up_when_its_disk_hangs():
     assert not shard.core.keeps_up(shard.far)
 
 
+@pytest.mark.slow
 def test_a_voter_that_is_too_far_behind_to_take_over_in_time_does_not_keep_up():
     shard = BusyShard(far=None, one_way_ms=120)
     shard.pass_ms(100)
@@ -73,6 +79,7 @@ def test_a_voter_that_is_too_far_behind_to_take_over_in_time_does_not_keep_up():
         assert not shard.core.keeps_up(shard.far)
 
 
+@pytest.mark.slow
 def test_the_time_for_catching_up_is_not_taken_from_the_election_of_a_far_successor():
     shard = BusyShard(far=None, one_way_ms=70)
     shard.pass_ms(500)

@@ -55,6 +55,7 @@ class Sites:
         return [reply for reply in replies if reply.startswith(b"-")]
 
 
+@pytest.mark.slow
 def test_a_busy_shard_splits_although_its_lock_takes_long():
     sites = Sites(60, f"MSET {MIDDLE}# v {LAST}# v")
     assert sites.splitting(1).begin(1, 7_000, 3, 0) == ""
@@ -63,6 +64,7 @@ def test_a_busy_shard_splits_although_its_lock_takes_long():
     assert not sites.errors()
 
 
+@pytest.mark.slow
 def test_a_busy_shard_takes_the_slots_of_its_neighbour_although_its_lock_takes_long():
     """Until then, nobody serves these slots."""
     sites = Sites(180, f"INCR {FIRST}#", election_timeout_us=1_500_000)
@@ -71,6 +73,7 @@ def test_a_busy_shard_takes_the_slots_of_its_neighbour_although_its_lock_takes_l
     assert not sites.errors()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("one_way_ms", [10, 40])
 def test_a_shard_merges_although_it_is_the_home_of_one_transaction_after_another(one_way_ms):
     sites = Sites(one_way_ms, f"MSET {MIDDLE}# v {LAST}# v")

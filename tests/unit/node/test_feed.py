@@ -201,6 +201,7 @@ def freeze(cluster, node):
     cluster.cut |= {pair for other in cluster.nodes for pair in ((node, other), (other, node))}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("which", [0, 1])
 def test_zero_and_a_time_find_changes_that_only_one_follower_keeps(which):
     cluster = small()
@@ -227,6 +228,7 @@ def test_zero_reads_from_one_follower_while_the_other_is_dead(fail, which):
     assert consumer.read_all() == written
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("fail", [freeze, Cluster.stop])
 @pytest.mark.parametrize("answers", range(4))
 def test_zero_begins_later_if_the_node_with_the_oldest_changes_dies(fail, answers):

@@ -42,6 +42,7 @@ def delay_snapshot(monkeypatch, node):
     monkeypatch.setattr(IncomingSnapshots, "_receive", unless_delayed)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("crashes_again", [False, True])
 def test_its_snapshot_spares_the_data_of_a_shard_that_was_split_from_it(crashes_again):
     cluster = Cluster(4)
@@ -60,6 +61,7 @@ def test_its_snapshot_spares_the_data_of_a_shard_that_was_split_from_it(crashes_
         assert b"old" in Client(cluster, new).ask("GET", key)
 
 
+@pytest.mark.slow
 def test_a_merge_of_the_other_half_loses_no_keys(monkeypatch):
     """If the node took the gift for received, it would send snapshots without it. The next leader would then
     offer no records."""
@@ -87,6 +89,7 @@ def test_a_merge_of_the_other_half_loses_no_keys(monkeypatch):
     assert Client(cluster, new).ask("EXISTS", UPPER) == b":0\r\n"
 
 
+@pytest.mark.slow
 def test_the_other_half_can_get_a_snapshot_first(monkeypatch):
     cluster = Cluster(4, **SMALL_LOG)
     new = forget(cluster)
@@ -102,6 +105,7 @@ def test_the_other_half_can_get_a_snapshot_first(monkeypatch):
     assert values(cluster, new) == {"new"}
 
 
+@pytest.mark.slow
 def test_the_removal_of_the_other_half_deletes_its_data(monkeypatch):
     cluster = Cluster(4)
     new = forget(cluster)
@@ -113,6 +117,7 @@ def test_the_removal_of_the_other_half_deletes_its_data(monkeypatch):
     assert not any(list(cluster.engines[new].scan(*one)) for one in shard_ranges(HALF, 16383))
 
 
+@pytest.mark.slow
 def test_a_founder_does_not_replay_its_log_over_the_other_half():
     """The engine has shard 1, but nothing of shard 0, whose log begins before the split."""
     cluster = Cluster()

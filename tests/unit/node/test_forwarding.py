@@ -111,6 +111,7 @@ def test_a_write_whose_reply_is_lost_is_unknown_after_a_while_and_was_applied_on
     assert cluster.idle()
 
 
+@pytest.mark.slow
 def test_a_read_whose_reply_is_lost_is_asked_again(cluster):
     client = Client(cluster, cluster.follower())
     client.ask("SET", "a", "1")
@@ -509,6 +510,7 @@ def test_a_refused_command_is_not_sent_again_and_again_while_its_leader_is_busy(
     assert cluster.idle()
 
 
+@pytest.mark.slow
 def test_a_hand_over_of_many_shards_does_not_go_through_all_commands_for_each_of_them():
     class Counting(dict):
         passes = 0

@@ -283,6 +283,7 @@ def test_a_small_disk_gets_the_room_of_old_segments_without_another_write():
     assert client.ask("SET", "k", "v" * 1_300_000) == OK
 
 
+@pytest.mark.slow
 def test_deletions_do_not_reach_a_full_follower_that_has_left_out_entries():
     """This is a documented limit: the follower keeps the deleted data until it gets room by other means."""
     cluster = Cluster(segment_bytes=1 << 18)
@@ -463,6 +464,7 @@ def are_healthy(cluster):
     return [sentence(msgspec.to_builtins(one.status()))[0] for one in cluster.members.values()]
 
 
+@pytest.mark.slow
 def test_a_large_write_holds_up_its_shard_if_only_the_leader_has_room_for_it(monkeypatch):
     """This is a documented limit. The followers' disks do not count as full, but they count as behind."""
     cluster, client, followers = hold_up(monkeypatch)

@@ -166,6 +166,7 @@ def test_the_reads_of_a_pipeline_share_a_batch_when_the_log_has_no_room(monkeypa
     assert commands.counters["batches"] == before + 1
 
 
+@pytest.mark.slow
 def test_a_follower_leaves_out_small_entries_before_its_log_overflows():
     cluster = Cluster(segment_bytes=1 << 16)
     client, follower = Client(cluster, cluster.leader()), cluster.follower()
@@ -176,6 +177,7 @@ def test_a_follower_leaves_out_small_entries_before_its_log_overflows():
     assert 0 < log.left_bytes < log.scarce_bytes
 
 
+@pytest.mark.slow
 def test_a_log_without_room_for_an_election_waits_for_room():
     cluster = Cluster(segment_bytes=1 << 13)
     client = Client(cluster, 1)
@@ -256,6 +258,7 @@ def test_deletions_behind_the_end_of_a_transaction_leave_room_for_elections(monk
     assert node.disk.log.left_bytes >= node.disk.log.scarce_bytes // 3
 
 
+@pytest.mark.slow
 def test_two_full_followers_still_elect_a_leader_that_serves_reads(monkeypatch):
     monkeypatch.setattr(Log, "scarce_bytes", 1 << 14)
     cluster = Cluster(segment_bytes=1 << 15)

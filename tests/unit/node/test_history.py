@@ -201,6 +201,7 @@ def test_a_node_without_replicas_gives_every_moment_across_a_split_and_a_merge(a
         assert values(archive, max(moment, first)) == {value}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_idle", [True, False])
 def test_a_shard_that_has_ended_leaves_a_gap_only_if_writes_of_it_are_lost(
     archive, is_idle, monkeypatch

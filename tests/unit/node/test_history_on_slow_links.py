@@ -52,6 +52,7 @@ class FarSite:
         return replies[0][:1] if replies else None
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("block", ["0", "2000"])
 def test_a_consumer_catches_up_if_the_parts_of_all_shards_need_four_seconds(block):
     site = FarSite(seconds=4, shards=4, keys=KEYS)
@@ -70,6 +71,7 @@ def test_a_backup_gets_a_slow_part_when_it_asks_again(kind):
     assert [site.ask(kind) for _ in range(3)] == [b"-", b"$", b"$"]
 
 
+@pytest.mark.slow
 def test_a_part_that_needs_over_fifteen_seconds_never_counts():
     """docs/reference/limits.md states this limit."""
     site = FarSite(seconds=16)
@@ -85,6 +87,7 @@ def test_nobody_waits_longer_for_a_slow_leader_that_was_replaced():
     assert site.ask(LOG, seconds=4) == b"-"
 
 
+@pytest.mark.slow
 def test_a_leader_counts_as_slow_only_for_a_minute():
     site = FarSite(seconds=4)
     assert site.ask(LOG) == b"-"
@@ -93,6 +96,7 @@ def test_a_leader_counts_as_slow_only_for_a_minute():
     assert site.ask(LOG, seconds=4) == b"-"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("count", "is_answered"), [("200", False), ("10", True)])
 def test_one_read_fetches_several_parts_even_beyond_its_time_out(count, is_answered):
     """docs/reference/limits.md states this limit."""

@@ -8,6 +8,7 @@ from tests.unit.node.held_letters import another_leaders_shard, key_in
 JOB = "x" * 500_000
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("command", "steps"), [("LPOP A", 2), ("BLPOP A 0", 2), ("BLPOP A B 0", 9)]
 )

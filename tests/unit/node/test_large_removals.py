@@ -97,6 +97,7 @@ def remove_a_part(cluster, client):
     return ticket
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_forwarded", [False, True])
 def test_a_removal_that_has_begun_does_not_say_that_nothing_was_changed(make_cluster, is_forwarded):
     cluster = make_cluster()
@@ -129,6 +130,7 @@ def test_a_removal_that_is_sent_back_ends_before_the_next_command(make_cluster, 
     assert cluster.idle()
 
 
+@pytest.mark.slow
 def test_a_leader_that_returns_does_not_count_a_part_that_was_never_committed(make_cluster):
     cluster = make_cluster()
     old, others = cluster.leader(), cluster.followers()

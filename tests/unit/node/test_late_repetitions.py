@@ -70,6 +70,7 @@ def test_a_repetition_does_not_wait_long_for_a_leader_after_its_time():
     assert cluster.idle()
 
 
+@pytest.mark.slow
 def test_a_repetition_that_has_waited_for_long_survives_another_change_of_the_leader():
     cluster = Cluster()
     client = connection(cluster, cluster.follower(), again=1)
@@ -110,6 +111,7 @@ def test_nobody_waits_behind_a_repetition_whose_time_is_over(is_waiting):
     assert cluster.idle()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("line", COMMANDS, ids=lambda line: line.split()[0])
 def test_a_command_learns_before_its_turn_what_an_earlier_repetition_has_taken(line):
     cluster = Cluster()

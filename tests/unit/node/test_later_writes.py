@@ -252,6 +252,7 @@ def check_random_gaps(seed):
     return report
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(8))
 def test_every_key_that_no_lost_entry_touched_has_its_newest_value(seed):
     check_random_gaps(seed)

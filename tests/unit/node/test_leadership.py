@@ -48,6 +48,7 @@ def test_a_node_whose_disk_hangs_leads_nothing_until_the_disk_answers():
     assert not any(replica.core.suspended for replica in cluster.nodes[number].replicas.values())
 
 
+@pytest.mark.slow
 def test_a_disk_that_is_slow_but_answers_in_time_costs_nothing():
     cluster = Cluster()
     leader = cluster.leader()
@@ -224,6 +225,7 @@ def about_to_give_back(why):
     return cluster, preferred
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("why", ["start", "return", "members"])
 def test_a_node_that_is_chosen_while_it_leads_keeps_the_shard_for_the_whole_time(why):
     cluster, preferred = about_to_give_back(why)
@@ -535,6 +537,7 @@ def test_a_shard_is_not_offered_to_a_preferred_leader_that_has_fallen_silent():
     assert cluster.leader() == preferred
 
 
+@pytest.mark.slow
 def test_a_full_leader_does_not_hold_up_deletions_for_a_successor_that_has_fallen_silent():
     cluster = Cluster()
     leader = cluster.leader()

@@ -34,6 +34,7 @@ def check(cluster):
     assert all(Client(cluster, 3).ask("GET", key) == b"$1\r\nv\r\n" for key in keys())
 
 
+@pytest.mark.slow
 def test_a_node_that_was_removed_before_a_split_gets_no_replica_of_the_child(cluster):
     split(cluster)
     cluster.pass_ms(300)

@@ -65,6 +65,7 @@ def test_a_split_counts_on_a_voter_that_answers_but_stores_nothing(fault):
     assert client.ask("GET", "a") == ONE
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("drops", [False, True])
 def test_a_merge_waits_for_room_if_dropped_replies_have_enlarged_its_receipts(monkeypatch, drops):
     # As on a real disk with room, the smallest spare segment has the size of a batch.

@@ -84,6 +84,7 @@ def test_messages_of_the_detector_overtake_what_is_bulky(monkeypatch):
     assert outbox.drain() == ([], [])
 
 
+@pytest.mark.slow
 def test_a_node_that_dies_is_suspect_unreachable_and_dead(cluster):
     victim = cluster.follower()
     leader = cluster.leader()
@@ -197,6 +198,7 @@ def test_a_node_alone_says_so_and_declares_nobody_dead(cluster):
     assert EventKind.DEAD not in kinds
 
 
+@pytest.mark.slow
 def test_a_peer_is_watched_although_it_changed_its_group_during_a_pause():
     cluster = Cluster(4, founders=(1, 2, 3))
     cluster.stop(4)

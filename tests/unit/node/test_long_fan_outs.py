@@ -50,6 +50,7 @@ def test_a_long_script_in_the_line_of_its_shebang_is_not_copied_for_each_shard(h
     assert other == resp.OK
 
 
+@pytest.mark.slow
 def test_a_valid_shebang_is_copied_however_long_it_is():
     """limits.md states this."""
     reply, other = beside_a_write("SCRIPT", "LOAD", b"#!lua" + b" " * len(LONGEST) + b"\nreturn 1")

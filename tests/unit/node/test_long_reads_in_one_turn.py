@@ -107,6 +107,7 @@ def test_two_long_reads_and_a_write_can_share_a_turn(cluster):
     assert most_in_one_turn(cluster, send) == 3
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("place", ["leader", "follower"])
 @pytest.mark.parametrize("words", [("KEYS", "x*"), ("EVAL_RO", "redis.call('KEYS', 'x*')", "0")])
 def test_long_reads_that_keep_meeting_expired_keys_do_not_starve_writes(cluster, place, words):

@@ -57,6 +57,7 @@ def test_a_log_that_goes_back_to_the_first_entry_is_replayed_and_the_replica_vot
     assert cluster.engines[node].data == cluster.engines[cluster.leader()].data
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("short", [True, False])
 def test_a_replica_that_came_later_finds_its_group_again(short):
     """The engine knew the members; the first placement, which is all that is left, has others."""
@@ -80,6 +81,7 @@ def test_a_replica_that_came_later_finds_its_group_again(short):
     assert Client(cluster, 4).ask("DBSIZE") == b":41\r\n"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("short", [True, False])
 def test_a_replica_that_was_removed_does_not_come_back_with_an_empty_engine(short):
     cluster = Cluster(5, founders=(1, 2, 3), **(SHORT if short else {}))
@@ -95,6 +97,7 @@ def test_a_replica_that_was_removed_does_not_come_back_with_an_empty_engine(shor
     assert Client(cluster, gone).ask("DBSIZE") == b":40\r\n"
 
 
+@pytest.mark.slow
 def test_two_shards_heal_each_from_its_leader():
     cluster = Cluster(shards=2, **SHORT)
     client = Client(cluster, 1)
@@ -208,6 +211,7 @@ def test_the_only_founder_still_supports_a_lease_after_it_lost_its_engine():
         assert not all(core.lease_valid(cluster.clock.us) for core in cores)
 
 
+@pytest.mark.slow
 def test_a_half_that_the_saved_record_lacks_gets_no_vote_until_the_next_start():
     """A limit that docs/explanation/storage-and-damage.md states."""
     cluster = Remembering(3, **SHORT)

@@ -32,10 +32,12 @@ def cluster(monkeypatch):
     return cluster
 
 
+@pytest.mark.slow
 def test_one_command_reads_many_long_streams(cluster, read):
     assert Client(cluster, 1).ask(*read).count(FIRST) == len(STREAMS)
 
 
+@pytest.mark.slow
 def test_between_far_nodes_the_read_fails_soon_and_takes_nothing(cluster, read):
     client = Client(cluster, 1)
     ticket = client.send(*read)

@@ -100,6 +100,7 @@ def test_a_prefix_with_too_much_data_is_not_read(reads, large, most):
     assert settled(cluster)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("node", [1, 2, 3])
 def test_a_script_with_ever_new_patterns_fails_while_its_client_still_waits(monkeypatch, node):
     cluster = Cluster(shards=2)
@@ -120,6 +121,7 @@ def test_a_script_with_ever_new_patterns_fails_while_its_client_still_waits(monk
     assert settled(cluster)
 
 
+@pytest.mark.slow
 def test_what_was_read_includes_all_keys_of_a_covered_pattern():
     rng = random.Random(1)
     keys = [bytes(one) for size in range(4) for one in itertools.product(b"ab*\\[", repeat=size)]

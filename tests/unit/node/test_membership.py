@@ -365,6 +365,7 @@ def test_a_node_that_can_store_nothing_gets_no_replica_and_another_one_can_have_
     finish(cluster, begin(cluster, "add-replica", 5))
 
 
+@pytest.mark.slow
 def test_a_disk_that_hangs_while_it_flushes_its_copy_does_not_block_other_operations(cluster):
     """A replica that waits for its snapshot writes nothing to the log."""
     cluster.still = {4}
@@ -378,6 +379,7 @@ def test_a_disk_that_hangs_while_it_flushes_its_copy_does_not_block_other_operat
     finish(cluster, begin(cluster, "add-replica", 4))
 
 
+@pytest.mark.slow
 def test_an_operation_ends_if_its_change_of_members_cannot_be_committed(cluster):
     """The leader stays, because a follower whose disk hangs still replies."""
     hangs, dead = (node for node in cluster.followers() if node <= 3)
@@ -393,6 +395,7 @@ def test_an_operation_ends_if_its_change_of_members_cannot_be_committed(cluster)
     finish(cluster, begin(cluster, "move", 4, dead))
 
 
+@pytest.mark.slow
 def test_a_disk_that_hangs_before_it_has_its_whole_copy_does_not_block_other_operations(
     cluster, monkeypatch
 ):
@@ -420,6 +423,7 @@ def test_a_silent_node_whose_connections_last_does_not_block_other_operations(cl
     finish(cluster, begin(cluster, "add-replica", 5))
 
 
+@pytest.mark.slow
 def test_the_whole_shard_moves_to_other_nodes():
     cluster = Cluster(6, founders=(1, 2, 3))
     client = Client(cluster, 6)

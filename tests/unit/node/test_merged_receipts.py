@@ -32,6 +32,7 @@ def test_a_merge_ends_although_dropped_replies_have_made_the_shard_too_large(mon
     assert Client(cluster, 1).ask("GET", "a") == b"$2\r\n20\r\n"
 
 
+@pytest.mark.slow
 def test_a_merge_does_not_bring_back_a_job_that_another_worker_has_got(monkeypatch):
     monkeypatch.setattr(receipts, "FORGET_MS", 2_000)
     monkeypatch.setattr(receipts, "LASTING_MS", 2_000)
@@ -94,6 +95,7 @@ def test_a_merge_keeps_the_receipt_of_a_job_for_which_a_repetition_has_waited_lo
     assert other.ask("LLEN", "b") == b":1\r\n"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_full", [False, True], ids=["late repetition", "full disk"])
 def test_a_merge_brings_back_no_job_although_nothing_has_renewed_its_receipt(monkeypatch, is_full):
     monkeypatch.setattr(receipts, "FORGET_MS", 2_000)

@@ -96,6 +96,7 @@ def test_a_node_that_missed_the_end_of_a_merge_gets_the_takers_snapshot(offers):
     assert values(cluster, behind) == {"new"}
 
 
+@pytest.mark.slow
 def test_a_giver_that_ends_leaves_the_takers_arriving_snapshot_alone(offers):
     cluster = Cluster(**SMALL_LOG)
     _, behind = behind_a_merge(cluster, offers)
@@ -137,6 +138,7 @@ def test_a_giver_that_moves_does_not_overwrite_the_takers_arriving_snapshot():
     assert values(cluster, 2) == {"new"}
 
 
+@pytest.mark.slow
 def test_a_shard_that_ends_leaves_what_its_taker_has_given_on(monkeypatch):
     """Shard 2 gives to 1, and 1 gives to 0. The end of shard 2 must not delete what 0 has not taken yet."""
     cluster = Cluster()
@@ -266,6 +268,7 @@ def test_entries_that_waited_for_slots_are_not_applied_on_top_of_a_newer_snapsho
     assert values(cluster, 3) == {"third"}
 
 
+@pytest.mark.slow
 def test_a_replica_that_waits_for_slots_leaves_most_entries_in_the_log(monkeypatch):
     monkeypatch.setattr(limits, "HELD_ENTRIES_MAX", 5)
     cluster = Cluster()
@@ -319,6 +322,7 @@ def test_a_replica_that_waits_for_slots_takes_over_no_leadership():
     assert values(cluster, 3) == {"new"}
 
 
+@pytest.mark.slow
 def test_a_leader_that_has_waited_for_slots_serves_although_each_tick_has_a_heartbeat():
     """An idle node ticks only when its heartbeats are due."""
     cluster = Cluster(idle_tick_us=60_000)

@@ -22,6 +22,7 @@ def cluster():
     return cluster
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("size", "part_bytes"), [(10_000, 1000), (10_000, 1 << 20), (1000, 1 << 20)]
 )
@@ -55,6 +56,7 @@ def test_a_node_that_still_waits_never_gets_half_a_reply(cluster, monkeypatch, s
     assert client.replies == {1: reply}
 
 
+@pytest.mark.slow
 def test_the_job_of_an_abandoned_pop_goes_back_although_its_reply_is_overdue(cluster):
     producer, worker = Client(cluster, 2), connection(cluster, 3, again=1)
     cluster.slow = {(3, 1)}
@@ -72,6 +74,7 @@ def test_the_job_of_an_abandoned_pop_goes_back_although_its_reply_is_overdue(clu
     assert producer.ask("LLEN", "queue") == b":1\r\n"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("seconds", "length"), [(20, b":1\r\n"), (40, b":0\r\n")], ids=["back", "lost"]
 )

@@ -155,6 +155,7 @@ def test_a_fan_out_fails_as_a_whole_where_one_shard_has_no_leader(without_shard_
     assert cluster.idle()
 
 
+@pytest.mark.slow
 def test_a_transaction_changes_nothing_if_one_of_its_shards_has_no_leader(without_shard_2):
     cluster, keys = without_shard_2
     client = Client(cluster, 1)
@@ -498,6 +499,7 @@ def pass_with_delays(cluster, milliseconds):
         cluster.pass_ms(10)
 
 
+@pytest.mark.slow
 def test_the_time_in_which_earlier_commands_run_does_not_count_as_waiting_for_a_leader():
     cluster = Cluster(shards=2, leader_wait_us=1_000_000)
     clients = resending_in_an_election(cluster, 25)

@@ -8,6 +8,7 @@ from tests.unit.node.test_delayed_pops import hand_over
 from tests.unit.node.test_late_originals import connection
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("line", ["BLPOP {} {} 0", "BLMOVE {} {} LEFT LEFT 0"])
 @pytest.mark.parametrize("fault", ["full disk", "full log", "hanging disks", "overload"])
 def test_a_repetition_waits_through_a_fault(monkeypatch, line, fault):
@@ -38,6 +39,7 @@ def test_a_repetition_waits_through_a_fault(monkeypatch, line, fault):
     assert cluster.idle()
 
 
+@pytest.mark.slow
 def test_a_move_learns_what_another_attempt_has_taken_if_its_node_has_missed_the_push():
     cluster = Cluster()
     hand_over(cluster, 1)
@@ -52,6 +54,7 @@ def test_a_move_learns_what_another_attempt_has_taken_if_its_node_has_missed_the
     assert worker.replies == delayed.replies != {}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("event", ["push", "unblock", "hang up", "stop"])
 def test_what_happens_during_a_probe_takes_effect_after_it(event):
     cluster = Cluster()
@@ -91,6 +94,7 @@ def stepped_aside(cluster):
     return worker
 
 
+@pytest.mark.slow
 def test_a_repetition_that_has_stepped_aside_waits_through_an_overload(monkeypatch):
     cluster = Cluster()
     worker = stepped_aside(cluster)
@@ -101,6 +105,7 @@ def test_a_repetition_that_has_stepped_aside_waits_through_an_overload(monkeypat
     assert worker.replies[1].endswith(b"job\r\n")
 
 
+@pytest.mark.slow
 def test_a_repetition_that_has_stepped_aside_gets_what_comes_during_its_probe():
     cluster = Cluster()
     worker = stepped_aside(cluster)
@@ -113,6 +118,7 @@ def test_a_repetition_that_has_stepped_aside_gets_what_comes_during_its_probe():
     assert worker.replies[1].endswith(b"job\r\n")
 
 
+@pytest.mark.slow
 def test_a_failed_probe_does_not_count_as_an_unknown_outcome(monkeypatch):
     """The alert for this counter says that clients were told so."""
     cluster = Cluster()
@@ -138,6 +144,7 @@ def test_ticks_spend_no_time_on_commands_whose_probes_are_not_due(monkeypatch, a
     assert not waiting._repeated
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("hangs_up", [False, True])
 def test_a_job_that_an_unanswered_probe_holds_is_not_lost(hangs_up):
     cluster = Cluster()
@@ -176,6 +183,7 @@ def test_a_job_that_an_unanswered_probe_holds_is_not_lost(hangs_up):
     assert cluster.idle()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("has_jobs", [False, True])
 def test_a_probe_extends_the_time_of_the_next_client_only_if_there_may_be_jobs(has_jobs):
     cluster = Cluster()
@@ -219,6 +227,7 @@ def test_unblock_waits_for_a_silent_leader_and_for_a_probe(probes, seconds):
     assert session.sink.replies[1].startswith(b"-UNKNOWN")
 
 
+@pytest.mark.slow
 def test_a_node_that_stops_waits_for_an_unanswered_probe():
     """This limit is in limits.md."""
     cluster, closed = Cluster(), []
@@ -230,6 +239,7 @@ def test_a_node_that_stops_waits_for_an_unanswered_probe():
     assert closed
 
 
+@pytest.mark.slow
 def test_an_unanswered_probe_counts_as_a_repeated_and_refused_command():
     """This is in limits.md."""
     cluster = Cluster()
@@ -240,6 +250,7 @@ def test_an_unanswered_probe_counts_as_a_repeated_and_refused_command():
     assert not wait.item.origin.sink.replies
 
 
+@pytest.mark.slow
 def test_the_next_client_waits_for_the_probe_of_one_that_has_gone():
     """This limit is in limits.md."""
     cluster = Cluster()

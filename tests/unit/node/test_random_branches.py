@@ -118,6 +118,7 @@ class Workload:
         return [client.replies[client.ticket] for client in clients]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", [3, 4])
 def test_the_last_run_uses_only_locked_keys(monkeypatch, seed):
     monkeypatch.setattr(limits, "WHOLE_BYTES_MAX", 1024)

@@ -47,6 +47,7 @@ def test_a_change_of_the_libraries_is_recognized_by_every_node():
         assert again.ask("FUNCTION", "DELETE", "shop") == OK
 
 
+@pytest.mark.slow
 def test_a_transaction_counts_once_if_its_node_no_longer_leads_its_home():
     """The node has chosen a shard that it led as the home. When it sends the transaction again, its map has
     changed."""
@@ -322,6 +323,7 @@ def test_receipts_are_forgotten_although_the_leader_changes_often(monkeypatch):
         assert len(list(engine.scan(*receipts.receipts_range(0)))) < 8
 
 
+@pytest.mark.slow
 def test_a_merge_forgets_no_receipt_of_a_shard_whose_time_is_behind(monkeypatch):
     monkeypatch.setattr(receipts, "FORGET_MS", 2_000)
     cluster = Cluster()
@@ -397,6 +399,7 @@ def test_a_transaction_is_recognized_although_its_keys_have_grown_too_large_to_l
     assert second.transact(*commands) == reply
 
 
+@pytest.mark.slow
 def test_the_time_for_which_a_node_was_frozen_is_no_wait_for_a_lock():
     cluster = Cluster(shards=4)
     far = another_leaders_shard(cluster)

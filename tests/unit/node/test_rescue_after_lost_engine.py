@@ -55,6 +55,7 @@ def test_a_half_that_was_merged_again_is_no_loss():
     assert not losses(node)
 
 
+@pytest.mark.slow
 def test_half_a_snapshot_of_the_other_half_is_not_mixed_with_the_log(monkeypatch):
     """The first chunk has the record of a list, but not all of its pages."""
     cluster = Cluster()

@@ -104,6 +104,7 @@ def test_promises_are_kept_over_a_restart():
         assert (core.term, getattr(core, "vote", 0)) == before[number]
 
 
+@pytest.mark.slow
 def test_a_restarted_voter_refuses_its_vote_for_as_long_as_a_lease_may_last():
     cluster = Cluster()
     old = cluster.leader()

@@ -127,6 +127,7 @@ def test_a_deletion_on_many_shards_of_a_full_disk_leaves_no_locks(count):
     assert client.ask("FLUSHALL") == OK
 
 
+@pytest.mark.slow
 def test_other_commands_leave_the_room_for_a_commit(monkeypatch):
     cluster, client, keys = full_of_keys(4, 2000)
     with monkeypatch.context() as patch:
@@ -156,6 +157,7 @@ def test_a_commit_that_has_lost_its_room_does_not_prevent_deletions(monkeypatch)
     assert client.ask("STRLEN", large) == b":600000\r\n"
 
 
+@pytest.mark.slow
 def test_a_follower_without_room_for_a_commit_serves_its_own_shards(monkeypatch):
     monkeypatch.setattr(limits, "DISK_RESERVE_BYTES", 1 << 18)
     cluster = Cluster(3, shards=3)

@@ -28,6 +28,7 @@ def epochs(cluster):
     return {node.replicas[0].state.epoch for node in cluster.nodes.values()}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("settings", "full", "away"),
     [
@@ -90,6 +91,7 @@ def check_waits_for_the_flushes(cluster, client):
     assert epochs(cluster) == {1}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("settings", "full"), [({}, [2, 3]), ({"consensus": "paxos", "quorum": "all"}, [3])]
 )
@@ -103,6 +105,7 @@ def test_a_split_still_waits_after_a_full_node_has_reconnected(settings, full):
     check_waits_for_the_flushes(cluster, client)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("settings", "full", "away_ms"),
     [
@@ -129,6 +132,7 @@ def test_a_split_waits_for_a_full_node_that_was_away_when_it_began(settings, ful
     check_waits_for_the_flushes(cluster, client)
 
 
+@pytest.mark.slow
 def test_a_split_does_not_count_on_a_flush_from_before_its_wait():
     cluster = Cluster(consensus="paxos", quorum="all")
     client = split_beside(cluster, [3], [3])
@@ -139,6 +143,7 @@ def test_a_split_does_not_count_on_a_flush_from_before_its_wait():
     check_waits_for_the_flushes(cluster, client)
 
 
+@pytest.mark.slow
 def test_a_split_goes_on_if_the_answer_of_a_full_node_was_lost():
     cluster = Cluster()
     split_beside(cluster, [2, 3], [2, 3])
@@ -150,6 +155,7 @@ def test_a_split_goes_on_if_the_answer_of_a_full_node_was_lost():
     assert epochs(cluster) == {1}
 
 
+@pytest.mark.slow
 def test_a_long_wait_neither_piles_up_requests_nor_repeats_flushes():
     cluster = Cluster(consensus="paxos", quorum="all")
     split_beside(cluster, [3], [3])

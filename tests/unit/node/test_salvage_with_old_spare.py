@@ -206,6 +206,7 @@ def restart_from_files(tmp_path, cluster, spare, *keys):
     cluster.pass_s(3)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("has_record", [True, False])
 def test_a_start_salvages_real_files_with_an_old_spare_copy(tmp_path, has_record):
     cluster = Cluster(1, replication_factor=1, log_tail_entries=0)
@@ -318,6 +319,7 @@ def test_a_giver_without_any_record_does_not_replay_its_log_over_the_taker(lose,
     assert_current(cluster)
 
 
+@pytest.mark.slow
 def test_a_taker_without_any_record_passes_a_split_of_the_slots_that_it_took(tmp_path):
     cluster, _ = merged()
     end(cluster, 1)
@@ -381,6 +383,7 @@ def salvage_former_follower(lose, at):
     return cluster
 
 
+@pytest.mark.slow
 def test_a_former_follower_passes_a_merge_if_a_later_half_has_its_own_slots(lose):
     assert_current(salvage_former_follower(lose, 100))
 
@@ -401,6 +404,7 @@ def test_a_joined_node_starts_alone_without_the_record_of_a_giver(lose):
     assert_current(cluster)
 
 
+@pytest.mark.slow
 def test_an_engine_is_salvaged_if_the_spare_copy_lacks_its_only_shard_without_peers(tmp_path):
     """The spare copy is older than a split, after which only the lower half has got a second voter."""
     cluster = Cluster(2, replication_factor=1, founders=(1,))
@@ -467,6 +471,7 @@ def test_a_lone_node_does_not_start_if_its_log_does_not_go_back_to_the_copy(lose
         restart(cluster, lose, spare, 1)
 
 
+@pytest.mark.slow
 def test_skipped_entries_do_not_bring_back_the_keys_of_the_bad_block(tmp_path):
     cluster = Cluster(1, replication_factor=1)
     spare, key = records_of(cluster), physical_key(0, b"b")
@@ -479,6 +484,7 @@ def test_skipped_entries_do_not_bring_back_the_keys_of_the_bad_block(tmp_path):
         assert loss.has(key)
 
 
+@pytest.mark.slow
 def test_the_log_of_a_removed_parent_does_not_bring_back_a_new_half(tmp_path):
     cluster = Cluster(1, replication_factor=1)
     split_alone(cluster)
@@ -506,6 +512,7 @@ def first_words(cluster):
     return [reply.split(b" ")[0] for reply in replies]
 
 
+@pytest.mark.slow
 def test_a_new_sole_voter_with_peers_waits_if_its_log_does_not_go_back_to_the_copy(lose):
     cluster, spare = shrunken()
     cluster.start(2)
@@ -513,6 +520,7 @@ def test_a_new_sole_voter_with_peers_waits_if_its_log_does_not_go_back_to_the_co
     assert first_words(cluster) == [VALUE, b"-CLUSTERDOWN"]
 
 
+@pytest.mark.slow
 def test_a_former_follower_cannot_pass_a_merge_if_a_later_half_has_only_taken_slots(lose):
     assert sorted(first_words(salvage_former_follower(lose, HALF))) == [VALUE, b"-CLUSTERDOWN"]
 

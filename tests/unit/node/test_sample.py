@@ -159,6 +159,7 @@ def test_a_sample_reads_the_pending_entries_of_few_groups(monkeypatch):
     assert size == pytest.approx(exact, rel=0.1)
 
 
+@pytest.mark.slow
 def test_a_sample_reads_all_consumers_of_a_stream(monkeypatch):
     """placement.md states this limit."""
     client = Client(Cluster(size=1), 1)

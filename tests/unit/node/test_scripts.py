@@ -175,6 +175,7 @@ def test_a_function_gives_no_number_twice_after_its_call_was_undone():
     assert len(set(numbers)) == len(numbers)
 
 
+@pytest.mark.slow
 def test_a_function_gives_no_number_twice_after_its_leader_has_lost_a_batch():
     cluster = Cluster()
     first, others = cluster.leader(), cluster.followers()

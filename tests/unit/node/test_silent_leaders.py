@@ -27,6 +27,7 @@ def test_a_write_succeeds_shortly_before_a_slow_chunk_arrives():
     assert client.replies[ticket] == b":1\r\n"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("line", ["MGET a b", "BLPOP a 0"])
 def test_the_commands_of_a_pipeline_wait_for_a_silent_leader_together(line):
     cluster = Cluster(4, shards=2, founders=(1, 2, 3))
@@ -61,6 +62,7 @@ def _key_at(cluster, number):
     return next(key for key in keys if node.commands.router.shard(0, key) in node.serving)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("through", [2, 3])
 @pytest.mark.parametrize("blocks", [False, True])
 def test_a_move_that_needs_a_silent_leader_holds_up_nobody(cluster, through, blocks):

@@ -99,6 +99,7 @@ def installed(cluster, number):
     return cluster.nodes[number].counters["snapshots_installed"]
 
 
+@pytest.mark.slow
 def test_the_follower_then_holds_what_the_leader_holds(behind):
     cluster, node = behind
     watch = Watch(cluster)
@@ -187,6 +188,7 @@ def test_the_wait_before_a_chunk_is_sent_again_doubles(behind):
     assert [seen.index(count) for count in (1, 2, 3, 4)] == [0, 1, 7, 19]
 
 
+@pytest.mark.slow
 def test_the_last_chunk_may_be_lost_as_well(behind):
     cluster, node = behind
     watch = Watch(cluster)
@@ -199,6 +201,7 @@ def test_the_last_chunk_may_be_lost_as_well(behind):
     assert_same(cluster)
 
 
+@pytest.mark.slow
 def test_a_follower_that_restarts_in_the_middle_gets_everything_again(behind):
     cluster, node = behind
     watch = Watch(cluster)
@@ -214,6 +217,7 @@ def test_a_follower_that_restarts_in_the_middle_gets_everything_again(behind):
     assert_same(cluster)
 
 
+@pytest.mark.slow
 def test_a_chunk_out_of_order_is_refused_and_the_transfer_begins_again(behind):
     cluster, node = behind
     leader = cluster.leader()
@@ -237,6 +241,7 @@ def test_a_chunk_out_of_order_is_refused_and_the_transfer_begins_again(behind):
     assert_same(cluster)
 
 
+@pytest.mark.slow
 def test_a_chunk_that_comes_twice_does_no_harm(behind):
     cluster, node = behind
 
@@ -498,6 +503,7 @@ def test_the_engine_has_each_chunk_as_soon_as_it_arrived(behind):
     assert not any(b"old" in key for key in records)
 
 
+@pytest.mark.slow
 def test_an_incomplete_replica_gives_its_vote_when_the_leader_is_lost(behind):
     """Its log says as before what it has promised to remember. It neither leads nor serves."""
     cluster, node, replica = stop_in_the_middle(behind)

@@ -65,6 +65,7 @@ def test_a_transaction_over_far_shards_is_committed(shards, delay_ms, is_forward
     assert write_everywhere(shards, delay_ms, is_forwarded) == (OK, {b"$1\r\n1\r\n"})
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_forwarded", [False, True])
 def test_a_transaction_that_cannot_get_its_locks_in_time_changes_nothing(is_forwarded):
     reply, values = write_everywhere(24, 150, is_forwarded)
@@ -72,6 +73,7 @@ def test_a_transaction_that_cannot_get_its_locks_in_time_changes_nothing(is_forw
     assert values == {NIL}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("was_applied", [False, True])
 def test_a_repetition_that_cannot_get_its_locks_in_time_has_an_unknown_outcome(was_applied):
     """This is a documented limit. A later repetition still counts once."""
@@ -115,6 +117,7 @@ def test_a_blocking_pop_that_is_unblocked_while_it_locks_takes_nothing(unblock_m
     assert client.ask("LLEN", keys[-1]) == b":1\r\n"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("delay_ms", [30, 150])
 def test_a_repetition_is_not_committed_long_after_its_reply(delay_ms):
     """The client waits a second after UNKNOWN, finds that nothing has changed, and sends it again."""

@@ -46,6 +46,7 @@ def test_a_locked_key_is_not_written_from_another_database(command, reply):
     assert other.ask("GET", key) == b"$6\r\ntheirs\r\n"
 
 
+@pytest.mark.slow
 def test_a_committed_transaction_ends_although_its_last_step_waited_too_long():
     cluster = Cluster(shards=4, leader_wait_us=300_000)
     shard = another_leaders_shard(cluster)
@@ -348,6 +349,7 @@ def test_a_full_batch_between_two_locks_does_not_restart_the_wait_of_a_write(mon
     assert writer.ask("GET", locked) == b"$1\r\n2\r\n"
 
 
+@pytest.mark.slow
 def test_a_write_that_is_sent_again_waits_for_a_lock_at_most_three_seconds_after_unknown():
     cluster = Cluster(shards=4)
     home = another_leaders_shard(cluster)

@@ -52,6 +52,7 @@ def send_with_home(client, home, *lines):
     return client.ticket
 
 
+@pytest.mark.slow
 def test_a_shard_that_gave_its_slots_away_is_no_transactions_home(cluster):
     given, other = key_in(cluster, GIVER), key_in(cluster, OTHER)
     client = Client(cluster, 1)
@@ -74,6 +75,7 @@ def test_a_shard_that_gave_its_slots_away_is_no_transactions_home(cluster):
         assert reply == b"*2\r\n$3\r\nnew\r\n$3\r\nnew\r\n"
 
 
+@pytest.mark.slow
 def test_a_shard_does_not_give_its_slots_away_while_it_is_a_transactions_home(cluster):
     other = key_in(cluster, OTHER)
     client = Client(cluster, cluster.leader(GIVER))
@@ -119,6 +121,7 @@ def test_a_decision_is_forgotten_although_a_participant_was_merged_before_it_con
     assert client.ask("MGET", given, other) == b"*2\r\n$3\r\nnew\r\n$3\r\nnew\r\n"
 
 
+@pytest.mark.slow
 def test_a_read_sees_one_moment_although_a_shard_splits_before_its_second_round(cluster):
     """`flag` is missing in both rounds, but exists whenever `value` is "during"."""
     flag, value = key_in(cluster, GIVER), key_in(cluster, TAKER)

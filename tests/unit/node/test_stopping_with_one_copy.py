@@ -26,6 +26,7 @@ def _is_over(cluster, ending):
     return ending.is_over(cluster.clock.now_us(), turn_due=False)
 
 
+@pytest.mark.slow
 def test_it_stays_while_another_stopping_node_serves_its_clients(cluster):
     client = Client(cluster, 3 - cluster.leader())
     ending = _ending(cluster)
@@ -87,6 +88,7 @@ def test_a_lone_node_does_not_stay_for_its_own_transactions():
     assert [_is_over(cluster, ending) for _ in range(2)] == [False, True]
 
 
+@pytest.mark.slow
 def test_other_commands_wait_while_transactions_keep_it_until_the_end():
     """docs/how-to/run-a-cluster.md states this limit."""
     cluster, client, command = _transaction_on_two_shards(size=2)

@@ -53,6 +53,7 @@ def test_a_cluster_goes_on_without_the_node_whose_flush_hangs(leads):
     assert len({one.replicas[0].state.applied_index for one in cluster.nodes.values()}) == 1
 
 
+@pytest.mark.slow
 def test_a_follower_whose_flush_hangs_takes_only_so_many_entries_into_memory():
     cluster = Cluster()
     slow = cluster.follower()
@@ -65,6 +66,7 @@ def test_a_follower_whose_flush_hangs_takes_only_so_many_entries_into_memory():
     assert cluster.nodes[slow].replicas[0].core.last_index < 300
 
 
+@pytest.mark.slow
 def test_a_follower_takes_a_snapshot_only_after_its_flush():
     """The engine has no memory for the chunks either, and would block the whole node."""
     cluster = Cluster(flush_log_bytes=3_000, log_tail_entries=2, log_tail_bytes=2_000)
@@ -81,6 +83,7 @@ def test_a_follower_takes_a_snapshot_only_after_its_flush():
     assert len({one.replicas[0].state.applied_index for one in cluster.nodes.values()}) == 1
 
 
+@pytest.mark.slow
 def test_a_snapshot_pauses_while_the_engine_is_behind(monkeypatch):
     """Its chunks do not pass through the log, so nothing else limits them."""
     cluster = Cluster(flush_log_bytes=3_000, log_tail_entries=2, log_tail_bytes=2_000)
@@ -114,6 +117,7 @@ def copying():
     return cluster, cluster.nodes[leader], slow
 
 
+@pytest.mark.slow
 def test_a_snapshot_goes_on_as_soon_as_the_engine_has_caught_up(monkeypatch):
     """The leader repeats a chunk more and more seldom, and then begins anew with the same result."""
     cluster, leader, slow = copying()
@@ -125,6 +129,7 @@ def test_a_snapshot_goes_on_as_soon_as_the_engine_has_caught_up(monkeypatch):
     assert leader.counters["snapshots_sent"] == 1
 
 
+@pytest.mark.slow
 def test_the_leader_waits_for_a_whole_snapshot_while_the_engine_is_behind(monkeypatch):
     cluster, leader, slow = copying()
     cluster.still = {slow}

@@ -186,6 +186,7 @@ def test_a_node_that_is_too_slow_for_the_names_forgets_everything(cluster, cache
     assert cache.news()[-1] is None
 
 
+@pytest.mark.slow
 def test_peers_of_older_releases_name_nothing(cluster, cache):
     cluster.edit = lambda source, target, frame: rewrite(
         frame, lambda message: None if isinstance(message, tracking.Track) else message

@@ -16,6 +16,7 @@ from tests.unit.node.test_survivors import rescued, survivor
 from tests.unit.node.test_wrong_record import Remembering
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("size", "factor"), [(2, 1), (3, 3)])
 @pytest.mark.parametrize("givers", [(1,), (2, 1)])
 def test_the_logs_bring_a_merged_shard_back(size, factor, givers):
@@ -40,6 +41,7 @@ def test_the_logs_bring_a_merged_shard_back(size, factor, givers):
     assert values(cluster, 1) == {"new"}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("log", [{}, SMALL_LOG])
 def test_a_lost_engine_is_rebuilt_after_a_merge_and_a_higher_split(log):
     """The shard is wider than at first, and its log has old values of slots that it has no more."""
@@ -58,6 +60,7 @@ def test_a_lost_engine_is_rebuilt_after_a_merge_and_a_higher_split(log):
     assert values(cluster, 1) == {"new"}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "changes",
     [
@@ -88,6 +91,7 @@ def test_a_replayed_merge_does_not_cost_a_later_half_its_voters(changes):
     assert values(cluster, 1) == {"new"}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_lost", [False, True])
 @pytest.mark.parametrize("replays_split", [False, True])
 def test_the_log_of_a_merged_half_is_erased(is_lost, replays_split):
@@ -182,12 +186,14 @@ def rebuilding_after_a_missed_merge(monkeypatch, *, has_saved_merge):
     return cluster, aside
 
 
+@pytest.mark.slow
 def test_the_log_of_a_merged_half_stays_while_the_old_engine_may_be_put_back(monkeypatch):
     cluster, aside = rebuilding_after_a_missed_merge(monkeypatch, has_saved_merge=True)
     cluster.engines[3] = aside
     assert rescued(survivor(cluster, 3)) == dict.fromkeys(keys(), "new")
 
 
+@pytest.mark.slow
 def test_a_node_that_has_missed_a_merge_drops_the_half_before_its_snapshot_comes(monkeypatch):
     """A limit that docs/explanation/storage-and-damage.md states."""
     cluster, aside = rebuilding_after_a_missed_merge(monkeypatch, has_saved_merge=False)
@@ -195,6 +201,7 @@ def test_a_node_that_has_missed_a_merge_drops_the_half_before_its_snapshot_comes
     assert Remains([survivor(cluster, 3)]).missing == [(8192, 16383)]
 
 
+@pytest.mark.slow
 def test_a_shard_that_has_split_needs_an_old_engine_if_its_only_whole_replica_lags():
     """A limit that docs/explanation/storage-and-damage.md states."""
     cluster = Remembering(3, shards=2)

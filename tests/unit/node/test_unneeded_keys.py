@@ -88,6 +88,7 @@ def test_a_script_waits_for_the_leader_of_a_shard_that_it_needs():
     assert client.replies[client.ticket] == b":4\r\n"
 
 
+@pytest.mark.slow
 def test_a_lost_guess_does_not_slow_down_the_rest_of_the_search(monkeypatch):
     cluster = Cluster(size=1, shards=2)
     client = Client(cluster, 1)

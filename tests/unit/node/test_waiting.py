@@ -1187,6 +1187,7 @@ def test_a_wait_for_several_shards_gets_what_comes_right_after_it_has_looked(lin
     assert b"job" in client.replies.get(1, b"")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("comes_again", [False, True])
 def test_a_node_repeats_a_pop_with_an_unknown_outcome_in_its_clients_protocol(cluster, comes_again):
     first, second = Client(cluster, cluster.follower()), Client(cluster, cluster.leader())
@@ -1208,6 +1209,7 @@ def test_a_node_repeats_a_pop_with_an_unknown_outcome_in_its_clients_protocol(cl
     assert second.ask("ZSCORE", "z", "m") == (b"_\r\n" if comes_again else b",1.5\r\n")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("counts", [False, True])
 def test_a_pop_that_never_ran_costs_no_element_on_a_full_disk(cluster, counts):
     Client(cluster, 1).ask("RPUSH", "q", "a", "b")
@@ -1385,6 +1387,7 @@ def test_a_wait_is_woken_although_it_has_asked_a_leader_that_did_not_serve_yet(s
     assert client.replies.get(1) == pair(far, "job")
 
 
+@pytest.mark.slow
 def test_a_reader_of_several_shards_waits_on_if_an_attempt_gets_no_reply():
     cluster = Cluster(shards=2)
     home = cluster.nodes[1].commands.router.shard(0, b"a")

@@ -54,6 +54,7 @@ def test_no_data_are_deleted_because_a_file_says_that_their_shard_has_ended(size
     assert cluster.members[1].cluster.state.shards == good.shards
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("has_users", [False, True])
 @pytest.mark.parametrize("number", [1, 2])
 def test_a_version_that_is_too_high_does_not_spread(number, has_users):
@@ -92,6 +93,7 @@ def test_a_damaged_copy_is_replaced_although_it_has_the_right_version():
     assert cluster.members[number].cluster.state.shards == good.shards
 
 
+@pytest.mark.slow
 def test_a_restart_does_not_bring_an_old_record_back():
     """The engine was flushed while node 3 was removed. Without node 3, there would be no majority."""
     cluster = Remembering(3)

@@ -118,6 +118,7 @@ def test_the_guide_names_what_its_commands_leave_out(name, store, tmp_path):
     assert f"`{name}`" in section
 
 
+@pytest.mark.slow
 def test_repair_notices_a_damaged_value_if_it_reads_the_data(store, capsys):
     data, draw = store / "data", random.Random(1)
     values = {physical_key(0, b"%d" % number): draw.randbytes(4000) for number in range(200)}

@@ -4,11 +4,14 @@ import os
 import tracemalloc
 from contextlib import closing
 
+import pytest
+
 from quoit.runtime import engine_messages
 from quoit.runtime.spares import SparedEngine
 from quoit.runtime.table_end import find_sessions
 
 
+@pytest.mark.slow
 def test_old_messages_take_no_room_and_the_session_stays_known(tmp_path, monkeypatch):
     monkeypatch.setattr(engine_messages, "_GROWTH_BYTES", 100_000)
     with closing(SparedEngine(str(tmp_path))) as engine:

@@ -80,6 +80,7 @@ def test_a_member_does_not_begin_a_cluster_of_its_own(
     assert {path: path.read_bytes() for path in (tmp_path / "n1").glob("*.json*")} == before
 
 
+@pytest.mark.slow
 def test_a_founder_starts_with_its_first_peers_but_not_with_a_list_that_gives_it_their_shards(
     tmp_path: Path,
 ) -> None:

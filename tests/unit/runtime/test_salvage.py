@@ -266,6 +266,7 @@ def merged(stored: Path, place: Path) -> Path:
     return table
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("from_end", "others"), [(1, []), (3, []), (1, [0]), (2, [2, 7])])
 def test_a_merged_table_without_copy_keeps_what_is_outside_of_the_bad_blocks(
     tmp_path: Path, stored: tuple[Path, Records], from_end: int, others: list[int]

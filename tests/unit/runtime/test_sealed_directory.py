@@ -156,6 +156,7 @@ def refusal_of(*words):
     return ended.stderr
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("words", [("repair",), ("user", "ls", "--data-dir")])
 @pytest.mark.parametrize("inner", ["", "sealed"])
 def test_commands_say_that_a_directory_needs_its_key_after_a_reboot(sealed, words, inner):
@@ -163,6 +164,7 @@ def test_commands_say_that_a_directory_needs_its_key_after_a_reboot(sealed, word
     assert "start its node once with the key" in refusal_of(*words, sealed / inner)
 
 
+@pytest.mark.slow
 def test_a_repair_names_the_place_of_the_encrypted_files(sealed):
     (sealed / "sealed" / "node.json").touch()
     assert f"are in {sealed / 'sealed'}" in refusal_of("repair", sealed)

@@ -24,6 +24,7 @@ async def live(node: NodeOptions, value: str) -> int:
     return first
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("size", "segments_max"), [(25_000, 256), (1, 5)])
 def test_the_log_is_shortened_although_no_single_process_writes_much(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, size: int, segments_max: int

@@ -155,6 +155,7 @@ async def test_a_pipeline_may_be_larger_than_what_the_node_holds_for_a_client(tm
         await asyncio.to_thread(send, f"{url}&socket_connect_timeout=60&socket_timeout=30")
 
 
+@pytest.mark.slow
 @in_loop
 async def test_a_certificate_names_its_user_only_if_the_cluster_signed_it(tmp_path):
     async def user_of(certificate):
@@ -180,6 +181,7 @@ async def test_a_certificate_names_its_user_only_if_the_cluster_signed_it(tmp_pa
         assert await user_of(Authority(SECRET, "d").for_user("shop")) == "refused"
 
 
+@pytest.mark.slow
 @in_loop
 async def test_nodes_use_tls_with_each_other_and_none_with_a_node_that_has_none(tmp_path):
     ports = free_ports(3)

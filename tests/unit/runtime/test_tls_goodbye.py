@@ -186,6 +186,7 @@ async def test_input_after_the_alert_is_not_kept(tmp_path, version):
         assert client._transport._incoming.pending == 0
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("ending", [b"CLIENT UNPAUSE", b"CLIENT KILL TYPE normal"])
 @in_loop
 async def test_clients_share_a_limit_for_what_was_read_ahead_in_vain(tmp_path, monkeypatch, ending):

@@ -68,6 +68,7 @@ def test_a_start_merges_tables_only_if_the_disk_has_room(tmp_path):
         until(lambda: not engine.new_tables())
 
 
+@pytest.mark.slow
 def test_a_flush_without_room_changes_nothing_and_works_later(tmp_path):
     """RocksDB would refuse all writes after it. It must not begin one by itself, either."""
     free = 1 << 20
@@ -101,6 +102,7 @@ def test_deleted_data_give_their_room_back_on_a_full_disk(tmp_path):
     engine.close()
 
 
+@pytest.mark.slow
 def test_half_of_the_data_of_a_full_disk_can_be_deleted(tmp_path):
     """The other half does not fit into the free space, so it has to be written again in steps."""
     disk = 20_000_000

@@ -62,6 +62,7 @@ def machine(tmp_path, monkeypatch):
         yield machine
 
 
+@pytest.mark.slow
 def test_a_rewrite_beside_a_scan_takes_more_room_than_is_free(machine):
     """A documented limit."""
     engine = machine.engine
@@ -73,6 +74,7 @@ def test_a_rewrite_beside_a_scan_takes_more_room_than_is_free(machine):
     assert grown > FREE
 
 
+@pytest.mark.slow
 def test_a_rewrite_that_has_found_the_disk_full_goes_on_when_there_is_room(machine):
     before = machine.engine.bytes_used()
     machine.is_failing = True
@@ -111,6 +113,7 @@ def test_only_a_tight_disk_lets_flushall_wait_after_a_failed_rewrite(machine, fr
     assert not engine.wants_compaction
 
 
+@pytest.mark.slow
 def test_flushall_waits_nine_times_as_long_as_the_last_rewrite_on_a_tight_disk(machine):
     """A documented limit."""
     engine = machine.engine
@@ -125,6 +128,7 @@ def test_flushall_waits_nine_times_as_long_as_the_last_rewrite_on_a_tight_disk(m
     assert engine.wants_compaction
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("free", [FREE, 1 << 30])
 @pytest.mark.parametrize("is_range", [True, False])
 def test_a_failed_rewrite_is_repeated_even_if_the_disk_has_got_much_room(machine, free, is_range):

@@ -32,6 +32,7 @@ class Key(bytes):
         return super().__hash__()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("first", "value"), [(0, None), (1, b"new")])
 def test_a_scan_after_a_hundred_changes_does_not_pass_over_all_keys(first, value) -> None:
     keys = [Key(b"%06d" % number) for number in range(100_000)]
@@ -44,6 +45,7 @@ def test_a_scan_after_a_hundred_changes_does_not_pass_over_all_keys(first, value
     assert Key.uses < 5000
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))
 def test_scans_of_thousands_of_changing_keys_agree_with_a_dict(seed) -> None:
     rng, engine, model = random.Random(seed), MemoryEngine(), {}

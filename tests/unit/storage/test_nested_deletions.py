@@ -42,6 +42,7 @@ def test_many_deleted_collections_do_not_join_earlier_flushes(engine):
     assert in_memtable(engine) == 1000
 
 
+@pytest.mark.slow
 def test_a_memtable_does_not_collect_very_many_deleted_collections(engine):
     """The first read after each of these writes sorts all deleted ranges of the memtable again."""
     sizes = []
@@ -82,6 +83,7 @@ def test_no_memtable_begins_while_many_wait_for_the_disk(engine, monkeypatch):
     assert in_memtable(engine) == 60 * 22
 
 
+@pytest.mark.slow
 def test_writes_between_repeated_flushes_have_the_same_result_as_in_memory(engine):
     rng, model = random.Random(1), MemoryEngine()
     for _ in range(100):

@@ -124,20 +124,24 @@ def largest_step(place, monkeypatch, left: int = TIGHT, shape=scattered) -> int:
     return max(map(int, steps))
 
 
+@pytest.mark.slow
 def test_a_compaction_takes_steps_that_fit_on_a_tight_disk(tmp_path, monkeypatch):
     assert largest_step(tmp_path, monkeypatch) < TIGHT
 
 
+@pytest.mark.slow
 def test_an_ordinary_step_can_exceed_the_room_that_the_engine_expects(tmp_path, monkeypatch):
     monkeypatch.setattr(Compactor, "_limit_steps", lambda compactor, tables: None)
     assert largest_step(tmp_path, monkeypatch) > TIGHT
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("left", [TIGHT, 3 * TIGHT])
 def test_a_step_leaves_out_the_tables_between_two_changes(tmp_path, monkeypatch, left):
     assert largest_step(tmp_path, monkeypatch, left, ends_of_a_queue) < TIGHT
 
 
+@pytest.mark.slow
 def test_rewrites_of_a_queue_do_not_pile_up_small_tables(tmp_path, monkeypatch):
     monkeypatch.setattr(Room, "hold_back", lambda room, size: None)
     draw = random.Random(0).randbytes
@@ -154,6 +158,7 @@ def test_rewrites_of_a_queue_do_not_pile_up_small_tables(tmp_path, monkeypatch):
         assert [key for key, _ in engine.scan(b"m", b"n")] == keys[20:]
 
 
+@pytest.mark.slow
 def test_scattered_changes_are_merged_in_ordinary_steps_if_those_fit(tmp_path, monkeypatch):
     """Steps of one table would add four times as much to `LOG`, which is on the same disk."""
     assert TIGHT < largest_step(tmp_path, monkeypatch, 4 * TIGHT) < 4 * TIGHT

@@ -79,6 +79,7 @@ def test_a_broken_link_is_missed_if_the_node_that_knows_of_it_cannot_be_asked():
     assert [check(cluster, leader, at=node)[0] for node in (asked, leader)] == [200, 412]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("direction", [1, -1])
 def test_a_busy_link_does_not_keep_an_old_report_alive(direction):
     cluster = Cluster()

@@ -94,6 +94,7 @@ def test_two_nodes_are_not_decommissioned_at_once_if_only_one_may_go(served: Ser
     assert sorted(answers)[1] in ("n4", "n5")
 
 
+@pytest.mark.slow
 def test_a_node_that_keeps_only_the_record_is_not_removed(served: Served) -> None:
     for shard in (0, 1):
         words = ("shard", "move", str(shard), "n1", "n4", "--admin", served.admins[2])
@@ -270,12 +271,14 @@ def previewed(served: Served, **action: object) -> str:
     return " ".join(found["sentences"])
 
 
+@pytest.mark.slow
 def test_the_preview_of_rebalancing_names_the_replicas_that_it_deletes(served: Served) -> None:
     ask(served.admins[1], "/v1/settings", {"replication_factor": 1}, 10.0)
     text = previewed(served, action="set", name="rebalance", value="on")
     assert text.count("loses its replica") == 4 and "shards also split" in text
 
 
+@pytest.mark.slow
 def test_the_preview_of_splitting_says_that_data_will_spread(served: Served) -> None:
     ask(served.admins[1], "/v1/settings", {"split": False, "rebalance": True}, 10.0)
     served.sleep(5)
@@ -296,6 +299,7 @@ def test_a_preview_shows_no_moves_for_an_empty_node_while_rebalance_is_off(serve
     assert "moves from" not in previewed(served, action="decommission", node="n4")
 
 
+@pytest.mark.slow
 def test_the_preview_of_rebalancing_restores_a_replica_that_was_just_removed(
     served: Served,
 ) -> None:
@@ -305,6 +309,7 @@ def test_the_preview_of_rebalancing_restores_a_replica_that_was_just_removed(
     assert "Shard 0 gets a replica on n4" in text
 
 
+@pytest.mark.slow
 def test_a_preview_says_that_moves_under_way_go_on(served: Served) -> None:
     assert dispatch(["node", "decommission", "n3", "--no-wait", "--admin", served.admins[1]]) == 0
     text = previewed(served, action="undrain", node="n3")
@@ -314,6 +319,7 @@ def test_a_preview_says_that_moves_under_way_go_on(served: Served) -> None:
     assert "Moves that job 1 has begun can still finish" in text
 
 
+@pytest.mark.slow
 def test_a_preview_says_that_the_record_loses_copies_although_rebalance_is_off(
     served: Served,
 ) -> None:

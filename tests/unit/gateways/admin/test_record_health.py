@@ -129,6 +129,7 @@ def test_metrics_tell_of_the_record_beside_the_shards(cluster: Cluster) -> None:
     assert 'quoit_shard_keys{shard="record"}' not in metrics(), "its value is no key of a client"
 
 
+@pytest.mark.slow
 def test_the_check_before_maintenance_covers_every_node_of_that_name() -> None:
     """Founders that share a settings file can have the same name."""
     cluster = make_cluster()
