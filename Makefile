@@ -42,7 +42,7 @@ seeds: $(VENV)/.dev
 unit: $(VENV)/.dev
 	$(BIN)/python -m pytest -n 2 --dist worksteal -m "not slow and not long" tests
 
-# Run the tests that `make test` leaves out to stay within five minutes of processor time. CI runs both.
+# Run the tests that `make test` leaves out to stay within five minutes. CI runs both.
 test-slow: $(VENV)/.dev
 	$(BIN)/python -m pytest -n 2 --dist worksteal -m "slow and not long" tests
 

@@ -70,6 +70,7 @@ def test_the_first_write_under_a_new_name_takes_effect_once(
     assert lost
 
 
+@pytest.mark.slow
 def test_a_job_goes_back_if_its_pop_is_abandoned_in_the_login_after_a_time_out(
     quoit_cluster: SimulatedCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -454,6 +454,7 @@ def test_any_number_of_news_may_come_before_a_reply(node: FakeNode) -> None:
     assert db.get("a") == b"2"
 
 
+@pytest.mark.slow
 def test_a_cached_key_expires_although_no_command_is_sent(tmp_path: Path) -> None:
     """A store in memory has no thread that deletes the key."""
     db = quoit.connect(f"memory:{tmp_path.name}", protocol=3, cache_config=cache.CacheConfig())
@@ -750,6 +751,7 @@ def test_another_thread_does_not_take_the_news_that_a_connection_has_found(
     assert db.get("a") == b"2"
 
 
+@pytest.mark.slow
 def test_a_pipeline_is_not_sent_while_another_thread_reads_news(node: FakeNode) -> None:
     """A long pipeline receives while it is sent, so that thread would get a reply instead of the news."""
     db = quoit.connect(f"redis://{node.address}", protocol=3, cache_config=cache.CacheConfig())
@@ -783,6 +785,7 @@ def test_no_thread_enters_a_store_in_memory_with_the_lock_of_its_pool(
     assert held and not any(held)
 
 
+@pytest.mark.slow
 @pytest.mark.real
 def test_the_end_of_the_change_feed_does_not_come_from_the_cache(tmp_path: Path) -> None:
     """No key has the feed's name, so the cache would never hear of a change."""

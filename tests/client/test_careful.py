@@ -168,6 +168,7 @@ def test_a_transaction_that_was_not_sent_completely_goes_to_another_node(connect
     assert second.names == [b"MULTI", b"SET", b"EXEC"]
 
 
+@pytest.mark.slow
 def test_a_pipeline_that_was_not_sent_completely_is_not_sent_again(connect: Connect) -> None:
     first, second = FakeNode(b":1\r\n", STOP_READING), FakeNode()
     pipeline = connect(both(first, second)).pipeline(transaction=False)
@@ -266,6 +267,7 @@ def test_a_health_check_does_not_open_a_new_connection_while_keys_are_watched(
     assert b"EXEC" not in second.names
 
 
+@pytest.mark.slow
 def test_the_outcome_of_a_watched_transaction_is_unknown_if_its_node_hangs(
     connect: Connect,
 ) -> None:
@@ -307,6 +309,7 @@ def test_a_time_limit_of_the_program_ends_the_command(command: str) -> None:
     assert node.names == [command.encode()]
 
 
+@pytest.mark.slow
 def test_a_write_that_was_sent_just_after_the_time_out_is_not_sent_again(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:

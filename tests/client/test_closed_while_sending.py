@@ -56,6 +56,7 @@ def _check_close_after_exec(url, monkeypatch, **options):
     assert sent
 
 
+@pytest.mark.slow
 def test_a_transaction_is_in_doubt_after_its_last_tls_record(tls_url, monkeypatch):
     _check_close_after_exec(tls_url, monkeypatch)
 
@@ -89,6 +90,7 @@ def test_a_socket_encrypts_for_as_long_as_it_can_send(node, tls_url, monkeypatch
     assert node.asked == [[b"ECHO", b"secret"]], "the node understands only TLS"
 
 
+@pytest.mark.slow
 def test_a_reader_takes_no_encrypted_bytes_for_its_value(node, tls_url, monkeypatch):
     """The last record of the value has arrived when the socket is shut down."""
     db = quoit.connect(tls_url, socket_connect_timeout=30, single_connection_client=True)

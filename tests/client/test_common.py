@@ -132,6 +132,7 @@ def test_both_protocols(connect: Connect, url: str, protocol: int) -> None:
     assert db.config_get("maxmemory-policy") == {"maxmemory-policy": "noeviction"}
 
 
+@pytest.mark.slow
 def test_large_values(connect: Connect, url: str) -> None:
     db = connect(url)
     db.set("k", LARGE)
@@ -142,6 +143,7 @@ def test_large_values(connect: Connect, url: str) -> None:
     assert pipeline.execute() == [LARGE] * 5
 
 
+@pytest.mark.slow
 def test_a_pipeline_answers_in_order_and_keeps_errors_in_their_place(db: Any) -> None:
     pipeline = db.pipeline(transaction=False)
     pipeline.set("k", "text")
@@ -254,6 +256,7 @@ def test_the_store_survives_its_clients(connect: Connect, url: str) -> None:
     assert connect(url).get("k") == b"v"
 
 
+@pytest.mark.slow
 def test_threads_share_a_client(url: str) -> None:
     db = quoit.connect(url)
 
@@ -271,6 +274,7 @@ def test_threads_share_a_client(url: str) -> None:
     assert db.get("n") == b"400"
 
 
+@pytest.mark.slow
 def test_tasks_share_a_client(url: str) -> None:
     async def work() -> bytes | None:
         async with quoit.connect_async(url) as db:

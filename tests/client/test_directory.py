@@ -251,6 +251,7 @@ def test_a_fork_does_not_delay_the_command_that_starts_the_server(
         assert _client(directory).incr("n") == 1
 
 
+@pytest.mark.slow
 def test_a_fork_hides_that_a_server_has_died_during_its_start(
     directory: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -279,6 +280,7 @@ def test_a_server_starts_although_a_variable_has_no_name(directory: Path) -> Non
     subprocess.run(words, timeout=PATIENCE_S, check=True)
 
 
+@pytest.mark.slow
 def test_the_server_keeps_no_descriptor_of_the_client(directory: Path) -> None:
     reading, writing = os.pipe()
     os.set_inheritable(writing, True)
@@ -337,6 +339,7 @@ def test_a_directory_on_a_network_file_system_is_refused(
         _client(directory).ping()
 
 
+@pytest.mark.slow
 def test_a_path_may_be_longer_than_a_sockets_address(directory: Path) -> None:
     place = directory / ("long" * 40)
     client = _client(place)
@@ -408,6 +411,7 @@ def test_a_server_of_another_version_serves_until_it_ends(directory: Path) -> No
     assert client.info("server")["quoit_version"] == quoit.__version__
 
 
+@pytest.mark.slow
 def test_a_directory_in_an_unknown_format_is_left_alone(directory: Path) -> None:
     directory.mkdir()
     identity = '{"identity": {"format": 1000}}'
@@ -417,6 +421,7 @@ def test_a_directory_in_an_unknown_format_is_left_alone(directory: Path) -> None
     assert (directory / "node.json").read_text() == identity
 
 
+@pytest.mark.slow
 def test_the_directory_of_a_clusters_node_needs_quoit_serve(directory: Path) -> None:
     nodes = tuple(PeerAddress(number, f"n{number}", "127.0.0.1", 1, 2, 3) for number in (1, 2))
     config = NodeConfig(node_id=1, cluster_id="local", nodes=nodes)
@@ -448,6 +453,7 @@ def test_quoit_serve_takes_over_the_directory_and_its_clients(directory: Path) -
     assert client.incr("visits") == 2
 
 
+@pytest.mark.slow
 def test_a_client_that_has_gone_takes_nothing(directory: Path) -> None:
     async def main() -> None:
         db = quoit.connect_async(f"file:{directory}")
@@ -466,6 +472,7 @@ def test_a_client_that_has_gone_takes_nothing(directory: Path) -> None:
     asyncio.run(asyncio.wait_for(main(), PATIENCE_S))
 
 
+@pytest.mark.slow
 def test_a_client_that_has_blocked_signals_starts_a_server_that_can_be_ended(
     directory: Path,
 ) -> None:
@@ -478,6 +485,7 @@ def test_a_client_that_has_blocked_signals_starts_a_server_that_can_be_ended(
     until(lambda: has_ended(server))
 
 
+@pytest.mark.slow
 def test_a_program_that_contains_python_can_start_the_server(
     directory: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -486,6 +494,7 @@ def test_a_program_that_contains_python_can_start_the_server(
     assert _client(directory).set("k", "v") is True
 
 
+@pytest.mark.slow
 def test_a_server_that_does_not_start_costs_no_more_than_the_limit(directory: Path) -> None:
     directory.mkdir()
     other = StartLock(directory)  # Another client is starting the server, and makes no progress.
@@ -568,6 +577,7 @@ def test_commands_that_give_up_do_not_start_one_server_each(
     os.close(pipes.pop())
 
 
+@pytest.mark.slow
 def test_a_module_of_the_program_does_not_replace_a_standard_one_in_the_server(
     directory: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -578,6 +588,7 @@ def test_a_module_of_the_program_does_not_replace_a_standard_one_in_the_server(
     assert _client(directory).ping()
 
 
+@pytest.mark.slow
 def test_a_synchronous_client_does_not_wait_for_a_task_of_its_own_thread(directory: Path) -> None:
     """That task cannot go on, so it must have started the server if it has the right to do so."""
 
@@ -592,6 +603,7 @@ def test_a_synchronous_client_does_not_wait_for_a_task_of_its_own_thread(directo
     asyncio.run(main())
 
 
+@pytest.mark.slow
 def test_a_folder_that_would_pass_for_a_damaged_engine_is_kept(directory: Path) -> None:
     (directory / "data").mkdir(parents=True)
     for name in ("2024.log", "7.sst"):
@@ -690,6 +702,7 @@ def test_the_errors_of_a_connection_name_its_directory(tmp_path: Path) -> None:
     assert connection._host_error() == str(tmp_path)
 
 
+@pytest.mark.slow
 def test_a_server_starts_although_python_prints_something(
     directory: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -706,6 +719,7 @@ def test_a_server_starts_although_python_prints_something(
         _client(other).ping()
 
 
+@pytest.mark.slow
 def test_a_server_starts_although_the_module_path_has_an_unset_variable(
     directory: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

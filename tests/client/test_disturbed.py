@@ -95,6 +95,7 @@ def test_a_client_can_be_closed_in_the_middle_of_a_command(url: str) -> None:
     ledger.check(db)
 
 
+@pytest.mark.slow
 def test_parent_and_child_do_not_share_a_connection(connect: Connect, url: str) -> None:
     db = connect(url, decode_responses=True)
     one = db.client()

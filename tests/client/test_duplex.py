@@ -32,6 +32,7 @@ def _exchange(db: Any) -> list[bytes]:
     return [reply[-6:] for reply in pipeline.execute()]
 
 
+@pytest.mark.slow
 def test_a_client_reads_while_it_sends_a_long_pipeline(connect: Connect) -> None:
     node = FakeNode(*_answers())
     db = connect(f"redis://{node.address}")
@@ -48,6 +49,7 @@ def test_a_long_pipeline_needs_no_poll(monkeypatch: pytest.MonkeyPatch, connect:
     assert pipeline.execute() == [True] * 100
 
 
+@pytest.mark.slow
 def test_the_parser_of_redis_py_gets_the_early_replies_too() -> None:
     node = FakeNode(*_answers())
     with quoit.connect(f"redis://{node.address}", parser_class=_RESP3Parser) as db:
@@ -55,6 +57,7 @@ def test_the_parser_of_redis_py_gets_the_early_replies_too() -> None:
         assert db.set("k", "v") is True
 
 
+@pytest.mark.slow
 def test_a_long_pipeline_on_a_node_that_stands_still_ends_with_an_unknown_outcome(
     connect: Connect,
 ) -> None:
@@ -65,6 +68,7 @@ def test_a_long_pipeline_on_a_node_that_stands_still_ends_with_an_unknown_outcom
     node.resume.set()
 
 
+@pytest.mark.slow
 def test_a_client_reads_while_it_sends_a_few_large_commands(connect: Connect) -> None:
     value = bytes(12 * 1024 * 1024)
     node = FakeNode(*[b"$%d\r\n%s\r\n" % (len(value), value)] * 2)
@@ -161,6 +165,7 @@ def test_a_long_pipeline_is_sent_again_if_another_thread_has_just_closed_its_cli
     assert node.names == [b"SET"] * 2
 
 
+@pytest.mark.slow
 def test_a_client_reads_while_it_sends_a_pipeline_in_one_chunk() -> None:
     node = FakeNode(*_answers())
     with quoit.connect(f"redis://{node.address}", single_connection_client=True) as db:
@@ -170,6 +175,7 @@ def test_a_client_reads_while_it_sends_a_pipeline_in_one_chunk() -> None:
         assert [int(connection.read_response()[-6:]) for _ in range(COUNT)] == list(range(COUNT))
 
 
+@pytest.mark.slow
 def test_an_asyncio_client_reads_while_it_sends_a_pipeline_behind_unread_replies() -> None:
     node = FakeNode(*_answers())
 
@@ -188,6 +194,7 @@ def test_an_asyncio_client_reads_while_it_sends_a_pipeline_behind_unread_replies
     assert asyncio.run(exchange()) == list(range(COUNT))
 
 
+@pytest.mark.slow
 def test_single_commands_time_out_if_the_program_reads_no_replies() -> None:
     """docs/how-to/errors.md states this limit."""
     node = FakeNode(*_answers()[:1] * 10 * COUNT)

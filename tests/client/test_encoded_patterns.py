@@ -62,6 +62,7 @@ def test_a_backslash_inside_a_character_needs_an_escape(quoit_cluster):
         assert [one.key for one in quoit.changes(db, pattern, block=False)] == keys
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", [None, "books"])
 @pytest.mark.parametrize("is_async", [False, True])
 def test_a_loop_without_blocking_ends_while_similar_keys_keep_changing(

@@ -2,12 +2,15 @@
 
 import asyncio
 
+import pytest
+
 import quoit
 from tests.real.nodes import until
 
 EXPIRED = "__keyevent@0__:expired"
 
 
+@pytest.mark.slow
 def test_a_waiting_thread_hears_that_a_key_has_expired() -> None:
     with quoit.connect("memory:") as client, client.pubsub() as listener:
         client.config_set("notify-keyspace-events", "Ex")
@@ -53,6 +56,7 @@ def test_notifications_may_be_turned_on_while_a_subscriber_waits() -> None:
     asyncio.run(main())
 
 
+@pytest.mark.slow
 def test_a_subscriber_hears_that_a_tracked_key_has_expired() -> None:
     """Notifications are off, and no other client calls the store meanwhile."""
     reader = quoit.connect("memory:", protocol=2, single_connection_client=True)

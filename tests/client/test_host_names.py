@@ -10,6 +10,7 @@ import quoit
 from tests.client.fake import SILENCE, FakeNode
 
 
+@pytest.mark.slow
 def test_wait_does_not_end_the_lookup_of_a_synchronous_client(monkeypatch):
     def look_up(*args):
         time.sleep(1.1)
@@ -22,6 +23,7 @@ def test_wait_does_not_end_the_lookup_of_a_synchronous_client(monkeypatch):
         quoit.connect("redis://nodes.invalid?wait=1").get("key")
 
 
+@pytest.mark.slow
 def test_a_name_with_several_addresses_stays_with_a_frozen_first_one(monkeypatch):
     frozen, sound = FakeNode(greeting=SILENCE), FakeNode()
     found = [

@@ -154,6 +154,7 @@ def run(seed: int, turns: int) -> None:
     one.check()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", [1, 2])
 def test_every_interrupted_write_counts_once_or_was_reported(seed: int) -> None:
     run(seed, 40)

@@ -65,6 +65,7 @@ def test_nodes_that_refuse_an_old_write_are_not_taken_for_dead(scene, caplog):
     assert scene.now_s < 71
 
 
+@pytest.mark.slow
 def test_a_pipeline_that_has_waited_again_survives_a_second_break(scene):
     scene.cluster.after(0.3, scene.disconnect, 2)
     scene.cluster.after(0.6, scene.disconnect, 6)

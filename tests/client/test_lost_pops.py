@@ -43,6 +43,7 @@ def consumer(cluster: SimulatedCluster, away_s: float, **options: Any) -> redis.
     return db
 
 
+@pytest.mark.slow
 def test_a_pop_loses_its_element_if_its_only_node_is_away_for_too_long(
     quoit_cluster: SimulatedCluster,
 ) -> None:

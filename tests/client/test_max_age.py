@@ -89,6 +89,7 @@ def test_a_name_with_several_addresses_can_lead_back_in_time(cluster, monkeypatc
     assert db.get("k") == b"old"
 
 
+@pytest.mark.slow
 def test_an_asyncio_client_that_moves_does_not_go_back_in_time(cluster):
     cluster.client(2).set("k", "old")
     assert is_old(cluster, 2, cluster.client(2, max_age=60))

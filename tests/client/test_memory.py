@@ -84,6 +84,7 @@ def test_a_recursion_that_uses_the_store_loses_no_data(name: str) -> None:
     assert db.incr("n") > 1
 
 
+@pytest.mark.slow
 def test_a_store_that_starts_again_keeps_the_database_of_its_client(name: str) -> None:
     db = quoit.connect(f"memory:{name}")
     db.select(1)
@@ -897,6 +898,7 @@ def test_another_clients_time_out_does_not_continue_a_pipeline_that_was_given_up
     assert db.llen("jobs") == 1
 
 
+@pytest.mark.slow
 def test_a_subscriber_in_memory_keeps_more_unread_messages_than_a_node_allows() -> None:
     """This pins a limit (docs/reference/limits.md)."""
     text = b"x" * 2**20

@@ -78,6 +78,7 @@ def test_a_transaction_fails_if_the_loop_of_its_pop_was_closed(
     pop.close()
 
 
+@pytest.mark.slow
 def test_a_pop_waits_after_an_exception_in_its_transaction(
     connect: Connect, quoit_memory: MemoryStore
 ) -> None:

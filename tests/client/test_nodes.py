@@ -48,6 +48,7 @@ def test_a_node_that_is_down_is_passed_over(connect: Connect, closed_port: int) 
     assert connect(f"redis://127.0.0.1:{closed_port},{node.address}").set("k", "v") is True
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("scheme", ["redis", "rediss"])
 def test_a_node_that_stands_still_costs_less_than_the_time_out_of_a_command(
     connect: Connect, scheme: str, closed_port: int, monkeypatch: pytest.MonkeyPatch
@@ -95,6 +96,7 @@ def test_all_connections_avoid_a_node_that_one_of_them_found_dead(connect: Conne
     assert second.names == [b"GET", b"WATCH"]
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("one_time_out")
 def test_open_connections_to_a_node_that_stopped_answering_are_not_used_again(
     connect: Connect,
@@ -522,6 +524,7 @@ def test_a_listener_follows_another_connection_only_if_its_node_may_be_stalled(
         assert subscriber.connection.port == (second if leaves else first).port
 
 
+@pytest.mark.slow
 def test_a_listener_stays_when_an_idle_monitor_times_out() -> None:
     first, second = FakeNode(SUBSCRIBED), FakeNode()
     with quoit.connect(f"redis://{first.address},{second.address}", protocol=2) as db:

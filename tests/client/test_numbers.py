@@ -337,6 +337,7 @@ def test_a_forked_process_has_another_name() -> None:
     assert mine.claim()[2] != before[2]
 
 
+@pytest.mark.slow
 def test_a_command_that_waits_for_long_survives_the_restart_of_one_node_after_the_other(
     connect: Callable[..., Any], monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -57,6 +57,7 @@ def test_a_task_is_not_done_if_nobody_runs_its_writes(tmp_path: Path) -> None:
     assert db.keys() == []
 
 
+@pytest.mark.slow
 @pytest.mark.real
 def test_a_task_may_gather_its_reads(tmp_path: Path) -> None:
     """They share one connection. If they overlapped, it would be closed, and the task would begin again."""
@@ -85,6 +86,7 @@ def test_a_task_may_gather_its_reads(tmp_path: Path) -> None:
     asyncio.run(main())
 
 
+@pytest.mark.slow
 @pytest.mark.real
 @pytest.mark.parametrize("is_caught", [False, True])
 def test_reads_that_outlive_a_task_leave_its_connection_alone(
@@ -189,6 +191,7 @@ def test_a_task_begins_again_if_it_has_missed_the_loss_of_its_connection(is_asyn
     assert other.get("count") == b"11"
 
 
+@pytest.mark.slow
 @pytest.mark.real
 @pytest.mark.parametrize("is_async", [False, True])
 def test_a_task_takes_effect_once_if_plain_redis_py_has_closed_its_connection(
@@ -292,6 +295,7 @@ def test_a_task_survives_any_number_of_conflicts(tmp_path: Path) -> None:
     assert quoit.once(db, 1, writes, "count")
 
 
+@pytest.mark.slow
 @pytest.mark.real
 @pytest.mark.parametrize("is_async", [False, True])
 def test_a_task_takes_effect_once_if_a_health_check_replaces_its_connection(
@@ -321,6 +325,7 @@ def test_a_task_takes_effect_once_if_a_health_check_replaces_its_connection(
         assert other.get("count") == b"1"
 
 
+@pytest.mark.slow
 @pytest.mark.real
 @pytest.mark.parametrize("is_async", [False, True])
 @pytest.mark.parametrize(
@@ -378,6 +383,7 @@ def test_a_task_begins_again_if_plain_redis_py_has_replaced_its_connection(
     assert ("comparing its keys" in caplog.text) == (cause == "every reply")
 
 
+@pytest.mark.slow
 @pytest.mark.real
 @pytest.mark.parametrize("is_async", [False, True])
 @pytest.mark.parametrize("watches", [(), ("count",)])
@@ -595,6 +601,7 @@ def test_a_task_watches_its_renamed_key_again(is_async: bool) -> None:
     assert not (asyncio.run(done) if is_async else done)
 
 
+@pytest.mark.slow
 @pytest.mark.real
 @pytest.mark.parametrize("is_async", [False, True])
 def test_a_task_takes_effect_once_if_plain_redis_py_is_closed_right_after_its_watch(
@@ -623,6 +630,7 @@ def test_a_task_takes_effect_once_if_plain_redis_py_is_closed_right_after_its_wa
         assert (is_done, other.get("count")) == (False, b"1")
 
 
+@pytest.mark.slow
 @pytest.mark.real
 @pytest.mark.parametrize("is_async", [False, True])
 @pytest.mark.parametrize("changes", ["during the task", "before EXEC", "a key of its own WATCH"])

@@ -103,6 +103,7 @@ def test_the_next_test_gets_all_nodes_again(quoit_processes: ProcessCluster) -> 
     assert [quoit_processes.client(node).dbsize() for node in (1, 2, 3)] == [0, 0, 0]
 
 
+@pytest.mark.slow
 def test_the_next_test_gets_no_libraries_and_no_users(quoit_server: ProcessCluster) -> None:
     with quoit_server.client() as db:
         users = db.acl_list()
@@ -113,6 +114,7 @@ def test_the_next_test_gets_no_libraries_and_no_users(quoit_server: ProcessClust
         assert (db.function_list(), db.acl_list()) == ([], users)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("rules", [">secret", "-@all", "off"])
 def test_the_next_test_needs_no_password(quoit_server: ProcessCluster, rules: str) -> None:
     with quoit_server.client() as db:
@@ -143,6 +145,7 @@ def test_the_nodes_end_if_the_process_of_the_tests_is_killed(tmp_path) -> None:
         left.stop_all()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("pipelined", [False, True])
 @pytest.mark.parametrize("kind", ["client", "async_client"])
 def test_a_user_is_changed_although_the_idle_connection_was_closed(quoit_server, kind, pipelined):

@@ -61,6 +61,7 @@ def test_a_fault_of_the_clients_machine_closes_no_other_connection(db, monkeypat
     assert db.set("key", 2)
 
 
+@pytest.mark.slow
 def test_a_login_that_times_out_closes_the_other_connections(db, node):
     greeting = node.greeting
 

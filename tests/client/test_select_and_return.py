@@ -92,6 +92,7 @@ def test_a_pipeline_in_memory_that_is_cut_off_loses_its_select(connect):
     assert db.client_info()["db"] == 2
 
 
+@pytest.mark.slow
 def test_a_cancelled_pipeline_in_memory_loses_its_select():
     async def main():
         url = f"memory:{uuid4().hex}"

@@ -15,6 +15,7 @@ from quoit.client.errors import DirectoryUnusable
 pytestmark = pytest.mark.real
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["shop", "python-shop"])
 def test_a_bundled_program_does_not_run_itself_in_place_of_a_server(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, name: str
@@ -37,6 +38,7 @@ def test_a_bundled_program_does_not_run_itself_in_place_of_a_server(
     raised.match("has no Python .* quoit serve")
 
 
+@pytest.mark.slow
 def test_a_bundle_with_a_real_python_starts_a_server(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -47,6 +49,7 @@ def test_a_bundle_with_a_real_python_starts_a_server(
         assert db.set("k", "v")
 
 
+@pytest.mark.slow
 def test_a_program_that_keeps_adding_the_same_path_can_start_a_server(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -66,6 +66,7 @@ def test_an_asyncio_attempt_that_fails_after_its_write_is_not_repeated(fault):
         asyncio.run(run())
 
 
+@pytest.mark.slow
 @_FAULTS
 def test_an_attempt_with_reads_is_repeated_although_an_earlier_call_has_written(fault):
     cluster = SimulatedCluster()
@@ -74,6 +75,7 @@ def test_an_attempt_with_reads_is_repeated_although_an_earlier_call_has_written(
         assert _send_each(cluster, db, [_READ, _READ], fault) == b"2"
 
 
+@pytest.mark.slow
 def test_a_health_check_does_not_make_a_write_the_first_command_of_its_attempt():
     """The read would get the write's number in the next attempt, and the write a new one."""
     cluster = SimulatedCluster()
@@ -206,6 +208,7 @@ def test_an_attempt_is_not_repeated_if_a_nested_retry_gives_up_after_a_write():
         assert db.get("a") == b"1"
 
 
+@pytest.mark.slow
 def test_an_interrupted_health_check_does_not_double_a_write_when_its_exception_is_freed():
     cluster, kept = SimulatedCluster(), []
 

@@ -60,6 +60,7 @@ def test_a_consumer_with_max_age_gets_no_committed_change(quoit_cluster: Any) ->
     assert consume(db) == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_async", [False, True])
 def test_a_consumer_with_max_age_begins_again_without_its_offset(
     quoit_cluster: Any, is_async: bool
@@ -129,6 +130,7 @@ def test_a_consumer_that_begins_before_a_cut_does_not_end_the_old_reads_of_other
         cluster.heal()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_async", [False, True])
 def test_a_consumer_that_may_not_watch_begins_at_the_current_offset(
     quoit_cluster: Any, monkeypatch: pytest.MonkeyPatch, is_async: bool

@@ -112,6 +112,7 @@ def test_a_transaction_is_applied_before_its_reply_gets_lost(
         assert db.get("a") == b"2"
 
 
+@pytest.mark.slow
 def test_sleeping_can_let_virtual_time_pass(
     quoit_cluster: SimulatedCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -649,6 +650,7 @@ def test_a_write_counts_once_if_minutes_pass_before_it_is_repeated():
     asyncio.run(main())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("turns", range(8))
 def test_a_pop_goes_on_if_minutes_pass_while_its_client_reconnects(turns):
     async def main():

@@ -48,6 +48,7 @@ def _log_in(pool):
     connection.disconnect()
 
 
+@pytest.mark.slow
 def test_threads_wait_for_the_context_that_one_of_them_builds(pool, monkeypatch):
     begun, create = threading.Event(), ssl.create_default_context
 
@@ -65,6 +66,7 @@ def test_threads_wait_for_the_context_that_one_of_them_builds(pool, monkeypatch)
     assert build.call_count == 1
 
 
+@pytest.mark.slow
 def test_the_next_connection_reads_a_changed_file(pool, pair):
     _log_in(pool)
     sound = pair[1].read_text()

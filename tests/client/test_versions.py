@@ -215,6 +215,7 @@ def quick_probes(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(nodes, "_SILENCE_S", 1)
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("quick_probes")
 def test_a_subscriber_that_polls_leaves_a_dead_machine() -> None:
     """Each call would return None at once, so its loop would never let another task run."""
@@ -233,6 +234,7 @@ def test_a_subscriber_that_polls_leaves_a_dead_machine() -> None:
     assert other.names == [b"SUBSCRIBE"]
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("quick_probes")
 def test_a_blocking_command_leaves_a_machine_that_has_not_acknowledged_it(
     connect: Callable[..., Any],
@@ -256,11 +258,13 @@ def test_a_node_may_stop_reading_for_long_after_a_blocking_command() -> None:
         assert not db.connection._sock.getsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT)
 
 
+@pytest.mark.slow
 def test_wait_limits_a_command_to_the_frozen_server_of_a_directory(tmp_path: Path) -> None:
     with listening_socket(tmp_path), pytest.raises((redis.TimeoutError, redis.ConnectionError)):
         quoit.connect(f"file:{tmp_path}?wait=0.3").ping()
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("quick_probes")
 def test_a_subscriber_leaves_a_machine_that_has_not_acknowledged_its_ping() -> None:
     """With `health_check_interval`, it would hear nothing for 15 minutes."""
@@ -338,6 +342,7 @@ def test_a_health_check_is_not_repeated_after_its_subscriber_was_closed(monkeypa
         assert not connection.is_connected
 
 
+@pytest.mark.slow
 def test_an_idle_monitor_outlasts_only_the_default_time_out(
     connect: Callable[..., Any], monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -92,6 +92,7 @@ POOLS = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("proto", [2, 3])
 def test_random_commands(shard, real_port, proto):
     real = Connection(real_port, proto)

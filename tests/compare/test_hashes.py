@@ -143,6 +143,7 @@ def test_every_field_is_drawn(shard, size):
     assert set(_reply(shard.run("HRANDFIELD", "h", -20 * size))) == names
 
 
+@pytest.mark.slow
 def test_repeated_draws_are_bounded(shard):
     shard.run("HSET", "h", "f", "x" * 1_000_000)
     assert b"drawn at once" in shard.run("HRANDFIELD", "h", -100_001)

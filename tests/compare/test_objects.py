@@ -100,6 +100,7 @@ EXPIRE k 0
 """
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", SEEDS)
 def test_random_commands(shard, real_port, seed):
     real = Connection(real_port)

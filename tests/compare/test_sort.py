@@ -76,6 +76,7 @@ SORT k d STORE k | SORT k d ALPHA STORE k | SORT k BY h*->f d GET # STORE k | SO
 """
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", SEEDS)
 def test_random_commands(shard, real_port, seed):
     real = Connection(real_port)

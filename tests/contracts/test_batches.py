@@ -120,6 +120,7 @@ def test_contracts_hold_after_a_split_and_a_merge():
     assert refuses_everywhere(cluster)
 
 
+@pytest.mark.slow
 def test_contracts_hold_on_a_node_that_has_them_from_a_snapshot():
     cluster = Cluster(flush_log_bytes=2_000, log_tail_entries=5)
     node = cluster.follower()
@@ -246,6 +247,7 @@ def test_a_key_that_a_contract_has_missed_does_not_come_back_with_another_leader
     assert Client(cluster, cluster.leader()).ask("GET", "k") == b"$-1\r\n"
 
 
+@pytest.mark.slow
 def test_contracts_get_the_old_values_one_after_the_other():
     """A short command can delete more values than fit into the memory together."""
     keys, length = [f"k{number}" for number in range(100)], 50_000

@@ -231,6 +231,7 @@ def test_the_command_names_and_skips_a_database_that_is_too_large_to_copy(
     assert "0 of 1 key " in said.out and f"{name!r} is too large" in said.err
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("name", "code"), [("jobs", 0), ("stock:jobs", 6)])
 def test_the_command_names_and_skips_a_collection_that_is_too_large_to_copy(
     name, code, db, url, tmp_path, capsys

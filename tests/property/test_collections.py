@@ -190,6 +190,7 @@ def test_collections_equal_plain_values_and_leave_no_page_behind(seed):
     assert all(key[:12] in owned for key in pages)
 
 
+@pytest.mark.slow
 def test_a_scan_finds_what_is_there_all_the_time_however_the_map_changes():
     engine = MemoryEngine()
     view = View(engine.get, engine.scan, 0, 16383)

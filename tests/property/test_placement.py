@@ -222,6 +222,7 @@ def test_shares_are_fair(stages, count):
             assert levels[node.id] >= max(levels[other.id] for other in rivals)
 
 
+@pytest.mark.slow
 @given(counts, st.integers(3, 12), st.integers(3, 5))
 @examples(40)
 def test_replicas_lie_in_different_zones_if_there_are_enough(count, size, zones):

@@ -53,6 +53,7 @@ def parts(browser, key, query=""):
     return found
 
 
+@pytest.mark.slow
 def test_an_open_port_does_not_give_away_protected_data(node, db):
     db.set("a", "secret")
     browser = Browser(node["admin"])
@@ -77,6 +78,7 @@ def test_a_log_out_ends_the_session_and_not_only_the_cookie(root):
     assert root.status("/v1/keys") == 401
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "changes", [["DELUSER shop"], ["SETUSER shop off", "SETUSER shop on"], ["SETUSER shop >new"]]
 )
@@ -106,6 +108,7 @@ def status_after(connection, body):
     return int(connection.recv(100).split()[1])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("change", "status"), [("+get", 201), ("-quoit|admin", 403)])
 def test_rights_count_when_the_body_of_a_request_has_come(node, db, change, status):
     with begin_post(as_shop(node, db, "+quoit|admin"), "/v1/tokens", 2) as connection:
@@ -152,6 +155,7 @@ def test_a_node_with_too_many_clients_is_busy(db, root):
     assert (status, answer["error"]["code"]) == (503, "BUSY")
 
 
+@pytest.mark.slow
 def test_long_keys_end_a_page_early(db, root):
     db.mset({b"{a}%d" % number + b"k" * 12_000: 1 for number in range(300)})
     page = root.get("/v1/keys?count=1000")
@@ -159,6 +163,7 @@ def test_long_keys_end_a_page_early(db, root):
     assert page["cursor"]
 
 
+@pytest.mark.slow
 def test_a_user_has_its_present_rights_and_learns_nothing_of_other_keys(node, db):
     db.mset({"shop:a": 1, "bank:a": 2})
     shop = as_shop(node, db)
@@ -213,6 +218,7 @@ def test_pages_have_every_key_of_a_database_once(node, db, root):
     assert root.status(path_of(b"none")) == 404
 
 
+@pytest.mark.slow
 def test_the_parts_of_a_value_make_up_all_of_it(db, root):
     words = [f"w{number:03}" for number in range(150)]
     db.mset({"text": "a€" * 50, "bytes": bytes(range(256))})

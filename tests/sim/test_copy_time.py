@@ -73,6 +73,7 @@ def test_a_copy_gets_no_more_time_if_late_frames_are_within_the_election_time_ou
     assert world.now_us == deadline_us
 
 
+@pytest.mark.slow
 def test_a_cluster_that_begins_no_copies_gets_no_more_time() -> None:
     world = World(Options(seed=1, jitter_us=10_000, tail_share=0.05, election_timeout_us=150_000))
     world.start_all()

@@ -19,6 +19,7 @@ def test_crash_points_that_are_reached_often_exist() -> None:
     assert set(OFTEN) < set(POINTS)
 
 
+@pytest.mark.slow
 def test_all_kinds_are_drawn() -> None:
     drawn = {kind for seed in range(1, 60) for kind in draw(seed).faults}
     assert drawn == set(FAULTS) - set(BY_SCENARIO)

@@ -105,6 +105,7 @@ def test_a_process_that_was_stopped_accuses_nobody_when_it_goes_on() -> None:
     assert node.liveness.health > 0
 
 
+@pytest.mark.slow
 def test_a_hanging_disk_makes_its_node_doubt_itself() -> None:
     steps: list[Step] = [
         {"at": 4, "do": "write", "node": "leader", "key": "k"},

@@ -110,6 +110,7 @@ def test_long_scenario(name: str) -> None:
     check(name)
 
 
+@pytest.mark.slow
 def test_every_scenario_can_be_read() -> None:
     for name in scenario.names():
         story = scenario.load(name)

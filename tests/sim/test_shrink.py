@@ -35,6 +35,7 @@ def test_a_mutants_run_shrinks_to_the_fault_that_it_takes(
     assert run_scenario(story, story.runs(99)[0]).failure is None, "without the bug it passes"
 
 
+@pytest.mark.slow
 def test_what_does_not_fail_is_not_shrunk() -> None:
     assert (
         shrink(Options(seed=3, clients=1, safety_us=1_000_000, faults=["kill"], weights=[1]))

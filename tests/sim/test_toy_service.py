@@ -1,6 +1,7 @@
 """A new service needs one file: the nodes of a simulated cluster exchange its messages without knowing it."""
 
 import msgspec
+import pytest
 
 from quoit.cluster.member import Member
 from quoit.node.links import Links
@@ -39,6 +40,7 @@ class Counter(Service):
             self.lost.append(peer)
 
 
+@pytest.mark.slow
 def test_the_nodes_of_a_cluster_run_a_service_that_they_do_not_know() -> None:
     counters: dict[int, Counter] = {}
 

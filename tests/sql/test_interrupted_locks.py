@@ -38,6 +38,7 @@ def interrupt(work: Callable[[], object]) -> None:
         signal.signal(signal.SIGALRM, before)
 
 
+@pytest.mark.slow
 def test_a_time_limit_leaves_no_lock_of_a_connection_held(con: quoit.sql.Connection) -> None:
     session = con._open()
     locks: Any = session._turn, session._mutex, session.shared._lock, session.shared.cache._lock

@@ -80,6 +80,7 @@ def test_a_handler_that_reads_does_not_mix_up_two_versions(url, db, process, cha
     assert step > 15
 
 
+@pytest.mark.slow
 def test_a_handler_may_empty_a_full_cache(url, db):
     con, inner = (quoit.sql.connect(url, "shop", cache_mb=0.001) for _ in range(2))
     con.execute("create table t(x)")

@@ -24,6 +24,7 @@ def rising(context, monkeypatch):
     monkeypatch.setattr(patience, "sleep", lambda _: setattr(context, "level", SQL_LEVEL))
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("rising")
 def test_each_write_waits_for_the_level(context, db, con):
     context.level = SQL_LEVEL - 1

@@ -90,6 +90,7 @@ def test_threads_share_a_connection_while_it_commits(
     assert column(con) == mails(db) == [1, 3]
 
 
+@pytest.mark.slow
 def test_a_with_block_that_has_committed_does_not_roll_back_the_work_of_another_thread(
     con: Connection, db: redis.Redis, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -217,6 +217,7 @@ def test_statements_of_threads_share_a_commit_and_nobody_sees_them_before(
     assert (column(con), len(sent)) == ([0, 1, 2], 2)
 
 
+@pytest.mark.slow
 def test_statements_run_again_if_their_shared_commit_is_refused(
     con: Connection, url: str, process: Connect, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -84,6 +84,7 @@ def test_a_paxos_shard_splits_among_nodes_of_two_releases(old, new, leader):
         assert cluster.client(number).ask("MGET", "a", "b") == b"*2\r\n$1\r\n1\r\n$1\r\n2\r\n"
 
 
+@pytest.mark.slow
 def test_replicas_of_two_releases_apply_a_correction_of_the_counts(old, new):
     cluster = cluster_of({1: old, 2: old, 3: new}, way_back_us=1 << 50)
     cluster.lead(3)

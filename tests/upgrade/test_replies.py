@@ -1,8 +1,11 @@
 """Replies that a connection has lost, between nodes of two releases."""
 
+import pytest
+
 from tests.upgrade.releases import cluster_of
 
 
+@pytest.mark.slow
 def test_an_older_node_takes_replies_that_are_sent_again(old, new):
     cluster = cluster_of({1: new, 2: old, 3: new}, way_back_us=1 << 50)
     cluster.lead(1)

@@ -35,6 +35,7 @@ def test_a_change_that_is_too_long_for_the_audit_log_is_refused(cluster, admin, 
     assert b"shop" in admin("ACL USERS") and not audit.files()
 
 
+@pytest.mark.slow
 def test_names_and_rules_beyond_ascii_can_be_found_in_the_audit_log(cluster, admin, audit):
     name = "jörg".encode()
     assert admin("ACL", "SETUSER", name, "on", "nopass", "~größe:*".encode(), "+acl") == b"OK"

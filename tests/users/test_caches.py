@@ -37,6 +37,7 @@ def test_a_cache_has_no_old_value_when_a_right_returns(cluster):
     assert db.get("price") == b"2"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("options", ["", "BCAST"])
 def test_a_lost_right_empties_the_cache_and_later_changes_stay_hidden(cluster, options):
     line = reader(cluster, options)
@@ -61,6 +62,7 @@ def test_the_cache_stays_while_the_rights_do(cluster):
     assert news(line) == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("rule", "heard"), [("~price", [[b"price"]]), ("~other", [])])
 def test_the_target_of_a_redirection_needs_the_right_to_the_keys(cluster, rule, heard):
     cluster.add("listener", f"+@all &* {rule}")
@@ -95,6 +97,7 @@ def test_a_redirected_cache_forgets_a_reply_that_comes_after_the_right_was_lost(
     assert news(target) == []
 
 
+@pytest.mark.slow
 def test_caches_are_emptied_when_tracking_begins_but_not_by_a_flush_without_effect(cluster):
     line, other = cluster.line(2), cluster.line()
     line("HELLO 3")

@@ -32,6 +32,7 @@ def keys_in(reply):
     return [fields[1] for _, fields in reply[0][1]]
 
 
+@pytest.mark.slow
 def test_a_user_gets_the_changes_of_the_keys_that_it_may_read(cluster):
     cluster.add("shop", "~shop:* %W~drop:* +@all (~other:* +get)")
     cluster.add("blind", "~* +get")
@@ -90,6 +91,7 @@ def test_an_xreadgroup_that_finds_nothing_is_a_change_unless_it_waits(cluster):
     assert not list(changes)
 
 
+@pytest.mark.slow
 def test_it_waits_like_any_xread_and_a_key_takes_precedence(cluster):
     line, other = cluster.line(), cluster.line()
     number = str(line("CLIENT ID"))
@@ -179,6 +181,7 @@ def test_a_new_consumer_keeps_its_beginning_if_storing_it_is_cancelled(cluster, 
     asyncio.run(main())
 
 
+@pytest.mark.slow
 def test_consumers_and_tasks_work_with_asyncio(cluster):
     async def main():
         db = cluster.async_client()
@@ -265,6 +268,7 @@ def test_a_consumer_keeps_its_place_if_a_flush_deletes_its_offset(cluster, start
     assert db.get("sum") == b"10"
 
 
+@pytest.mark.slow
 def test_after_a_flush_a_consumer_that_was_behind_commits_a_change_again(cluster):
     """This limit is documented. Only the deleted offset knew how far the other consumer was."""
     db = cluster.client()
@@ -349,6 +353,7 @@ def test_a_task_takes_effect_once_if_a_node_dies_between_watch_and_exec(cluster,
     assert db.mget("a", "b", "c") == [b"1"] * 3
 
 
+@pytest.mark.slow
 def test_each_write_to_a_large_collection_is_a_change(cluster):
     db = cluster.client()
     many = {f"field{number}": number for number in range(600)}
@@ -361,6 +366,7 @@ def test_each_write_to_a_large_collection_is_a_change(cluster):
     assert [change.type for change in consumer] == ["hash", "zset", "list"]
 
 
+@pytest.mark.slow
 def test_a_change_comes_again_if_its_commit_fails_during_the_next_read(cluster, monkeypatch):
     """One task reads ahead while another one commits."""
 
@@ -443,6 +449,7 @@ def test_event_loops_may_use_a_consumer_in_turn(cluster):
     assert db.get("sum") == b"22"
 
 
+@pytest.mark.slow
 def test_a_change_comes_again_if_the_event_loop_of_its_commit_has_stopped(cluster):
     db, has_begun = cluster.client(), asyncio.Event()
     db.set("orders:1", 1)
@@ -470,6 +477,7 @@ def test_a_change_comes_again_if_the_event_loop_of_its_commit_has_stopped(cluste
     assert db.get("sum") == b"11"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("run", [lambda commit: commit, asyncio.create_task], ids=["own", "child"])
 def test_a_commit_does_not_wait_for_the_one_whose_writes_call_it(cluster, run):
     async def main():
@@ -486,6 +494,7 @@ def test_a_commit_does_not_wait_for_the_one_whose_writes_call_it(cluster, run):
     asyncio.run(main())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("fails", [False, True])
 def test_a_thread_does_not_overtake_a_commit_that_has_begun(cluster, fails):
     db, later = cluster.client(), []
@@ -508,6 +517,7 @@ def test_a_thread_does_not_overtake_a_commit_that_has_begun(cluster, fails):
     assert db.get("sum") == (b"111" if fails else b"11")
 
 
+@pytest.mark.slow
 def test_a_thread_does_not_wait_for_its_own_commit_or_a_later_one(cluster):
     db = cluster.client()
     for number in (1, 10, 100):
@@ -526,6 +536,7 @@ def test_a_thread_does_not_wait_for_its_own_commit_or_a_later_one(cluster):
     assert db.get("sum") == b"101"
 
 
+@pytest.mark.slow
 def test_a_late_offset_does_not_give_a_thread_the_change_of_another(cluster, monkeypatch):
     db, seen = cluster.client(), []
     db.set("orders:1", 1)
@@ -542,6 +553,7 @@ def test_a_late_offset_does_not_give_a_thread_the_change_of_another(cluster, mon
     assert [change.value for change in seen] == [b"1"]
 
 
+@pytest.mark.slow
 def test_the_commits_of_others_do_not_keep_an_offset_from_moving(cluster):
     """They match the pattern, so the node reports no progress."""
     db = cluster.client()
@@ -558,6 +570,7 @@ def test_the_commits_of_others_do_not_keep_an_offset_from_moving(cluster):
     assert offsets[0] == offsets[1] < offsets[2]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("watches", [(), ("other",)], ids=["queued", "at once"])
 def test_a_task_that_selects_another_database_takes_effect_once(cluster, watches):
     def count(tx):
@@ -583,6 +596,7 @@ def test_a_task_that_selects_another_database_takes_effect_once(cluster, watches
     assert cluster.client(db=1).get("count") == b"3"
 
 
+@pytest.mark.slow
 def test_a_commit_may_watch_keys_of_another_database(cluster):
     def writes(tx):
         tx.select(1)
@@ -608,6 +622,7 @@ def test_a_task_may_go_on_if_its_user_must_not_select(cluster):
     assert quoit.once(cluster.client(username="shop", password="shop"), 1, writes, "other")
 
 
+@pytest.mark.slow
 def test_a_forked_child_does_not_wait_for_a_commit_of_its_parent(cluster, monkeypatch):
     """Its thread does not exist in the child. The change comes again there, because the commit may fail."""
     db, has_begun, may_end = cluster.client(), threading.Event(), threading.Event()

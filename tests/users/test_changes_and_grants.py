@@ -25,6 +25,7 @@ def test_a_waiting_consumer_gets_a_key_that_is_written_after_its_grant(waiting):
     assert keys_in(shop.take()) == [b"new:{a}"]
 
 
+@pytest.mark.slow
 def test_a_grant_that_is_taken_back_does_not_last_into_the_next_read(waiting):
     _, admin, shop = waiting
     assert admin("ACL SETUSER shop ~new:*") == b"OK"
@@ -34,6 +35,7 @@ def test_a_grant_that_is_taken_back_does_not_last_into_the_next_read(waiting):
     assert keys_in(shop(f"XREAD STREAMS {STREAM} {after}")) == [b"old:{a}2"]
 
 
+@pytest.mark.slow
 def test_a_grant_can_be_taken_back_within_the_same_wait(waiting):
     cluster, admin, shop = waiting
     assert admin("ACL SETUSER shop ~new:*") == b"OK"
@@ -51,6 +53,7 @@ def test_a_waiting_consumer_gets_any_key_after_the_grant_of_all_rights(waiting):
     assert keys_in(shop.take()) == [b"new:{a}"]
 
 
+@pytest.mark.slow
 def test_a_grant_of_all_rights_can_be_taken_back_within_the_same_wait(waiting):
     cluster, admin, shop = waiting
     assert admin("ACL SETUSER shop ~* &*") == b"OK"

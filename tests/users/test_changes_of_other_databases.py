@@ -36,6 +36,7 @@ def test_other_users_get_these_changes(cluster, admin, rules):
     assert b"private" in cluster.line(2, "shop")(READ)[0][1][0][1]
 
 
+@pytest.mark.slow
 def test_such_a_rule_ends_a_wait_unless_the_client_has_selected_the_database(cluster, admin):
     cluster.add("shop", "~* +@all")
     outside, inside = cluster.line(2, "shop"), cluster.line(2, "shop")

@@ -72,6 +72,7 @@ def test_clients_whose_check_fails_are_disconnected_and_can_come_again(cluster):
     assert (line("AUTH sesame"), line("GET a")) == (b"OK", None)
 
 
+@pytest.mark.slow
 def test_the_admin_port_lets_nobody_in_and_asks_to_try_again(cluster):
     cluster.line()("ACL SETUSER default >sesame")
     node = cluster.served[1].gateway.access.logins

@@ -65,6 +65,7 @@ def survey(client, monkeypatch):
     return asyncio.run(queues.queues(None, client))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("trip_s", "complete"), [(0.001, True), (0.2, False)])
 def test_many_queues_come_before_the_console_gives_up(cluster, monkeypatch, trip_s, complete):
     client = FarClient(cluster.line(), trip_s)

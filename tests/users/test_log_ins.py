@@ -78,6 +78,7 @@ def test_a_certificate_logs_in_a_user_whose_name_is_not_utf_8(cluster, monkeypat
     assert cluster.line()("ACL WHOAMI") == b"sh\xf6p"
 
 
+@pytest.mark.slow
 def test_reset_ends_the_log_in_of_a_certificate(cluster, monkeypatch):
     cluster.add("shop", "+acl|whoami")
     assert cluster.line()("ACL SETUSER default >secret") == b"OK"

@@ -207,6 +207,7 @@ def test_clients_stay_if_their_user_cannot_have_been_replaced(cluster):
     assert default("PING") == b"PONG"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("revocation", ["ACL DELUSER ada", "ACL SETUSER ada -acl"])
 @pytest.mark.parametrize("hangs_up", [False, True])
 def test_a_change_of_users_that_waits_for_its_hashes_ends_with_its_right(
@@ -268,6 +269,7 @@ def test_the_write_of_a_client_that_has_gone_is_given_up_if_it_takes_too_long(cl
     assert admin("GET", key) is None
 
 
+@pytest.mark.slow
 def test_a_change_leaves_the_writes_of_other_users_clients_alone(cluster, monkeypatch):
     monkeypatch.setattr(access, "_DRAIN_MS", 0)
     shop, key = write_that_waits_for_a_leader(cluster)
@@ -323,6 +325,7 @@ def test_a_change_waits_for_the_writes_of_a_client_that_it_disconnects(cluster, 
     assert admin("GET", key) == b"1"
 
 
+@pytest.mark.slow
 def test_a_change_waits_for_the_writes_of_a_client_that_came_before_the_first_record(cluster):
     cluster.add("other", "+ping")  # This waits until users can be changed.
     key = locked_key(cluster)

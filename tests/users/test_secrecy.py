@@ -111,6 +111,7 @@ def test_pages_and_cursors_of_scan_are_the_same_with_and_without_other_keys(clus
     assert shop("SCAN 0 COUNT 0").startswith("ERR syntax")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("db", [0, 3])
 def test_a_scan_among_many_other_keys_ends_early_and_points_at_none(cluster, db, monkeypatch):
     monkeypatch.setattr(fanout, "_OWN_PAGE_KEYS", 10)

@@ -142,6 +142,7 @@ def test_a_store_in_memory_says_that_it_has_no_users(quoit_memory):
         quoit.connect(quoit_memory.url).acl_setuser("shop")
 
 
+@pytest.mark.slow
 def test_guessing_is_limited_but_locks_nobody_out():
     now = [0.0]
     passwords = Passwords(at_once, lambda: now[0])

@@ -110,6 +110,7 @@ def test_a_command_that_only_reads_warns_if_a_directory_has_no_store(
         assert ("no store" in capsys.readouterr().err) == (name == "dtaa")
 
 
+@pytest.mark.slow
 def test_a_backup_of_a_directory_ignores_the_options_of_programs(tmp_path: Path) -> None:
     url = f"file:{tmp_path / 'data'}?idle_s=1&decode_responses=true"
     assert dispatch(["kv", "put", "k", "v", "--url", url]) == 0
@@ -123,6 +124,7 @@ def test_a_backup_refuses_an_unfit_option_as_wrong_usage(option: str, tmp_path: 
     assert not place.exists()
 
 
+@pytest.mark.slow
 def test_an_address_in_the_place_of_a_name_gets_a_warning(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:

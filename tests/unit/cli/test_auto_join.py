@@ -183,6 +183,7 @@ def test_an_emptied_founder_joins_although_a_newer_node_has_sent_it_the_record(
     assert not list(tmp_path.glob("record.json*"))
 
 
+@pytest.mark.slow
 def test_a_directory_with_data_stays_although_a_peer_knows_another_one(tmp_path: Path) -> None:
     """The lost disk may have come back, after that peer had met the empty one."""
     run_cluster(tmp_path, 1)

@@ -231,6 +231,7 @@ def test_stopping_wakes_a_paused_process_first(
     assert not killed
 
 
+@pytest.mark.slow
 def test_a_process_that_will_not_stop_is_killed(
     sleepers: LocalCluster, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
@@ -305,6 +306,7 @@ def remove(cluster: LocalCluster, number: int, told: int) -> None:
         write_record(RealDisk(node["data"]), ClusterState(nodes=records))
 
 
+@pytest.mark.slow
 def test_only_the_first_start_waits_for_the_level(
     answering: LocalCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -331,6 +333,7 @@ def test_a_start_that_fails_leaves_nothing_behind(
     assert not any(answering.running(node) for node in answering.nodes)
 
 
+@pytest.mark.slow
 def test_a_node_that_does_not_start_stops_no_other(
     answering: LocalCluster, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -344,6 +347,7 @@ def test_a_node_that_does_not_start_stops_no_other(
     assert [answering.running(node) for node in answering.nodes] == [True, False, True]
 
 
+@pytest.mark.slow
 def test_a_start_that_nobody_survives_stops_only_what_it_started(
     answering: LocalCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -365,6 +369,7 @@ def test_a_port_that_somebody_else_uses_is_named_before_anything_starts(
     assert all(node["pid"] == 0 for node in answering.nodes)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("told", [1, 3])
 def test_a_removed_node_is_not_started_again(
     answering: LocalCluster, capsys: pytest.CaptureFixture[str], told: int
@@ -435,6 +440,7 @@ def test_a_paused_node_is_shown_as_such_and_not_waited_for(
     assert f"quoit local resume n2 --dir {answering.directory}" in capsys.readouterr().err
 
 
+@pytest.mark.slow
 def test_ready_means_a_leader_in_reach_for_every_shard(
     sleepers: LocalCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:

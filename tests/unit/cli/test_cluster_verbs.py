@@ -67,6 +67,7 @@ def test_a_node_that_keeps_something_is_not_removed(
     assert "quoit node decommission n1" in capsys.readouterr().err
 
 
+@pytest.mark.slow
 def test_settings_are_shown_and_changed(served: Served, capsys: pytest.CaptureFixture[str]) -> None:
     assert quoit(served, "settings", "dead_after_s", "77") == 0
     assert capsys.readouterr().out == "dead_after_s  77\n"

@@ -311,6 +311,7 @@ def test_an_empty_variable_may_make_room_for_another_source(tmp_path: Path) -> N
     assert (config.key_file, config.key_command, config.password) == ("", "y", "word")
 
 
+@pytest.mark.slow
 def test_an_empty_password_file_opens_the_node_only_with_a_warning(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -374,6 +375,7 @@ def test_a_node_starts_in_the_shell_of_a_copy(name: str) -> None:
     assert load({}, {name: "secret"}) == load({}, {})
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("variables", "flags", "warns"),
     [

@@ -61,6 +61,7 @@ def test_silent_connections_do_not_hide_a_member(check):
         check(*[b""] * 100, HELLO[:9], HELLO)
 
 
+@pytest.mark.slow
 def test_probes_and_other_programs_do_not_prevent_it(check):
     check(b"", b"GET / HTTP/1.1\r\n\r\n", b"PING\r\n", frame(b"\x01"), HELLO[:9], patient=False)
 

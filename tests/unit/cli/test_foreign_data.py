@@ -19,6 +19,7 @@ def start(directory: Path, names: list[str], monkeypatch: pytest.MonkeyPatch) ->
     return sorted(str(one.relative_to(directory)) for one in directory.rglob("*") if one.is_file())
 
 
+@pytest.mark.slow
 def test_a_folder_that_would_pass_for_a_damaged_engine_is_kept(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -27,6 +28,7 @@ def test_a_folder_that_would_pass_for_a_damaged_engine_is_kept(
     assert "data.before-quoit-1" in capsys.readouterr().err
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "names",
     [["data/x.csv"], ["data/1.sst", "data/MANIFEST-000005"], ["data/1.sst", "node.json.copy"]],

@@ -36,6 +36,7 @@ def test_a_node_that_has_joined_as_a_voter_does_not_start_as_an_observer(start: 
         start(observer=True, join="")
 
 
+@pytest.mark.slow
 def test_an_observer_starts_again_and_warns_if_nobody_confirms_its_role(
     start: Start, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -55,6 +56,7 @@ def test_an_observer_starts_again_and_warns_if_nobody_confirms_its_role(
     assert "--observer" in capsys.readouterr().err
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("observer", [False, True])
 def test_a_node_of_another_cluster_with_the_same_number_does_not_decide_the_role(
     start: Start, monkeypatch: pytest.MonkeyPatch, observer: bool

@@ -52,6 +52,7 @@ def damage(directory: Path) -> None:
     path.write_bytes(data[:end] + bytes([data[end] ^ 1]) + data[end + 1 :])
 
 
+@pytest.mark.slow
 def test_a_sound_log_needs_no_repair(directory: Path, capsys: pytest.CaptureFixture[str]) -> None:
     for more in ([], ["--accept-loss"]):
         assert main.dispatch(["repair", str(directory), *more]) == 0
@@ -77,6 +78,7 @@ def test_a_directory_can_be_named_as_for_the_node(
     assert main.dispatch(["repair", f"~/{directory.name}"]) == 0
 
 
+@pytest.mark.slow
 def test_a_loss_is_named_and_has_to_be_accepted(
     directory: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:

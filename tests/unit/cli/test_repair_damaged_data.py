@@ -60,6 +60,7 @@ def test_a_bad_block_does_not_cost_the_writes_behind_a_gap(store, capsys):
     assert "Start the node" in str(refusal)
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root can use the files of another user")
 def test_the_node_can_read_the_note_that_root_has_left(store):
     for path in (store, *store.rglob("*")):

@@ -1,5 +1,7 @@
 """What `quoit repair --accept-loss` does to a SQLite database that was changed in the gap and after it."""
 
+import pytest
+
 from quoit.data.collections.database import Database
 from quoit.data.record import CHUNK_BYTES
 from quoit.data.view import View
@@ -13,6 +15,7 @@ def commit(stored, seq, pages):
     return view.finish()
 
 
+@pytest.mark.slow
 def test_the_repair_warns_that_a_database_can_have_pages_of_different_commits(tmp_path, capsys):
     """This is a limit that storage-and-damage.md states."""
     stored = commit({}, 50, {0: b"old table", 1: b"old index"}).items

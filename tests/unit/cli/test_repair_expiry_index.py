@@ -38,6 +38,7 @@ def index_of(directory):
         return dict(engine.scan(b"x", b"y"))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("record", [SESSION, FIELDS], ids=["key", "field"])
 def test_a_checked_copy_knows_all_that_expires(tmp_path, record):
     make(tmp_path, [state(20)], {0: 10})
@@ -46,6 +47,7 @@ def test_a_checked_copy_knows_all_that_expires(tmp_path, record):
     assert index_of(tmp_path) == index_keys({KEY: record})
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("flags", [[], ["--stop-at-gap"]])
 def test_a_key_whose_last_write_was_given_up_still_expires(tmp_path, flags):
     with_gap(tmp_path)
@@ -54,6 +56,7 @@ def test_a_key_whose_last_write_was_given_up_still_expires(tmp_path, flags):
     assert index_of(tmp_path) == index_keys({KEY: SESSION})
 
 
+@pytest.mark.slow
 def test_a_repair_without_room_for_the_index_succeeds_and_warns(tmp_path, capsys, monkeypatch):
     def is_full(*_):
         raise DiskFull("the disk is full")
@@ -85,6 +88,7 @@ def test_a_bad_block_ends_the_search_but_not_the_repair(tmp_path):
     assert index_of(tmp_path) == index_keys(earlier)
 
 
+@pytest.mark.slow
 def test_no_compaction_meets_a_bad_block_during_the_search(tmp_path, monkeypatch):
     """The repair would fail after it has changed the log, and never name the values that are in doubt."""
     search = partial_flush.missing_index

@@ -86,12 +86,14 @@ def test_a_file_names_the_collections_if_there_are_many(
     assert path.read_text().count("'lost-") == LISTS
 
 
+@pytest.mark.slow
 def test_other_users_cannot_read_the_names_of_the_collections(tmp_path: Path) -> None:
     with_gap(tmp_path, (EFFECTS, without_pages(new_lists(b"lost", 100))))
     assert main.dispatch(["repair", str(tmp_path), "--accept-loss"]) == 0
     assert not (tmp_path / "before-repair").stat().st_mode & 0o077
 
 
+@pytest.mark.slow
 def test_setting_back_a_missing_value_does_not_delete_it(tmp_path: Path) -> None:
     """A bad block may have taken the value, and a deletion would turn its error LOST into nil."""
     later = without_pages(new_lists(b"lost", 100))
@@ -183,6 +185,7 @@ def test_the_repair_says_if_it_may_have_undone_a_change_of_a_password(
     assert ("passwords" in said) == warns
 
 
+@pytest.mark.slow
 def test_an_interrupted_repair_cannot_name_the_values_afterwards(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -50,6 +50,7 @@ def state(seq, low=0, high=16383):
     return ShardState(seq=seq, slot_low=low, slot_high=high)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("states", "logged"),
     [
@@ -87,6 +88,7 @@ def test_a_part_of_a_flush_with_only_deletions_is_not_noticed(tmp_path):
     assert dispatch(["repair", str(tmp_path), "--read-data"]) == 0
 
 
+@pytest.mark.slow
 def test_a_part_of_a_flush_stays_although_its_writes_are_given_up(tmp_path):
     """This is a limit that storage-and-damage.md states."""
     with_gap(tmp_path)
@@ -103,6 +105,7 @@ def test_a_busy_neighbour_does_not_hide_a_part_of_the_first_flush(tmp_path, seq,
     assert dispatch(["repair", str(tmp_path), "--read-data"]) == code
 
 
+@pytest.mark.slow
 def test_a_part_of_a_flush_with_only_pages_is_not_noticed(tmp_path):
     """This is a limit that run-a-cluster.md states. Pages have no versions, and come before their key."""
     stored = commit({}, 50, {0: b"old table", 1: b"old index"})

@@ -158,6 +158,7 @@ def test_the_console_advises_to_free_a_disk_that_is_almost_full() -> None:
     assert (truth["level"], truth["advice"]) == ("warn", "Free some disk space on n3.")
 
 
+@pytest.mark.slow
 def test_lost_keys_fail_the_check(monkeypatch: pytest.MonkeyPatch) -> None:
     found = {**_status("live"), "lost": "keys in the slots 5-9"}
     monkeypatch.setattr(status, "fetch_status", lambda admin: found)

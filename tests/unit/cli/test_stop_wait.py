@@ -48,6 +48,7 @@ def test_it_goes_if_it_is_not_needed_or_if_waiting_cannot_help(seen: NodeStatus)
     assert why_needed(seen) == ""
 
 
+@pytest.mark.slow
 def test_the_wait_ends_when_the_other_voter_is_back_or_the_time_is_over() -> None:
     seen = [status(), status(away=[2])]
     asyncio.run(wait_while_needed(seen.pop, 1000))

@@ -216,6 +216,7 @@ def test_workers_are_not_started_with_a_file_that_only_their_supervisor_can_read
     assert not any(tmp_path.iterdir())
 
 
+@pytest.mark.slow
 def test_the_supervisor_says_that_workers_wait_for_a_named_pipe(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:

@@ -118,6 +118,7 @@ show_stacks_on_sigquit()
 """
 
 
+@pytest.mark.slow
 def test_a_worker_that_gets_sigquit_while_it_starts_shows_its_stacks_later(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:

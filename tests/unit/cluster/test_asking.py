@@ -36,6 +36,7 @@ def others(cluster):
     return [one for one in (1, 2, 3) if one != cluster.leader(0)]
 
 
+@pytest.mark.slow
 def test_an_ask_is_done_once(cluster):
     source = others(cluster)[0]
     wanted = ask(cluster, "move", 4, source)
@@ -126,6 +127,7 @@ def test_a_replica_costs_its_live_data_and_not_the_log(cluster):
     assert copy.size <= copy.sent < copy.size + 200
 
 
+@pytest.mark.slow
 def test_what_is_written_during_a_copy_counts_and_changes_nothing_about_its_size(cluster):
     client = Client(cluster, 1)
     client.ask("SET", "key", "x" * 1000)

@@ -160,6 +160,7 @@ def test_an_observer_gets_no_vote_and_can_leave(action):
     site.until(lambda: all(4 not in site.members_of(shard) for shard in (0, 1, META_SHARD)))
 
 
+@pytest.mark.slow
 def test_snapshots_that_an_observer_does_not_take_keep_no_voter_waiting():
     site = sealed_site(size=5)
     site.settings(lead_zones="n1", rebalance=False)
@@ -179,6 +180,7 @@ def freeze(site):
     site.cluster.slow = {(number, 4) for number in (1, 2, 3)}
 
 
+@pytest.mark.slow
 def test_only_the_first_subscription_waits_for_a_frozen_observer():
     site = observed_site()
     confirmed = []
@@ -214,6 +216,7 @@ def test_a_node_does_not_send_lead_zones_to_a_leader_that_may_drop_them():
         Site(size=3).settings(lead_zones="n1")
 
 
+@pytest.mark.slow
 def test_a_leader_outside_of_the_lead_zones_tries_each_voter_there():
     cluster = Cluster(shards=1, meta_shard=True, sealed=PROTOCOL)
     leader = cluster.leader()

@@ -228,6 +228,7 @@ def test_a_drained_node_tries_another_successor_if_the_best_one_cannot_take_over
     assert cluster.leader() == other
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("third", ["full", "down"])
 def test_a_drained_node_keeps_leading_while_it_alone_has_room(third):
     """A full node would refuse writes, and pass the shard back within a second."""
@@ -537,6 +538,7 @@ def test_new_small_keys_do_not_count_like_the_large_ones_of_a_later_database():
     assert len(record.state.shards) == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("db", [1, 2, 15])
 def test_the_splits_end_when_a_large_database_has_its_own_shard(db):
     cluster = Cluster(1, meta_shard=True)

@@ -103,6 +103,7 @@ def test_no_more_moves_at_once_than_allowed_one_for_each_pair_of_nodes():
     model.check_jobs()
 
 
+@pytest.mark.slow
 def test_it_pauses_while_a_node_suffers():
     model = Model(7, nodes=3, shards=8)
     model.until_settled()
@@ -185,6 +186,7 @@ def test_a_cancelled_job_stays_as_it_is_and_is_not_begun_again():
     model.check_placement()
 
 
+@pytest.mark.slow
 def test_a_job_is_planned_anew_when_the_nodes_change():
     model = Model(10, nodes=3, shards=16)
     model.until_settled()
@@ -310,6 +312,7 @@ def test_a_node_that_joins_a_default_cluster_gets_something_to_do():
     model.check_placement()
 
 
+@pytest.mark.slow
 def test_a_cluster_that_grows_splits_first_and_copies_as_little_as_possible():
     model = Model(6, nodes=3, shards=1)
     model.until_settled()
@@ -339,6 +342,7 @@ def test_nothing_moves_to_a_new_node_before_the_splits_end(stuck, monkeypatch):
     assert len(model.state.shards) == (2 if stuck else 4)
 
 
+@pytest.mark.slow
 def test_a_merge_holds_up_a_new_node_for_a_minute_at_most(monkeypatch):
     model = Model(6, nodes=3, shards=2)
     model.until_settled()

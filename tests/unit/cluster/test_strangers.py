@@ -13,6 +13,7 @@ def known(cluster: Cluster) -> list[list[int]]:
     return [sorted(member.peers.nodes) for member in cluster.members.values()]
 
 
+@pytest.mark.slow
 def test_a_store_forgets_the_peers_that_were_listed_after_its_creation() -> None:
     """No command could remove them. They would keep `file:` clients and `quoit repair` out for good."""
     cluster = Cluster(3, absent=(2, 3), founders=(1,), meta_shard=True)

@@ -33,6 +33,7 @@ def test_a_leader_keeps_its_shard_while_a_voter_is_away(reason, fault, monkeypat
     assert cluster.leader() == heir
 
 
+@pytest.mark.slow
 def test_only_a_node_without_a_replica_needs_the_leader_for_reads():
     cluster = Cluster(size=4, consensus="paxos", quorum="all")
     outsider = next(number for number, node in cluster.nodes.items() if not node.replicas)

@@ -63,6 +63,7 @@ def test_a_lost_field_that_is_written_again_outlives_its_old_time(shard: Shard, 
             assert sorted(names_in(shard.run("HKEYS", "h"))) == lost
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("add", "read", "remove", "first"),
     [

@@ -57,6 +57,7 @@ def test_pending_entries_alone_can_make_a_stream_busy():
     assert lend_without_scan(shard) == (sorted(shard.engine.items()), False)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["sorted set", "stream"])
 def test_no_page_is_read_if_the_record_shows_a_large_size(kind, monkeypatch):
     monkeypatch.setattr(limits, "WHOLE_BYTES_MAX", 300)
@@ -64,6 +65,7 @@ def test_no_page_is_read_if_the_record_shows_a_large_size(kind, monkeypatch):
     assert lend_without_scan(shard, shard.live().__getitem__) == ([*shard.live().items()], True)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", QUEUES)
 def test_a_lost_page_is_an_error_until_the_loss_is_accepted(kind):
     shard = busy(kind, 20)

@@ -96,6 +96,7 @@ def test_a_queue_stays_fast_while_it_is_used_up(shard, pop, shorten):
     assert max(max(cost) for cost in costs) <= PAGES
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "command",
     [

@@ -23,6 +23,7 @@ def test_expired_fields_do_not_make_a_draw_read_the_whole_hash(expired, count):
     assert read - removal < 200
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("living", [30, 700, FIELDS // 2])
 @pytest.mark.parametrize("count", [1, 20, -20])
 def test_a_draw_returns_as_many_living_fields_as_it_was_asked_for(living, count):

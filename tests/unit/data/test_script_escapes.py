@@ -400,6 +400,7 @@ def test_a_script_with_a_long_string_soon_looks_at_the_clock(source: str) -> Non
     assert looks(300) - looks(0) > 2
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("call", ["call", "pcall"])
 @pytest.mark.parametrize(("count", "size"), [(3, 12_000_000), (7, 6_000_000), (11, 3_000_000)])
 def test_garbage_does_not_fill_the_memory_of_a_script_that_keeps_long_replies(
@@ -429,6 +430,7 @@ def test_a_switch_of_coroutines_does_not_look_at_the_clock_while_the_memory_stay
     assert next(calls) < 500
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("ending", ["while true do end", "redis.call('GET', 'elsewhere')"])
 def test_the_arguments_of_a_stopped_script_take_no_memory_from_the_next(ending: str) -> None:
     shard = Shard(0, 0)
@@ -561,6 +563,7 @@ def test_a_script_whose_time_is_over_loads_no_further_source(
     assert len(read) == 3  # The first one is the script itself.
 
 
+@pytest.mark.slow
 def test_nothing_stops_a_script_while_lua_enlarges_a_table_with_colliding_keys() -> None:
     """A documented limit. These keys collide only in the larger table, so they are quick to insert."""
 

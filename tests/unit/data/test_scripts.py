@@ -501,6 +501,7 @@ def test_a_read_that_meets_an_expired_key_is_run_as_a_batch(shard):
     assert shard.batches == 2
 
 
+@pytest.mark.slow
 def test_a_script_that_does_not_fit_into_the_batch_runs_in_the_next(shard):
     source = b"for i = 1, 4 do pcall(redis.call, 'set', KEYS[1] .. i, ARGV[1]) end return 1"
     value = b"x" * (15 << 20)
@@ -656,6 +657,7 @@ def test_a_library_that_means_harm_is_stopped(shard):
     assert evaluate(shard, "return 1") == b":1\r\n"
 
 
+@pytest.mark.slow
 def test_a_library_is_loaded_again_when_its_memory_was_needed(shard):
     code = (
         "#!lua name=lib\nlocal n, kept = 0, {} redis.register_function('next', function(keys, args) "

@@ -2,6 +2,7 @@
 
 from itertools import islice
 
+import pytest
 from tests.unit.data.conftest import Shard
 
 FIELDS = 3000
@@ -11,6 +12,7 @@ def _pages(shard: Shard) -> dict[bytes, bytes]:
     return {key: raw for key, raw in shard.engine.items() if key[:1] == b"s"}
 
 
+@pytest.mark.slow
 def test_no_single_command_merges_all_pages(shard: Shard) -> None:
     names = [b"field%d" % number for number in range(FIELDS)]
     for value in (b"x" * 600, b"1"):

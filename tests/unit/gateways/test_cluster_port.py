@@ -111,6 +111,7 @@ def test_every_node_has_all_keys_while_there_is_one_shard() -> None:
     assert [sorted(client.scan(node)) for node in client.connections] == [sorted(KEYS)] * 3
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("shards", [2, 3])
 def test_the_masters_together_have_each_key_once_whoever_leads(shards: int) -> None:
     cluster = Cluster(shards=shards)
@@ -151,6 +152,7 @@ def test_scans_that_began_together_return_each_key_once_although_a_leader_change
     assert Counter(found) == Counter(KEYS)
 
 
+@pytest.mark.slow
 def test_a_scan_misses_no_key_if_its_node_starts_again_and_leads_others() -> None:
     cluster = Cluster(shards=3)
     client = ClusterClient(cluster)

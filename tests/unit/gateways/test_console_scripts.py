@@ -108,17 +108,20 @@ def test_a_tab_forgets_its_values_when_another_user_has_logged_in(shown):
     assert "secret" in before and "secret" not in after
 
 
+@pytest.mark.slow
 def test_no_command_is_offered_whose_key_would_steer_a_terminal(shown):
     plain, erasing = shown(("ada", "it's ä", "v"), ("ada", "a\x15b\n", "v"))
     assert "quoit kv get" in plain and "quoit kv get" not in erasing
 
 
+@pytest.mark.slow
 def test_deeply_nested_json_is_shown_as_stored(shown):
     nested = "[" * 500 + "]" * 500
     flat, deep = shown(("ada", "flat", '{"a":[null]}'), ("ada", "deep", nested))
     assert '{\n  "a": [' in flat and nested in deep
 
 
+@pytest.mark.slow
 def test_a_link_to_the_past_shows_the_past_after_a_log_in(tab):
     script = """
     answers['/v1/overview'] = { status: 401 };
@@ -132,6 +135,7 @@ def test_a_link_to_the_past_shows_the_past_after_a_log_in(tab):
     assert tab(script, [frame_at(60), frame_at(600)]) == [60]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("moment", "at"), [("00:01:00", 60), ("02:00:00", None)])
 def test_a_new_tab_follows_the_cluster_if_its_link_names_the_future(tab, moment, at):
     script = """
@@ -202,6 +206,7 @@ def test_a_lane_follows_its_node_across_restarts_and_from_before_it_begins(tab, 
     assert f"n3{lane}no leader" in text
 
 
+@pytest.mark.slow
 def test_views_that_are_opened_while_the_node_is_silent_tell_what_the_page_has_heard(tab):
     script = """
     recent();
@@ -243,6 +248,7 @@ def test_the_button_read_again_reads_again(tab):
     assert "second" in again
 
 
+@pytest.mark.slow
 def test_a_key_that_is_opened_again_is_read_again(shown):
     _, again = shown(("ada", "k", "first"), ("ada", "k", "second"))
     assert "second" in again
@@ -259,6 +265,7 @@ def test_a_backslash_in_the_beginning_of_a_key_stands_for_itself(tab):
     assert tab(script, r"a\*") == [r"a\*"]
 
 
+@pytest.mark.slow
 def test_a_link_to_another_console_keeps_what_the_view_is_about(tab):
     script = "await visit('#/shard/1'); say(Others(prepare(given)).flat().at(-1).props.href);"
     assert tab(script, frame_at(60))[0].endswith("/#/shard/1")
@@ -273,6 +280,7 @@ def test_no_promise_about_writes_counts_as_held_while_keys_are_lost(tab):
     assert promise == ["No acknowledged write is lost", "bad"] and "has lost keys" in headline
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("record_leader", [1, 0])
 def test_no_shard_can_lose_a_replica_while_another_one_has_a_full_disk(tab, record_leader):
     member = large_member(4, 1)
@@ -512,6 +520,7 @@ def test_many_later_events_do_not_hide_an_outage(tab, kind, count):
         assert text.count("news of n3") == len(events)
 
 
+@pytest.mark.slow
 def test_a_node_that_hears_only_observers_may_be_the_one_that_is_cut_off(tab):
     frame = large_frame(5, 2, down=(1, 2))
     frame.shards = large_frame(4, 2, down=(1, 2)).shards
@@ -679,6 +688,7 @@ def test_the_overview_tells_of_a_certificate_that_expires(tab):
     assert "Start n1" in outage["advice"] and "tls_cert_file" in outage["advice"]
 
 
+@pytest.mark.slow
 def test_a_removed_voter_is_neither_awaited_nor_to_be_started(tab):
     frames = [large_frame(4, 1, down) for down in ((3,), (2, 3))]
     for frame in frames:
@@ -713,6 +723,7 @@ def test_a_failed_log_out_is_told_until_one_succeeds(tab):
     assert "may still be logged in" in failed and not done
 
 
+@pytest.mark.slow
 def test_a_failed_log_out_is_told_to_a_user_who_may_not_read_and_to_no_other(tab):
     own, other = tab("""
     const { logOut } = await import('./state.js');
@@ -768,6 +779,7 @@ def test_queues_admit_an_incomplete_search_while_the_past_is_shown(tab):
     assert "those of now" in text and "Not all keys were searched" in text
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("silent", [False, True])
 def test_a_view_shows_the_figures_of_an_earlier_visit_only_if_the_node_is_silent(tab, silent):
     script = """
@@ -785,6 +797,7 @@ def test_a_view_shows_the_figures_of_an_earlier_visit_only_if_the_node_is_silent
     assert ("7 tasks wait" in second) == silent
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("size", "text"), [(None, ", \N{EN DASH}"), (0, ", 0 B"), (81_000, ", 81 kB")]
 )
@@ -825,6 +838,7 @@ def test_times_that_are_a_day_old_have_a_date(tab):
     assert "began 1970-01-01 00:00:09" in jobs
 
 
+@pytest.mark.slow
 def test_an_empty_last_page_does_not_deny_the_keys_before_it(tab):
     first, last = tab("""
     await draw(DataView);
@@ -849,6 +863,7 @@ def test_an_open_value_says_when_it_was_read(tab):
     assert "read at00:01:00" in later
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("oldest_day", "first_day"), [(0, 3), (8, 8)])
 def test_look_back_ends_after_a_week_or_at_the_oldest_state(tab, oldest_day, first_day):
     """console.md states this limit."""
@@ -1245,6 +1260,7 @@ def removal(t, node=3, name="n3"):
     return {"t": t, "kind": "removed", "node": node, "text": f"{name} was removed from the cluster"}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("events", "lanes"),
     [
@@ -1261,6 +1277,7 @@ def test_the_present_has_a_lane_for_a_node_that_was_removed_in_the_time_shown(ta
     assert f"n1liven2live{lanes}no leader" in text
 
 
+@pytest.mark.slow
 def test_a_node_that_was_taken_back_has_one_lane(tab):
     given = {"frame": frame_at(600), "events": [removal(500)]}
     assert "n2liven3liveno leader" in tab(CHRONICLE + "await draw(HistoryView);", given)[0]
@@ -1273,6 +1290,7 @@ await draw({ NodeView, ShardView }[given[1]]);
 """
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("shards", "down", "node", "text"),
     [
@@ -1286,6 +1304,7 @@ def test_the_page_of_a_node_counts_its_shards_in_plain_words(tab, shards, down, 
     assert text in tab(PAGE_OF, [large_frame(4, shards, down), "NodeView", node])[0]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("leads", "text"), [(1, "It leads"), (0, "It does not lead")])
 def test_a_node_leads_its_only_shard_or_does_not(tab, leads, text):
     frame = large_frame(4, 1)
@@ -1293,6 +1312,7 @@ def test_a_node_leads_its_only_shard_or_does_not(tab, leads, text):
     assert f"{text} its only shard." in tab(PAGE_OF, [frame, "NodeView", "n1"])[0]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("down", "text"), [((), "It has only one replica."), ((1,), "A write needs its only replica.")]
 )
@@ -1303,11 +1323,13 @@ def test_the_page_of_a_shard_with_one_replica_does_not_count_it(tab, down, text)
     assert text in tab(PAGE_OF, [frame, "ShardView", "0"])[0]
 
 
+@pytest.mark.slow
 def test_the_replicas_of_a_shard_are_not_ascribed_to_its_silent_node(tab):
     (text,) = tab(PAGE_OF, [large_frame(4, 1, down=(3,)), "ShardView", "0"])
     assert "It has 2 of 3 replicas, and a write needs 2. n3 does not answer." in text
 
 
+@pytest.mark.slow
 def test_shards_do_not_go_on_while_they_elect_a_leader(tab):
     frame = large_frame(4, 1, down=(1,))
     frame.shards[0].leader = 1
@@ -1315,6 +1337,7 @@ def test_shards_do_not_go_on_while_they_elect_a_leader(tab):
     assert "Its only shard is electing a leader." in text
 
 
+@pytest.mark.slow
 def test_the_page_of_a_dead_node_tells_that_its_shards_have_stopped(tab):
     frame = large_frame(4, 1, down=(1, 2))
     frame.nodes[0].state = "dead"
@@ -1322,6 +1345,7 @@ def test_the_page_of_a_dead_node_tells_that_its_shards_have_stopped(tab):
     assert "Its only shard has stopped." in text and "quoit node remove" not in text
 
 
+@pytest.mark.slow
 def test_the_advice_for_a_silent_node_covers_a_frozen_process_and_a_lost_disk(tab):
     frame = large_frame(4, 1, down=(3,))
     frame.nodes[2].bytes = frame.nodes[2].free = None
@@ -1330,6 +1354,7 @@ def test_the_advice_for_a_silent_node_covers_a_frozen_process_and_a_lost_disk(ta
     assert "still runs or has lost its disk" in advice
 
 
+@pytest.mark.slow
 def test_a_node_without_its_disk_is_to_stay_stopped_while_shards_have_no_quorum(tab):
     (text,) = tab(PAGE_OF, [large_frame(4, 1, down=(1, 2)), "NodeView", "n1"])
     assert "If its data are lostLeave it stopped" in text and "decommission" not in text

@@ -28,6 +28,7 @@ def test_the_message_of_a_write_that_is_committed_late_is_lost_or_early(in_trans
     assert not subscriber.taken() and not subscriber.transport.closed
 
 
+@pytest.mark.slow
 def test_a_subscriber_does_not_silently_miss_the_message_of_a_script_that_is_committed_late():
     cluster = Cluster()
     host = Host(cluster)

@@ -150,6 +150,7 @@ def test_a_repeated_script_does_not_see_a_later_write_of_a_pipeline_that_was_not
     assert b"later" not in _lose_replies(read, ("SET", "{b}k", "later"))
 
 
+@pytest.mark.slow
 def test_a_single_script_runs_again_at_the_next_leader():
     assert _lose_replies(("PING",), _GET) == b"+PONG\r\n$-1\r\n"
 
@@ -212,12 +213,14 @@ def _lose_large_reply(first, *, logged):
     return client.taken()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("logged", [[], [0], [0, 1]])
 def test_a_script_does_not_run_again_after_a_later_one_was_answered(logged):
     replies = _lose_large_reply(_GET, logged=logged)
     assert replies.startswith(UNKNOWN) and replies.endswith(b":2000\r\n")
 
 
+@pytest.mark.slow
 def test_a_write_that_changed_nothing_can_run_again_after_a_later_script():
     """docs/explanation/what-acknowledged-means.md states this limit."""
     write = ("SET", "b", "new", "NX", "GET")
@@ -258,6 +261,7 @@ def test_a_script_whose_reply_is_lost_publishes_twice(connect, keys):
     assert listener.taken().count(b"hello") == 2
 
 
+@pytest.mark.slow
 def test_a_script_gets_unknown_if_its_leader_commits_nothing_for_four_seconds():
     """docs/how-to/errors.md states this limit."""
     host = _host(2)
@@ -273,6 +277,7 @@ def test_a_script_gets_unknown_if_its_leader_commits_nothing_for_four_seconds():
     assert client.taken() == UNKNOWN
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("read", [("LLEN", "b"), (*_READ, 1, "b"), (*_READ, 2, "b", "a")])
 def test_a_read_behind_an_answered_write_gets_clusterdown_at_a_node_that_is_cut_off(read):
     """docs/how-to/errors.md states this limit."""

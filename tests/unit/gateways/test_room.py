@@ -71,6 +71,7 @@ def test_large_requests_are_read_one_after_the_other_if_there_is_little_room(nod
     assert idle.transport.reading and not node.evicted
 
 
+@pytest.mark.slow
 def test_small_requests_do_not_wait(node: Node) -> None:
     _begin(node.client(), 13 * MB)
     _begin(node.client(), MB)
@@ -93,6 +94,7 @@ def test_clients_that_hold_memory_without_using_it_give_way(node: Node) -> None:
     assert waits.transport.reading and waits.raw(rest) == OK
 
 
+@pytest.mark.slow
 def test_a_client_that_has_sent_during_a_long_script_is_not_idle(node: Node) -> None:
     sender, waits = node.client(), node.client()
     rest = _begin(sender, 14 * MB, left=MB)
@@ -154,6 +156,7 @@ def test_a_client_that_reads_only_from_the_kernels_buffer_is_not_idle(
     assert slow.transport.aborted
 
 
+@pytest.mark.slow
 def test_room_that_a_slow_reader_makes_lets_others_go_on(node: Node) -> None:
     node.client().run("SET", "big", b"x" * 11 * MB)
     slow, sender, waits = (node.client() for _ in range(3))
@@ -169,6 +172,7 @@ def test_room_that_a_slow_reader_makes_lets_others_go_on(node: Node) -> None:
     assert waits.transport.reading and waits.raw(rest) == OK
 
 
+@pytest.mark.slow
 def test_a_client_that_waits_for_the_node_is_not_idle(node: Node) -> None:
     node.client().run("SET", "{a}big", b"x" * 12 * MB)
     patient, sender, waits = (node.client() for _ in range(3))
@@ -206,6 +210,7 @@ def test_a_client_may_ask_to_stay(node: Node) -> None:
     assert other.transport.aborted and not stays.transport.aborted
 
 
+@pytest.mark.slow
 def test_nobody_waits_for_ever_for_a_client_that_may_stay(node: Node) -> None:
     silent, waits = node.client(), node.client()
     silent.run("CLIENT", "NO-EVICT", "ON")
@@ -278,6 +283,7 @@ def test_a_client_keeps_its_turn_while_the_replies_before_its_large_command_tric
     assert first.taken() == b":2\r\n:0\r\n" and waits.transport.reading
 
 
+@pytest.mark.slow
 def test_a_client_that_only_reads_its_replies_loses_its_turn(node: Node) -> None:
     node.client().run("SET", "big", b"x" * 14 * MB)
     reader, waits = node.client(), node.client()

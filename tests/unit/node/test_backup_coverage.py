@@ -2,6 +2,8 @@
 
 import random
 
+import pytest
+
 from quoit.backup import coverage
 from quoit.backup.coverage import Span, covered, has_all_slots, joined
 from quoit.node.services import history
@@ -28,6 +30,7 @@ def test_a_backup_does_not_search_all_spans_for_each_part_of_a_log(archive, monk
     assert len(searches) < 10
 
 
+@pytest.mark.slow
 def test_a_moment_is_covered_exactly_if_its_spans_have_all_slots():
     rng = random.Random(1)
     for _ in range(1000):

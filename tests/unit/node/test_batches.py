@@ -376,6 +376,7 @@ def test_what_cannot_fit_into_an_entry_is_refused_and_changes_nothing(monkeypatc
     assert cluster.idle()
 
 
+@pytest.mark.slow
 def test_expired_keys_that_do_not_fit_into_an_entry_are_deleted_by_the_next_ones(monkeypatch):
     monkeypatch.setattr(limits, "ENTRY_BYTES_MAX", 20_000)
     cluster = Cluster()

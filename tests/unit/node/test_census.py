@@ -142,6 +142,7 @@ def with_wrong_counts(cluster):
     return cluster.nodes[cluster.leader()].replicas[0]
 
 
+@pytest.mark.slow
 def test_a_count_corrects_all_replicas_while_clients_write():
     cluster = Cluster(size=3)
     replica = with_wrong_counts(cluster)

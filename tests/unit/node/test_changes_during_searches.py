@@ -53,6 +53,7 @@ def test_a_renamed_collection_shares_no_pages_with_its_old_name(ranges, is_named
     assert other.ask("LRANGE", new, "0", "-1").split()[2::2] == jobs
 
 
+@pytest.mark.slow
 def test_a_search_can_follow_a_cycle_that_has_never_existed_until_its_time_is_over(monkeypatch):
     """docs/reference/limits.md states this limit."""
     calls, call = [], interpreter.call

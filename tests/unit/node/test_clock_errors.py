@@ -113,6 +113,7 @@ def test_keys_that_move_between_shards_live_as_long_as_before(scene, fields):
         assert client.ask("HLEN", target) == b":%d\r\n" % fields
 
 
+@pytest.mark.slow
 def test_reads_over_both_shards_see_the_right_times(scene):
     _, client, ahead, right = scene
     client.ask("SET", ahead, "v", "EX", "1800")
@@ -185,6 +186,7 @@ def test_a_write_is_recognized_after_a_merge_although_its_leaders_clock_was_behi
     assert again.ask("INCR", given) == b":1\r\n"
 
 
+@pytest.mark.slow
 def test_replies_are_dropped_although_the_clock_was_ahead_during_a_merge():
     """They may contain deleted values, which have to be erased."""
     cluster = Cluster()

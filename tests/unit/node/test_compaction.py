@@ -24,6 +24,7 @@ def raft(cluster, number, shard=0):
     return cluster.nodes[number].replicas[shard].core
 
 
+@pytest.mark.slow
 def test_the_log_is_cut_and_keeps_its_tail():
     cluster = Cluster(flush_log_bytes=3_000, log_tail_entries=5)
     fill(cluster, 100)
@@ -35,6 +36,7 @@ def test_the_log_is_cut_and_keeps_its_tail():
     assert Client(cluster, 1).ask("DBSIZE") == b":100\r\n"
 
 
+@pytest.mark.slow
 def test_a_large_tail_keeps_everything():
     cluster = Cluster(flush_log_bytes=3_000, log_tail_entries=1_000)
     fill(cluster, 100)
@@ -42,6 +44,7 @@ def test_a_large_tail_keeps_everything():
     assert cluster.nodes[1].counters["flushes"] > 2
 
 
+@pytest.mark.slow
 def test_the_tail_is_bounded_in_bytes_as_well():
     cluster = Cluster(flush_log_bytes=3_000, log_tail_entries=1_000, log_tail_bytes=2_000)
     fill(cluster, 100)
@@ -71,6 +74,7 @@ def test_nothing_is_forgotten_before_the_flush_has_finished():
     assert raft(cluster, leader).first_index <= covered - 2 + 1
 
 
+@pytest.mark.slow
 def test_segments_go_and_the_cluster_still_restarts_after_a_power_cut():
     cluster = Cluster(flush_log_bytes=200_000, log_tail_entries=5)
     client = Client(cluster, cluster.leader())
@@ -88,6 +92,7 @@ def test_segments_go_and_the_cluster_still_restarts_after_a_power_cut():
     assert Client(cluster, 1).ask("STRLEN", "k3") == b":60000\r\n"
 
 
+@pytest.mark.slow
 def test_an_idle_shard_does_not_keep_the_segments_of_a_busy_one():
     cluster = Cluster(size=1, shards=4, flush_log_bytes=200_000, log_tail_entries=5)
     client = Client(cluster, 1)
@@ -108,6 +113,7 @@ def test_an_idle_shard_keeps_no_tail_that_is_older_than_the_limit_for_tails():
     assert max(segments) <= 3
 
 
+@pytest.mark.slow
 def test_entries_that_a_new_leader_has_replaced_keep_no_segments():
     cluster = Cluster(shards=2, flush_log_bytes=60_000, log_tail_entries=5, segment_bytes=1 << 17)
     old = cluster.leader(0)
@@ -381,6 +387,7 @@ def test_a_leader_that_is_elected_again_goes_on_with_its_snapshot(monkeypatch):
     assert sum(node.counters["snapshots_sent"] for node in cluster.nodes.values()) == 1
 
 
+@pytest.mark.slow
 def test_not_all_small_entries_are_kept_for_a_copy(monkeypatch):
     """A restart reads them all, and needs time and memory for each."""
     monkeypatch.setattr(limits, "LOG_FOR_COPY_BYTES_MAX", 20_000)
@@ -439,6 +446,7 @@ def test_the_log_survives_a_short_disconnection_during_a_copy(monkeypatch):
     assert cluster.nodes[leader].counters["snapshots_sent"] == sent
 
 
+@pytest.mark.slow
 def test_a_restart_does_not_load_a_long_log_into_memory(monkeypatch):
     """The log may be larger than memory. Entries that are not in memory are read when somebody needs them."""
     monkeypatch.setattr(shard_scan, "_LOADED_BYTES", 2_000)

@@ -55,6 +55,7 @@ def is_empty(reader):
     return not (copies.running or copies.waiting or copies._bytes or copies._eldest)
 
 
+@pytest.mark.slow
 def test_a_crowd_copies_a_few_at_a_time(cluster, keys):
     held = HeldReads(cluster, b"SHOW")
     copies = count_requests(cluster, b"SHOW")
@@ -67,6 +68,7 @@ def test_a_crowd_copies_a_few_at_a_time(cluster, keys):
     assert is_empty(readers[0])
 
 
+@pytest.mark.slow
 def test_reads_that_lack_too_many_pages_also_take_turns(cluster, keys, monkeypatch):
     monkeypatch.setattr(limits, "FETCH_ROUNDS_MAX", 0)
     held = HeldReads(cluster, b"SHOW")
@@ -82,6 +84,7 @@ def test_reads_that_lack_too_many_pages_also_take_turns(cluster, keys, monkeypat
     assert is_empty(readers[0])
 
 
+@pytest.mark.slow
 def test_copies_that_never_fit_run_one_after_the_other(cluster, keys, monkeypatch, runs):
     monkeypatch.setattr(limits, "LENT_BYTES_MAX", SIZE * 3 // 2)
     readers = start_crowd(cluster, keys)
@@ -100,6 +103,7 @@ def test_small_collections_take_no_further_round_trip(cluster, keys):
     assert not sizes
 
 
+@pytest.mark.slow
 def test_a_smaller_copy_passes_the_queue(cluster, keys, runs):
     smaller = key_in(cluster, another_leaders_shard(cluster), "smaller")
     client = Client(cluster, cluster.leader())

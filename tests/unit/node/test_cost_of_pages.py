@@ -44,6 +44,7 @@ def test_a_read_that_needs_too_much_fetches_for_half_a_second_only_once(monkeypa
     assert limits.FETCH_US_MAX < took_us < 2 * limits.FETCH_US_MAX
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_even", [True, False])
 def test_a_stream_whose_few_large_entries_escape_the_estimate_gets_no_further_round_trips(
     monkeypatch, is_even

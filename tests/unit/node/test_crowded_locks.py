@@ -31,6 +31,7 @@ def test_a_crowd_of_transactions_makes_progress():
     assert cluster.idle()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("behind", "keeps_place"),
     [("SET {busy} 1", True), ("SET {quiet} 1", False), ("EVAL return 1 {busy}", False)],

@@ -36,6 +36,7 @@ def cut(disk: SimDisk, rng: random.Random) -> None:
     file.truncate(rng.randrange(end // 2))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", seeds(3, 8))
 def test_a_follower_whose_log_was_cut_becomes_whole(seed: int) -> None:
     rng = random.Random(seed)

@@ -143,6 +143,7 @@ def test_a_write_of_very_many_members_has_a_deadline(before, command):
     assert client.ask("DUMP", "key") == stored
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "command",
     [["XACK", "key", "group", *IDS], ["XGROUP", "DELCONSUMER", "key", "group", "me"]],

@@ -2,6 +2,7 @@
 its turn ends. It must not speak about transactions in that term."""
 
 import msgspec
+import pytest
 
 from quoit.node.frames import Frame, decode_frame, encode_frame
 from quoit.node.services.participant import COORDINATOR, PARTICIPANT, Ask, Vote
@@ -35,6 +36,7 @@ def letters_for_participants(node):
     return [msgspec.msgpack.decode(letter) for number, letter in letters if number == PARTICIPANT]
 
 
+@pytest.mark.slow
 def test_a_deposed_home_begins_no_transaction_with_an_id_of_its_successor():
     """It would abort the successor's transaction with the same id, even if that is committed."""
     cluster = Cluster(shards=4)
@@ -45,6 +47,7 @@ def test_a_deposed_home_begins_no_transaction_with_an_id_of_its_successor():
     assert [one for one in letters_for_participants(cluster.nodes[old]) if one[2][0] == home] == []
 
 
+@pytest.mark.slow
 def test_a_deposed_home_does_not_call_a_transaction_of_its_successor_aborted():
     cluster = Cluster(shards=4)
     old = depose(cluster, 0)
@@ -65,6 +68,7 @@ def test_a_leader_that_has_not_heard_of_its_successor_answers_only_for_its_own_t
     assert [letter[2] for letter in letters_for_participants(node)] == [[0, term, 1]]
 
 
+@pytest.mark.slow
 def test_a_deposed_home_forgets_a_transaction_whose_outcome_it_does_not_learn():
     cluster = Cluster(shards=2)
     home = cluster.leader(0)

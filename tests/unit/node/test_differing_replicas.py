@@ -50,6 +50,7 @@ def restart(cluster, node):
     cluster.start(node)
 
 
+@pytest.mark.slow
 def test_a_leader_keeps_its_data_if_no_majority_agrees():
     """It may have the only right ones."""
     cluster, leader = with_a_key(digest_interval_us=3_000_000)
@@ -106,6 +107,7 @@ def test_one_of_two_keeps_its_data_although_it_has_missed_the_removal_of_the_thi
     assert not cluster.nodes[right].replicas[0].state.incomplete
 
 
+@pytest.mark.slow
 def test_a_late_digest_does_not_stop_a_repaired_replica_again():
     cluster, leader = with_a_key(5, 5)
     wrong, slow, *others = cluster.followers()
@@ -120,6 +122,7 @@ def test_a_late_digest_does_not_stop_a_repaired_replica_again():
     assert counted(cluster, "digests_differ") == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("quorum", ["majority", "all"])
 def test_a_leader_that_differs_may_be_the_only_one_to_have_applied_a_split(quorum):
     cluster, leader = with_a_key(quorum=quorum)
@@ -174,6 +177,7 @@ def with_a_new_copy(*, is_wrong):
     return cluster, leader, second, copy
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("leads", range(3))
 def test_a_wrong_leader_and_its_new_copy_do_not_replace_the_right_data(leads):
     cluster, *voters = with_a_new_copy(is_wrong=True)
@@ -191,6 +195,7 @@ def test_a_wrong_leader_and_its_new_copy_do_not_replace_the_right_data(leads):
     assert "keeps its data" in str(stop.value)
 
 
+@pytest.mark.slow
 def test_a_copy_of_an_idle_shard_does_not_confirm_its_sender():
     """Its snapshot has the index of the comparison at which all voters agreed."""
     cluster, leader = with_a_key(digest_interval_us=3_000_000, **SHORT)
@@ -345,6 +350,7 @@ def test_a_copy_that_has_restarted_does_not_confirm_its_sender():
         cluster.pass_s(4)
 
 
+@pytest.mark.slow
 def test_the_half_of_a_copy_does_not_confirm_its_sender():
     cluster, leader, right, _ = with_a_new_copy(is_wrong=True)
     cluster.members[leader].splitting.begin(0, 1, 1, 0)

@@ -86,6 +86,7 @@ def stopped_with_wrong_data(size=3, role="leader", **settings):
     return cluster, wrong
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("role", ["leader", "follower"])
 @pytest.mark.parametrize("consensus", ["raft", "paxos"])
 @pytest.mark.parametrize("quorum", ["majority", "all"])
@@ -108,6 +109,7 @@ def test_one_of_two_keeps_its_data_and_can_lead_with_them():
     assert Client(cluster, wrong).ask("GET", "k500") == b"$5\r\nvalu?\r\n"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("size", [2, 3])
 def test_a_replica_that_differs_can_be_rebuilt_while_its_node_runs_again(size):
     cluster, wrong = stopped_with_wrong_data(size, "follower")
@@ -201,6 +203,7 @@ def test_a_missing_answer_is_no_difference():
     assert counted(cluster, "digests_differ") == 0
 
 
+@pytest.mark.slow
 def test_a_replica_that_applies_the_entry_again_after_a_crash_is_not_convicted():
     """Its engine may hold records that are newer than its applied index: they are no difference."""
     cluster = a_cluster()

@@ -29,6 +29,7 @@ def keys(cluster):
     return key_in(cluster, 0), key_in(cluster, another_leaders_shard(cluster))
 
 
+@pytest.mark.slow
 def test_caches_the_feed_and_backups_get_a_change_of_one_page(cluster, keys, tmp_path):
     client, archive = Client(cluster, 1), Archive(open_place(str(tmp_path)))
     cache, consumer = Cache(cluster, cluster.follower()), Consumer(cluster)

@@ -51,6 +51,7 @@ def removed_in_ticks(due, removed):
     return counts
 
 
+@pytest.mark.slow
 def test_a_step_of_expiry_removes_few_fields(removed):
     assert max(removed_in_ticks(FIELDS, removed)) <= 3000
 

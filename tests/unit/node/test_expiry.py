@@ -277,6 +277,7 @@ def test_keys_expire_after_a_write_under_a_clock_that_was_ahead(moves):
     assert client.ask("DBSIZE") == b":1\r\n"
 
 
+@pytest.mark.slow
 def test_keys_that_live_on_cost_little_although_another_shards_time_is_ahead(monkeypatch):
     cluster = Cluster(size=1, shards=2)
     client = Client(cluster, 1)
@@ -304,6 +305,7 @@ def test_keys_that_live_on_cost_little_although_another_shards_time_is_ahead(mon
     assert client.ask("DBSIZE") == b":%d\r\n" % len(names)
 
 
+@pytest.mark.slow
 def test_due_fields_are_deleted_everywhere_though_nobody_reads_them():
     cluster = Cluster()
     client = Client(cluster, cluster.leader())
@@ -373,6 +375,7 @@ def test_nobody_gets_a_dump_of_a_hash_whose_last_field_has_expired():
     assert client.ask("DUMP", "h") == NIL
 
 
+@pytest.mark.slow
 def test_no_index_entry_stays_for_long_after_a_flush(monkeypatch):
     monkeypatch.setattr(expiry, "_REST_US", 100_000)
     cluster = Cluster()
@@ -446,6 +449,7 @@ def test_the_sweep_rests_at_the_end_of_a_short_index(monkeypatch):
     assert begun.count(b"y") == 4
 
 
+@pytest.mark.slow
 def test_the_name_of_a_flushed_key_stays_in_the_index_until_the_sweep_gets_there():
     """This is a limit of erasure, which docs/how-to/audit-and-erase.md states."""
     cluster = Cluster(1)

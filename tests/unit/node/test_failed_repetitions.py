@@ -107,6 +107,7 @@ def test_a_command_that_failed_does_not_run_after_later_ones_when_its_pipeline_c
     assert cluster.idle()
 
 
+@pytest.mark.slow
 def test_the_error_of_a_repetition_is_kept_in_the_shard_that_has_split_off_its_first_key(
     monkeypatch,
 ):

@@ -69,6 +69,7 @@ def test_a_crowd_copies_a_changing_list_a_few_at_a_time_and_does_not_wait_for_ev
     assert not client.node.commands.moments.crowd
 
 
+@pytest.mark.slow
 def test_reads_that_fail_leave_the_crowd():
     cluster, client, near, far = far_list()
     HeldReads(cluster, b"PAGES")

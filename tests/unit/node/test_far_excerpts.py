@@ -27,6 +27,7 @@ def scattered(key):
     return [f"LINDEX {key} {rank}" for rank in range(10, 90, 10)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("rounds", [2, 32])
 def test_a_repetition_that_lacks_pages_is_not_committed_long_after_its_reply(monkeypatch, rounds):
     """The client waits a second after UNKNOWN, finds that nothing has changed, and sends it again."""
@@ -97,6 +98,7 @@ def test_a_read_of_a_small_list_that_changes_now_and_then_locks_nothing():
     assert not commits(cluster)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("first", ["LLEN", "INCR"])
 @pytest.mark.parametrize(("delay_ms", "start"), [(50, b"*9\r\n"), (140, b"-CLUSTERDOWN")])
 def test_a_collection_that_cannot_be_copied_gets_more_time(monkeypatch, first, delay_ms, start):
@@ -123,6 +125,7 @@ def test_a_key_that_expires_under_the_lock_delays_nothing():
     assert reply.startswith(b"*9\r\n:1\r\n") and trips <= 6
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("first", ["LLEN", "INCR"])
 @pytest.mark.parametrize("after_ms", [30, 50])
 def test_the_leader_may_stop_between_two_round_trips(first, after_ms):
@@ -150,6 +153,7 @@ def test_streams_that_cannot_be_copied_are_read_in_small_steps(monkeypatch, bloc
     assert client.ask("XREAD", "COUNT", "400", *streams).startswith(b"-ERR too much is needed")
 
 
+@pytest.mark.slow
 def test_a_repeated_script_with_an_unnamed_key_is_committed_beside_an_excerpt():
     cluster, keys = far_cluster(6)
     client = Client(cluster, cluster.follower())

@@ -250,6 +250,7 @@ def test_zero_begins_later_if_the_node_with_the_oldest_changes_dies(fail, answer
     assert len(kept) >= 8 and kept == written[-len(kept) :]
 
 
+@pytest.mark.slow
 def test_zero_does_not_begin_on_a_follower_whose_log_ends_before_a_gap():
     cluster = small()
     leader, (stale, other) = cluster.leader(), cluster.followers()
@@ -269,6 +270,7 @@ def test_zero_does_not_begin_on_a_follower_whose_log_ends_before_a_gap():
     assert len(kept) >= 8 and kept == written[-len(kept) :]
 
 
+@pytest.mark.slow
 def test_zero_waits_for_a_merged_shard_that_does_not_answer():
     cluster = small()
     split(cluster)

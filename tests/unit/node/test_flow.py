@@ -165,6 +165,7 @@ def test_a_small_read_gets_its_turn_among_writes_with_large_replies(monkeypatch)
     assert small.replies == {ticket: b"$-1\r\n"}
 
 
+@pytest.mark.slow
 def test_reads_end_although_the_link_is_too_slow_for_their_replies(monkeypatch):
     cluster, clients = crowd(monkeypatch, "GET k1")
     for _ in range(6):
@@ -174,6 +175,7 @@ def test_reads_end_although_the_link_is_too_slow_for_their_replies(monkeypatch):
     assert all(client.replies for client in clients)
 
 
+@pytest.mark.slow
 def test_little_is_sent_again():
     cluster, reader = made("follower")
     before = reader.node.counters["forwards"]

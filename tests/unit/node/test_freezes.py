@@ -141,6 +141,7 @@ def test_a_script_ends_whose_client_was_told_that_the_connection_broke():
     assert search.end() == b"$3\r\nnew\r\n"
 
 
+@pytest.mark.slow
 def test_a_script_ends_whose_client_was_told_that_the_leader_has_changed():
     search = SlowSearch()
     cluster = search.cluster

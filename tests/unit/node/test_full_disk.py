@@ -404,6 +404,7 @@ def hold_up(monkeypatch):
     return cluster, client, followers
 
 
+@pytest.mark.slow
 def test_a_large_write_that_holds_up_a_restarted_leader_shows_in_the_status(monkeypatch):
     cluster, client, followers = hold_up(monkeypatch)
     cluster.stop(client.number)
@@ -416,6 +417,7 @@ def test_a_large_write_that_holds_up_a_restarted_leader_shows_in_the_status(monk
     assert all(are_healthy(cluster))
 
 
+@pytest.mark.slow
 def test_a_leader_that_is_held_up_shows_in_the_status_although_a_spare_voter_is_away(monkeypatch):
     cluster, client, followers = hold_up(monkeypatch)
     cluster.stop(followers[0])
@@ -494,6 +496,7 @@ def test_groups_and_consumers_can_be_created_on_a_full_disk():
     assert client.ask("XGROUP", "CREATECONSUMER", "s", "g", "c") == b":1\r\n"
 
 
+@pytest.mark.slow
 def test_the_status_suggests_no_deletions_if_the_quorum_has_no_room_for_them():
     """Writes stop at once, so the full follower does not seem to lag."""
     cluster = Cluster(2, segment_bytes=1 << 18)

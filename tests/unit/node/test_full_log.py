@@ -72,6 +72,7 @@ def test_the_reads_of_pipelines_leave_the_log_of_a_full_disk_alone():
     assert cluster.nodes[1].disk.log.left_bytes > left - 5000
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("reserves", [True, False])
 def test_transactions_that_run_out_of_log_leave_no_keys_locked(monkeypatch, reserves):
     if not reserves:  # Others can take the reserved room, and an ABORT must still fit.
@@ -238,6 +239,7 @@ def test_a_large_receipt_is_not_written_again_into_a_full_log():
     assert repeat() == job
 
 
+@pytest.mark.slow
 def test_deletions_behind_the_end_of_a_transaction_leave_room_for_elections(monkeypatch):
     monkeypatch.setattr(Log, "scarce_bytes", 1 << 14)
     cluster = Cluster(size=1, shards=2, segment_bytes=1 << 16)

@@ -3,9 +3,12 @@
 import gc
 import weakref
 
+import pytest
+
 from tests.unit.node.harness import Client, Cluster
 
 
+@pytest.mark.slow
 def test_nodes_are_freed_although_writes_were_under_way():
     """The collector cannot see a cycle that leads through a struct with `gc=False`."""
     cluster = Cluster()

@@ -56,6 +56,7 @@ def test_below_the_level_entries_have_no_moments_and_there_is_no_history():
         Through(cluster, 1).execute_command("HISTORY", "PASS", 0)
 
 
+@pytest.mark.slow
 def test_moments_go_with_the_slots():
     cluster = Cluster()
     first = write(cluster, "v")
@@ -224,6 +225,7 @@ def test_a_shard_that_has_ended_leaves_a_gap_only_if_writes_of_it_are_lost(
         assert values(archive, moment) == {b"old" if is_idle else b"new"}
 
 
+@pytest.mark.slow
 def test_entries_beyond_the_end_of_a_merged_shard_are_gone():
     """The node that is asked has dropped the shard, and asks one that still leads it."""
     cluster = Cluster()
@@ -236,6 +238,7 @@ def test_entries_beyond_the_end_of_a_merged_shard_are_gone():
         Through(cluster, asked).execute_command("HISTORY", "LOG", 1, beyond)
 
 
+@pytest.mark.slow
 def test_a_compacted_log_leads_to_a_new_base_and_a_gap(archive):
     cluster = Cluster(flush_log_bytes=2_000, log_tail_entries=8)
     write(cluster, "old")
@@ -416,6 +419,7 @@ def test_two_runs_at_the_same_time_both_count(archive):
     assert found == [{b"1"}, {b"2"}, {b"3"}]
 
 
+@pytest.mark.slow
 def test_every_moment_of_a_transaction_with_a_flush_has_all_of_it_or_nothing(archive):
     cluster = Cluster(shards=3)
     client = Client(cluster, 1)

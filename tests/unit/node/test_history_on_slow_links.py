@@ -65,6 +65,7 @@ def test_a_consumer_catches_up_if_the_parts_of_all_shards_need_four_seconds(bloc
     assert [key for key, _ in consumer.seen] == [f"k{number}" for number in range(KEYS)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", [BASE, LOG])
 def test_a_backup_gets_a_slow_part_when_it_asks_again(kind):
     site = FarSite(seconds=4)
@@ -80,6 +81,7 @@ def test_a_part_that_needs_over_fifteen_seconds_never_counts():
     assert site.ask(LOG) == b"-"
 
 
+@pytest.mark.slow
 def test_nobody_waits_longer_for_a_slow_leader_that_was_replaced():
     site = FarSite(seconds=4)
     assert [site.ask(LOG) for _ in range(2)] == [b"-", b"$"]

@@ -53,6 +53,7 @@ def test_a_command_removes_all_members_in_several_batches(make_cluster, command,
     assert cluster.idle()
 
 
+@pytest.mark.slow
 def test_two_commands_at_once_both_tell_what_they_have_removed(make_cluster):
     cluster = make_cluster()
     clients = [Client(cluster, number) for number in (1, 2)]
@@ -115,6 +116,7 @@ def test_a_removal_that_has_begun_does_not_say_that_nothing_was_changed(make_clu
     assert client.replies[ticket].startswith(b"-UNKNOWN maybe applied")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_forwarded", [False, True])
 def test_a_removal_that_is_sent_back_ends_before_the_next_command(make_cluster, is_forwarded):
     cluster = make_cluster()

@@ -120,6 +120,7 @@ class LargePop:
         assert self.cluster.idle()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("end", ["LEFT", "RIGHT", "MIN"])
 @pytest.mark.parametrize(("is_counted", "key_count"), [(False, 1), (True, 1), (True, 2)])
 def test_more_than_an_entry_goes_back_in_order(monkeypatch, end, is_counted, key_count):
@@ -128,6 +129,7 @@ def test_more_than_an_entry_goes_back_in_order(monkeypatch, end, is_counted, key
     assert pop.contents() == pop.before
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_counted", [False, True])
 def test_each_part_goes_back_once_although_its_reply_is_lost(monkeypatch, is_counted):
     pop = LargePop(monkeypatch, "LEFT", is_counted=is_counted)

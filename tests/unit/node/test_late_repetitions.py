@@ -129,6 +129,7 @@ def test_a_command_learns_before_its_turn_what_an_earlier_repetition_has_taken(l
     assert not other.replies
 
 
+@pytest.mark.slow
 def test_repetitions_that_wait_for_long_keep_their_order_and_write_nothing():
     cluster = Cluster()
     workers = [Client(cluster, 2), connection(cluster, 2, again=1), Client(cluster, 2)]

@@ -140,6 +140,7 @@ def test_a_single_node_hands_nothing_over():
     assert Client(cluster, 1).ask("SET", "a", "1") == OK
 
 
+@pytest.mark.slow
 def test_a_preferred_leader_gets_its_shard_back():
     cluster = Cluster(give_back_after_us=500_000)
     preferred = cluster.leader()
@@ -358,6 +359,7 @@ def test_an_unreachable_leader_is_replaced_and_then_follows():
     assert [cluster.nodes[number].commands.leader_of(0) for number in sorted(ALL)] == [new] * 3
 
 
+@pytest.mark.slow
 def test_a_follower_that_was_cut_off_does_not_depose_the_leader():
     cluster = Cluster()
     leader, lonely = cluster.leader(), cluster.follower()
@@ -410,6 +412,7 @@ def test_a_node_without_a_replica_says_so():
     )
 
 
+@pytest.mark.slow
 def test_a_leader_that_took_over_for_a_move_soon_gives_way_to_the_preferred_one():
     """The preferred node was connected all the time, but it has not given the leadership away."""
     cluster = Cluster(4, founders=(1, 2, 3), give_back_after_us=500_000)
@@ -452,6 +455,7 @@ def test_a_stopping_node_passes_on_a_leadership_that_it_gets_later():
     assert cluster.leader() != stopping
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("reason", ["stops", "full"])
 @pytest.mark.parametrize("is_favoured", [False, True])
 def test_an_idle_shard_goes_to_another_successor_if_the_disk_of_the_first_hangs(
@@ -473,6 +477,7 @@ def test_an_idle_shard_goes_to_another_successor_if_the_disk_of_the_first_hangs(
     assert cluster.leader() == healthy
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("reason", ["stops", "hangs"])
 def test_a_leader_does_not_hand_over_to_a_full_node_while_another_has_room(reason):
     cluster = Cluster()
@@ -501,6 +506,7 @@ def test_a_stopping_leader_does_not_wait_for_a_successor_that_has_fallen_silent(
     assert Client(cluster, healthy).ask("SET", "a", "1") == OK
 
 
+@pytest.mark.slow
 def test_a_voter_in_the_lead_zones_that_once_failed_to_take_over_is_favoured_again(monkeypatch):
     cluster = Cluster()
     leader = cluster.leader()
@@ -520,6 +526,7 @@ def test_a_voter_in_the_lead_zones_that_once_failed_to_take_over_is_favoured_aga
     assert cluster.leader() == near
 
 
+@pytest.mark.slow
 def test_a_shard_is_not_offered_to_a_preferred_leader_that_has_fallen_silent():
     cluster = Cluster(give_back_after_us=1_000_000)
     preferred = cluster.leader()

@@ -22,6 +22,7 @@ def versions(client):
     return {client.ask("FCALL", "version", "1", key) for key in KEYS}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("delay", range(0, 12, 2))
 def test_of_two_versions_that_are_loaded_at_once_all_shards_keep_the_same(delay):
     cluster = Cluster(shards=4)
@@ -36,6 +37,7 @@ def test_of_two_versions_that_are_loaded_at_once_all_shards_keep_the_same(delay)
     assert settled(cluster)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("change", [["FLUSH"], ["DELETE", "shop"], ["RESTORE"]])
 def test_other_changes_reach_all_shards_together(change):
     cluster = Cluster(shards=4)
@@ -51,6 +53,7 @@ def test_other_changes_reach_all_shards_together(change):
     assert settled(cluster)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("turns", range(2, 40, 6))
 def test_a_change_is_whole_although_its_coordinator_dies(turns):
     cluster = Cluster(shards=4)
@@ -103,6 +106,7 @@ def test_a_library_is_loaded_nowhere_while_a_shard_is_away(leader_wait_us):
     assert client.ask("FUNCTION", "FLUSH") == OK
 
 
+@pytest.mark.slow
 def test_a_load_that_arrives_after_its_repetition_does_not_replace_a_newer_version():
     """The repetition finds that all shards have the library, so it changes nothing."""
     cluster = Cluster(shards=4)
@@ -140,6 +144,7 @@ def test_libraries_can_be_read_on_a_full_disk(shards, name):
     assert client.ask("FUNCTION", name) == before
 
 
+@pytest.mark.slow
 def test_a_list_of_libraries_is_never_said_to_be_maybe_applied():
     cluster = Cluster()
     client = Client(cluster, cluster.follower())

@@ -129,6 +129,7 @@ def test_a_forwarded_read_whose_connection_breaks_is_asked_again(cluster):
     assert client.replies[ticket] == b"$1\r\n1\r\n"
 
 
+@pytest.mark.slow
 def test_without_a_majority_a_new_command_is_refused_and_not_applied(cluster):
     leader = cluster.leader()
     for number in (1, 2, 3):
@@ -154,6 +155,7 @@ def test_a_proposed_write_whose_outcome_nobody_learns_is_unknown(cluster):
     assert client.replies[ticket].startswith(b"-UNKNOWN maybe applied")
 
 
+@pytest.mark.slow
 def test_a_new_leader_decides_what_the_old_one_proposed(cluster):
     leader = cluster.leader()
     client = Client(cluster, leader)
@@ -199,6 +201,7 @@ def test_busy_when_what_waits_is_too_large():
     assert client.ask("SET", "b", "v") == OK
 
 
+@pytest.mark.slow
 def test_a_full_disk_hands_over_refuses_writes_and_heals_by_itself(cluster):
     """Segments of 1 MiB: the next one is reserved when half of this one is written."""
     leader = cluster.leader()
@@ -222,6 +225,7 @@ def test_a_full_disk_hands_over_refuses_writes_and_heals_by_itself(cluster):
     assert cluster.idle()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("trouble", ["full", "hangs"])
 def test_a_leader_whose_disk_fails_hands_over_again_if_nobody_took_over(cluster, trouble):
     leader = cluster.leader()
@@ -252,6 +256,7 @@ def test_a_leader_whose_disk_fails_hands_over_again_if_nobody_took_over(cluster,
     assert Client(cluster, leader).send("SET", "b", "1")
 
 
+@pytest.mark.slow
 def test_leaderships_go_back_to_the_preferred_node():
     cluster = Cluster(give_back_after_us=1_000_000)
     preferred = cluster.nodes[1].shards.first[0].replicas[0]

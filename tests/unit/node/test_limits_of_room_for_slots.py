@@ -42,6 +42,7 @@ def test_a_split_copies_receipts_for_which_the_disk_has_no_room():
     assert sum(len(receipt) for _, receipt in copies) > FREE_BYTES
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("fault", ["hangs", "leaves out entries"])
 def test_a_split_counts_on_a_voter_that_answers_but_stores_nothing(fault):
     cluster = Cluster(segment_bytes=SEGMENT_BYTES)

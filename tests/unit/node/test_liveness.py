@@ -53,6 +53,7 @@ def kill(cluster):
     return victim, cluster.leader()
 
 
+@pytest.mark.slow
 def test_a_link_with_traffic_carries_no_pings(cluster):
     cluster.pass_ms(1_000)
     found = overhear(cluster)

@@ -129,6 +129,7 @@ def test_the_deadline_ends_a_transaction_that_looks_through_all_keys(monkeypatch
     assert client.ask("DEL", "k1") == b":1\r\n"
 
 
+@pytest.mark.slow
 def test_a_search_in_several_shards_soon_notices_its_deadline_among_long_names(monkeypatch):
     client = with_keys(2, 80, "{:060000}")
     names = time_comparisons(client.cluster, monkeypatch, 1_000_000)
@@ -148,6 +149,7 @@ def test_a_node_answers_others_between_the_shards_that_a_transaction_looks_throu
     assert client.replies[ticket] == b"*2\r\n:1\r\n*1\r\n$3\r\nk20\r\n"
 
 
+@pytest.mark.slow
 def test_a_second_pattern_soon_notices_its_deadline_among_the_long_names_that_the_first_has_read(
     monkeypatch,
 ):

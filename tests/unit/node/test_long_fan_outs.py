@@ -77,6 +77,7 @@ def test_the_longest_pattern_is_accepted():
     assert beside_a_write("KEYS", b"a" * limits.PATTERN_BYTES_MAX) == (b"*0\r\n", resp.OK)
 
 
+@pytest.mark.slow
 def test_the_copies_of_a_valid_script_can_make_a_node_busy():
     """limits.md states this. The first line does not count for the script's length."""
     reply, other = beside_a_write("SCRIPT", "LOAD", b"#!lua\n" + LONGEST[1:])

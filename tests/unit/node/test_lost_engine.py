@@ -110,6 +110,7 @@ def test_two_shards_heal_each_from_its_leader():
     assert cluster.engines[1].data == cluster.engines[2].data == cluster.engines[3].data
 
 
+@pytest.mark.slow
 def test_a_majority_that_lost_its_engines_gets_the_data_from_the_replica_that_has_them():
     """The logs are as they were, so a majority can still tell who may lead."""
     cluster = Cluster(**SHORT)
@@ -175,6 +176,7 @@ def test_what_only_its_log_has_outlives_the_loss_of_its_engine():
         cluster.pass_ms(10)
 
 
+@pytest.mark.slow
 def test_a_replica_that_lost_its_engine_elects_a_voter_that_came_later():
     """All that it still knows is the first placement, which does not name that voter."""
     cluster = Cluster(4, founders=(1, 2, 3), **SHORT)

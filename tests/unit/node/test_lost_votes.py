@@ -46,6 +46,7 @@ def test_a_transaction_with_a_pattern_does_not_lock_all_keys_again_if_a_vote_is_
     assert settled(cluster)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_counted", [False, True])
 @pytest.mark.parametrize("listing", [[], ["KEYS none*"]])
 def test_only_a_plain_clients_transaction_begins_again_after_it_has_gone(listing, is_counted):

@@ -236,6 +236,7 @@ def test_no_healthy_replica_is_given_up_while_a_full_one_leaves_out_entries():
     finish(cluster, operation)
 
 
+@pytest.mark.slow
 def test_no_replica_becomes_a_voter_that_would_cost_the_majority(cluster):
     """Node 4 dies after it has caught up, and so does one of the three voters."""
     dead = next(one for one in (1, 2, 3) if one != cluster.leader())
@@ -278,6 +279,7 @@ def test_a_silent_replica_is_removed(cluster):
     assert operation.state == "done"
 
 
+@pytest.mark.slow
 def test_a_leader_that_is_removed_hands_over_first(cluster):
     client = Client(cluster, 5)
     assert client.ask("SET", "a", "1") == OK
@@ -303,6 +305,7 @@ def test_a_leader_that_is_removed_hands_over_to_a_replica_that_can_be_reached():
     assert cluster.leader() == heir
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("fault", ["hangs", "silent"])
 def test_the_leader_of_an_idle_shard_is_removed_although_its_first_heir_cannot_take_over(fault):
     cluster = Cluster(4, replication_factor=4, shards=2)
@@ -319,6 +322,7 @@ def test_the_leader_of_an_idle_shard_is_removed_although_its_first_heir_cannot_t
     finish(cluster, begin(cluster, "remove-replica", old))
 
 
+@pytest.mark.slow
 def test_a_leader_that_is_removed_does_not_hand_over_to_a_full_node_that_would_hand_back():
     cluster = Cluster(3)
     while cluster.leader() != 1:
@@ -442,6 +446,7 @@ def test_the_whole_shard_moves_to_other_nodes():
     assert client.ask("DBSIZE") == b":33\r\n"
 
 
+@pytest.mark.slow
 def test_writes_go_on_while_a_replica_moves(cluster):
     clients = [Client(cluster, number) for number in (1, 2, 3, 4, 5)]
     operation = begin(cluster, "move", 4, next(n for n in (1, 2, 3) if n != cluster.leader()))
@@ -458,6 +463,7 @@ def test_writes_go_on_while_a_replica_moves(cluster):
     assert cluster.idle()
 
 
+@pytest.mark.slow
 def test_members_survive_a_restart_of_every_node(cluster):
     finish(cluster, begin(cluster, "add-replica", 4))
     gone = next(one for one in (1, 2, 3) if one != cluster.leader())
@@ -497,6 +503,7 @@ def test_an_invited_node_may_die_before_log_and_engine_know_of_it(cluster, first
     assert 4 in cluster.nodes[4].replicas[0].core.members.voters
 
 
+@pytest.mark.slow
 def test_a_removed_replica_does_not_come_back_by_a_late_message(cluster):
     finish(cluster, begin(cluster, "add-replica", 4))
     replica = cluster.nodes[cluster.leader()].replicas[0]
@@ -517,6 +524,7 @@ def test_a_removed_replica_does_not_come_back_by_a_late_message(cluster):
     assert 0 not in cluster.nodes[4].replicas
 
 
+@pytest.mark.slow
 def test_a_removed_node_can_be_added_again(cluster):
     client = Client(cluster, 1)
     for turn in range(3):

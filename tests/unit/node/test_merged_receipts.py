@@ -63,6 +63,7 @@ def test_a_merge_does_not_bring_back_a_job_that_another_worker_has_got(monkeypat
     assert second.replies == {1: b"*2\r\n$1\r\nb\r\n$4\r\nnext\r\n"}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("pop", "reply"),
     [

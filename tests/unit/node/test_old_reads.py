@@ -78,6 +78,7 @@ def test_steady_reads_never_wait_for_a_leader_40_ms_away(cluster):
             cluster.nodes[target].on_frame(source, payload)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("leads", [False, True])
 def test_a_node_that_is_cut_off_answers_up_to_the_limit_and_then_refuses_at_once(cluster, leads):
     client = reader(cluster, cluster.leader() if leads else 0)

@@ -119,6 +119,7 @@ def test_every_entry_and_every_moment_is_found_after_restarts():
         assert moments(whole[ask(cluster, SEEK, moment - 1).after :]) == written[at:]
 
 
+@pytest.mark.slow
 def test_an_entry_that_was_replaced_is_never_returned():
     cluster = small()
     old, others = cluster.leader(), cluster.followers()

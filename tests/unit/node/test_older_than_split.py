@@ -95,6 +95,7 @@ def lead(cluster, shard, node):
         finish(cluster, begin(cluster, "leader", node, shard=shard))
 
 
+@pytest.mark.slow
 def test_a_node_whose_peer_has_left_keeps_the_log_of_the_new_shard():
     """It got shard 1 as a snapshot, so its log does not show that the peer has left. It starts, and waits."""
     cluster = Cluster(2, shards=2, founders=(1, 2), log_tail_entries=10)

@@ -101,6 +101,7 @@ def test_a_read_is_not_overtaken_by_a_later_write_of_its_session():
     assert client.replies[read] == NIL
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("survives", [True, False])
 def test_a_read_without_a_proof_shares_the_fate_of_the_write_behind_it(survives):
     cluster = Cluster(lease_enabled=False)
@@ -193,6 +194,7 @@ def test_a_forwarded_read_sees_the_write_before_it_when_the_leader_changes(moved
     assert client.replies[read] == bulk("1")
 
 
+@pytest.mark.slow
 def test_a_write_that_was_lost_with_its_leader_does_not_come_after_later_ones(moved):
     cluster, _, old, _ = moved
     client = Client(cluster, old)
@@ -217,6 +219,7 @@ def test_a_write_that_was_lost_with_its_leader_does_not_come_after_later_ones(mo
     assert client.ask("GET", "a") == bulk("2")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("later", ["SET a 2", "GET a"])
 def test_a_forwarded_read_whose_answer_was_lost_is_not_asked_again_behind_later_commands(later):
     """It would see what was written after them."""

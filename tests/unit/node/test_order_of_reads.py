@@ -179,6 +179,7 @@ def test_a_command_that_asks_one_shard_after_the_other_sees_no_later_write(words
         assert key.encode() in client.replies[ticket]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("words", [("SCAN", str(HALF << 32)), ("RANDOMKEY",)])
 def test_a_command_whose_shard_was_merged_sees_no_later_write(words):
     cluster = Cluster()

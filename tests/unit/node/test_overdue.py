@@ -92,6 +92,7 @@ def test_writes_behind_an_overdue_split_are_refused(cluster):
     assert cluster.idle()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("stuck", [0, 1])
 def test_transactions_over_several_shards_end_although_one_cannot_commit(stuck):
     cluster = Cluster(

@@ -38,6 +38,7 @@ def test_replies_that_nobody_waits_for_do_not_pile_up(cluster, monkeypatch, size
     assert sum(len(reply) for _, reply in held) < 3 * size
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("seconds", "reply"),
     [(10, b"$10000\r\n%b\r\n" % VALUE), (14, UNKNOWN)],

@@ -83,6 +83,7 @@ def test_only_what_is_overdue_is_refused():
     assert cluster.idle()
 
 
+@pytest.mark.slow
 def test_clients_learn_within_two_seconds_that_no_leader_can_be_elected():
     cluster = Cluster()
     client = Client(cluster, cluster.follower())
@@ -144,6 +145,7 @@ def without_shard_2():
     return cluster, keys
 
 
+@pytest.mark.slow
 def test_a_fan_out_fails_as_a_whole_where_one_shard_has_no_leader(without_shard_2):
     cluster, keys = without_shard_2
     client = Client(cluster, 1)
@@ -217,6 +219,7 @@ def test_a_leader_that_was_frozen_does_not_send_old_writes_to_its_successor():
     assert cluster.idle()
 
 
+@pytest.mark.slow
 def test_a_transaction_whose_watch_failed_is_not_run():
     cluster, client = without_a_leader(leader_wait_us=3_000_000)
     watch = client.send_watch("a")
@@ -447,6 +450,7 @@ def test_with_write_all_a_slow_client_does_not_use_up_its_time_to_wait_for_a_lea
     assert client.replies[write] == b":2\r\n"
 
 
+@pytest.mark.slow
 def test_the_wait_of_a_blocking_command_does_not_count_as_waiting_for_a_leader():
     cluster = Cluster()
     client, leader = Client(cluster, cluster.follower()), cluster.leader()
@@ -525,6 +529,7 @@ def test_the_time_in_which_a_client_does_not_read_does_not_count_as_waiting_for_
         assert list(client.replies.values()) == [OK] * 2
 
 
+@pytest.mark.slow
 def test_the_time_of_refused_attempts_counts_for_the_whole_pipeline(without_shard_2):
     cluster, keys = without_shard_2
     client = Client(cluster, cluster.follower(0))
@@ -546,6 +551,7 @@ def test_a_transaction_waits_for_a_leader_only_as_long_as_its_client_wants(witho
     assert client.replies[ticket].startswith(b"-CLUSTERDOWN")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("number", sorted(ALL))
 @pytest.mark.parametrize("command", ["MGET", "DEL"])
 def test_commands_on_several_shards_wait_for_a_leader_together(without_shard_2, number, command):
@@ -625,6 +631,7 @@ def test_blocking_commands_whose_time_is_over_wait_only_once_and_get_null(withou
     assert list(client.replies.values()) == [b"*-1\r\n"] * 10
 
 
+@pytest.mark.slow
 def test_a_later_command_behind_a_blocking_one_gets_its_whole_time(without_shard_2):
     cluster, keys = without_shard_2
     client = Client(cluster, 1)

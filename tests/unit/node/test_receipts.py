@@ -210,6 +210,7 @@ def test_an_exec_that_comes_again_without_its_watched_keys_finds_its_receipt(is_
     assert second.ask("GET", key) == b"$1\r\n1\r\n"
 
 
+@pytest.mark.slow
 def test_replicas_forget_receipts_together(cluster, monkeypatch):
     monkeypatch.setattr(receipts, "FORGET_MS", 1_000)
     client = Client(cluster, cluster.follower())
@@ -224,6 +225,7 @@ def test_replicas_forget_receipts_together(cluster, monkeypatch):
     assert kept == [0, 0, 0]
 
 
+@pytest.mark.slow
 def test_a_write_is_recognized_after_its_shard_has_split_and_merged():
     cluster = Cluster()
     key = next(key for key in keys() if slot_of(key.encode()) >= HALF)
@@ -247,6 +249,7 @@ def test_a_command_that_waited_before_the_client_began_a_pipeline_is_not_a_part_
     assert (first.number, first.is_kept, first.is_again) == (7, True, True)
 
 
+@pytest.mark.slow
 def test_a_transaction_whose_only_keys_are_watched_in_several_shards_counts_once():
     cluster = Cluster(shards=4)
     node = min(set(cluster.nodes) - {cluster.leader(1), cluster.leader(2)})
@@ -264,6 +267,7 @@ def test_a_transaction_whose_only_keys_are_watched_in_several_shards_counts_once
     assert client.replies[ticket] == b"*1\r\n:1\r\n"
 
 
+@pytest.mark.slow
 def test_a_transaction_that_begins_with_a_flush_finds_its_home_after_a_change_of_leader(cluster):
     split(cluster)
     first, node = cluster.leader(0), cluster.follower(0)

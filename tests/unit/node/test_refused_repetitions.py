@@ -94,6 +94,7 @@ def test_a_value_stays_if_the_repetition_of_an_earlier_deletion_has_waited_for_a
     assert cluster.idle()
 
 
+@pytest.mark.slow
 def test_a_forwarded_write_does_not_run_after_its_client_was_told_that_it_changed_nothing():
     """A merge brings the receipt of a later write. The original reaches its leader when that leads again."""
     cluster = Cluster()
@@ -117,6 +118,7 @@ def test_a_forwarded_write_does_not_run_after_its_client_was_told_that_it_change
     assert cluster.idle()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("leader_changes", [False, True])
 def test_a_late_read_sees_a_later_deletion_on_a_full_disk_only_if_the_leader_changes(
     leader_changes,

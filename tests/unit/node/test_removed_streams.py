@@ -26,6 +26,7 @@ def codes(clients):
     return [client.replies.get(1, b"").partition(b" ")[0] for client in clients]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("shards", [1, 2])
 @pytest.mark.parametrize(
     ("removal", "code"),

@@ -35,6 +35,7 @@ def test_an_exec_is_recognized_although_its_watched_key_is_forgotten():
     assert second.ask("GET", changed) == b"$1\r\n1\r\n"
 
 
+@pytest.mark.slow
 def test_a_change_of_the_libraries_is_recognized_by_every_node():
     cluster = Cluster(shards=4)
     code = "#!lua name=shop\nredis.register_function('f', function() return 1 end)"
@@ -98,6 +99,7 @@ def test_a_jump_of_the_clock_forgets_no_receipt():
     assert second.ask("INCR", "n") == b":1\r\n"
 
 
+@pytest.mark.slow
 def test_a_repeated_write_does_not_run_after_its_receipt_may_be_forgotten(monkeypatch):
     """Its client does not read its replies for so long."""
     monkeypatch.setattr(receipts, "FORGET_MS", 1_000)
@@ -484,6 +486,7 @@ def test_a_multi_without_keys_counts_once_although_its_database_moves_during_the
     assert second.transact(line) == b"*1\r\n:1\r\n"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "is_original_first", [True, False], ids=["original first", "original last"]
 )

@@ -43,6 +43,7 @@ def test_old_data_of_a_half_that_has_moved_away_count_as_a_loss():
     assert not losses(node, other)
 
 
+@pytest.mark.slow
 def test_a_half_that_was_merged_again_is_no_loss():
     cluster = Cluster()
     split(cluster)
@@ -87,6 +88,7 @@ def test_half_a_snapshot_of_the_other_half_is_not_mixed_with_the_log(monkeypatch
     assert rescued(node) == dict.fromkeys(KEYS, "old")
 
 
+@pytest.mark.slow
 def test_a_gift_that_was_taken_and_split_off_again_counts_as_a_loss():
     cluster = Cluster(shards=2)
     write(cluster, "old")

@@ -179,6 +179,7 @@ def test_a_node_whose_engine_lost_what_it_had_flushed_leads_and_serves_nothing()
     assert not cluster.nodes[node].replicas[0].core.incomplete
 
 
+@pytest.mark.slow
 def test_a_damaged_log_heals_from_the_leader():
     cluster = Cluster()
     client = Client(cluster, cluster.leader())

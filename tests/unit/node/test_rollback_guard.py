@@ -132,6 +132,7 @@ def test_a_node_may_return_after_the_power_failed_while_it_wrote_a_block(size: i
     assert guard.refusal(follower, cluster.nodes[follower].links.guard.own) == ""
 
 
+@pytest.mark.slow
 def test_an_old_copy_is_refused_however_often_its_node_started_without_its_peers() -> None:
     """A machine that was restored often starts again and again until somebody has repaired its network."""
     cluster = Cluster(3)
@@ -156,6 +157,7 @@ def test_an_old_copy_is_refused_however_often_its_node_started_without_its_peers
     assert refusal.index("rebalance off") < refusal.index("--join") < refusal.index("rebalance on")
 
 
+@pytest.mark.slow
 def test_a_node_may_return_as_often_as_it_likes() -> None:
     cluster = Cluster(3)
     client, follower = Client(cluster, cluster.leader()), cluster.follower()

@@ -75,6 +75,7 @@ def roomy(monkeypatch):
     return cluster
 
 
+@pytest.mark.slow
 def test_a_flush_works_although_the_libraries_exceed_the_free_space(roomy):
     client = Client(roomy, 1)
     assert client.ask("FLUSHALL") == OK
@@ -82,6 +83,7 @@ def test_a_flush_works_although_the_libraries_exceed_the_free_space(roomy):
     assert client.ask("DBSIZE") == b":0\r\n"
 
 
+@pytest.mark.slow
 def test_a_library_is_refused_if_its_copies_exceed_the_free_space(roomy):
     client = Client(roomy, 1)
     reply = client.ask("FUNCTION", "LOAD", "REPLACE", LIBRARY + "y" * 500_000)
@@ -91,6 +93,7 @@ def test_a_library_is_refused_if_its_copies_exceed_the_free_space(roomy):
     assert client.ask("SET", "k", "w" * 500_000) == OK
 
 
+@pytest.mark.slow
 def test_the_writes_of_all_shards_share_the_free_space(roomy):
     clients = [Client(roomy, 1) for _ in range(16)]
     sent = [

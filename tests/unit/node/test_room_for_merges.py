@@ -39,6 +39,7 @@ def test_a_shard_that_accepts_writes_takes_its_neighbour(size):
     assert client.ask("FLUSHALL") == b"+OK\r\n"
 
 
+@pytest.mark.slow
 def test_two_merges_do_not_count_on_the_same_room():
     cluster, client = nearly_full(1, 4)
     disk, splitting = cluster.nodes[1].disk, cluster.members[1].splitting

@@ -54,6 +54,7 @@ def test_a_split_waits_until_a_quorum_has_room_to_flush(settings, full, away):
     assert client.ask("EXISTS", "a") == b":0\r\n"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("full", "still"), [([3], [3]), ([1, 2, 3], []), ([], [2, 3]), ([1, 2, 3], [3])]
 )

@@ -284,6 +284,7 @@ def merged(size=1, **settings):
     return cluster, spare
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("tail", [0, 100], ids=["compacted", "whole log"])
 @pytest.mark.parametrize("lost", [(0,), (0, 1)], ids=["parent", "parent and child"])
 def test_a_sole_voter_repeats_a_split_whose_half_it_has_taken_back(lose, lost, tail):
@@ -362,6 +363,7 @@ def shrunken():
     return cluster, spare
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("has_spare", [True, False])
 def test_a_compacted_change_of_members_shows_that_an_old_record_has_one_voter(lose, has_spare):
     cluster, spare = shrunken()
@@ -388,6 +390,7 @@ def test_a_former_follower_passes_a_merge_if_a_later_half_has_its_own_slots(lose
     assert_current(salvage_former_follower(lose, 100))
 
 
+@pytest.mark.slow
 def test_a_joined_node_starts_alone_without_the_record_of_a_giver(lose):
     """The giver's log begins with a snapshot, so it does not lead from the first record to the merge."""
     cluster = Cluster(2, shards=2, replication_factor=1, founders=(2,))
@@ -444,6 +447,7 @@ def test_halves_that_have_inherited_peers_get_their_data_from_them(tmp_path):
     assert (tmp_path / "data.damaged").exists()
 
 
+@pytest.mark.slow
 def test_a_half_that_has_lost_its_inherited_peers_is_not_set_aside(tmp_path):
     with pytest.raises(Corruption, match="Nothing was removed"):
         repair_after_growth(tmp_path, lambda cluster: remove_peer(cluster, 1))
@@ -452,6 +456,7 @@ def test_a_half_that_has_lost_its_inherited_peers_is_not_set_aside(tmp_path):
 # Limits that docs/explanation/storage-and-damage.md states
 
 
+@pytest.mark.slow
 def test_a_new_half_without_any_record_is_not_served(lose):
     cluster = Cluster(1, replication_factor=1)
     spare = records_of(cluster)

@@ -198,6 +198,7 @@ def test_a_function_gives_no_number_twice_after_its_leader_has_lost_a_batch():
     assert len(set(numbers)) == len(numbers)
 
 
+@pytest.mark.slow
 def test_a_shard_without_a_leader_does_not_keep_scripts_from_the_others():
     cluster = Cluster(shards=4, replication_factor=1, leader_wait_us=100_000)
     gone = cluster.leader(0)
@@ -218,6 +219,7 @@ LIBRARY = """#!lua name=counting
 redis.register_function('add', function(keys, args) return redis.call('incrby', keys[1], args[1]) end)"""
 
 
+@pytest.mark.slow
 def test_a_library_is_on_every_shard_and_survives_restarts_and_flushes(cluster):
     client = Client(cluster, 1)
     assert client.ask("FUNCTION", "LOAD", LIBRARY) == b"$8\r\ncounting\r\n"

@@ -30,6 +30,7 @@ def send_random(client, rng, key):
     return client.send("APPEND", key, "x")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))
 def test_a_script_at_the_end_of_a_random_pipeline_runs_last(seed, monkeypatch):
     monkeypatch.setattr(limits, "REPLIES_BYTES_MAX", 3000)

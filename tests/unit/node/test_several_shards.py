@@ -110,6 +110,7 @@ def counts(client):
     return {kind: number for kind, number in totals.items() if number}
 
 
+@pytest.mark.slow
 def test_the_counts_of_keys_that_expire_survive_a_power_cut():
     cluster = Cluster(shards=4)
     client = Client(cluster, 1)

@@ -5,6 +5,7 @@ import pytest
 from tests.unit.node.harness import Client, Cluster
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("timeout", "reply"), [("1", b"-UNKNOWN maybe"), ("0", b"$3\r\njob")])
 def test_a_move_waits_for_its_outcome_only_until_its_own_time_is_over(timeout, reply):
     cluster = Cluster(sealed=9, meta_shard=True)

@@ -8,6 +8,7 @@ from tests.unit.node.test_old_reads import isolate
 from tests.unit.node.test_snapshots_on_slow_links import MIB, SlowLink
 
 
+@pytest.mark.slow
 def test_a_write_succeeds_shortly_before_a_slow_chunk_arrives():
     cluster = Cluster(2, founders=(1,), replication_factor=1)
     for number in range(6):
@@ -81,6 +82,7 @@ def test_a_move_that_needs_a_silent_leader_holds_up_nobody(cluster, through, blo
     assert mover.ask("RPOPLPUSH", *keys.values()) == b"$3\r\njob\r\n"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["MGET", "DEL"])
 def test_a_pipeline_waits_only_once_for_a_silent_leader(cluster, name):
     client = Client(cluster, 2)

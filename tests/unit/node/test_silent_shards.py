@@ -104,6 +104,7 @@ def test_the_silent_shards_of_a_node_that_is_cut_off_get_new_leaders_after_its_l
     assert {*cluster.nodes[2].serving, *cluster.nodes[3].serving} == set(range(SHARDS))
 
 
+@pytest.mark.slow
 def test_a_node_that_only_one_peer_cannot_hear_keeps_its_silent_shards(cluster):
     before = terms(cluster)
     cluster.cut |= {(1, 2), (2, 1)}
@@ -159,6 +160,7 @@ def test_a_follower_that_has_moved_on_extends_no_lease(cluster):
     assert not old.lease_valid(cluster.clock.us)
 
 
+@pytest.mark.slow
 def test_shards_go_on_with_their_own_heartbeats_if_a_peer_knows_no_shared_ones(cluster):
     def older_release(source, target, frame):
         if 3 in (source, target):
@@ -175,6 +177,7 @@ def test_shards_go_on_with_their_own_heartbeats_if_a_peer_knows_no_shared_ones(c
     assert not any(leading(cluster, shard).silent for shard in range(SHARDS))
 
 
+@pytest.mark.slow
 def test_a_follower_that_restarts_learns_what_is_committed_and_shares_again(cluster):
     shard = shard_of(cluster, b"k")
     follower = cluster.follower(shard)

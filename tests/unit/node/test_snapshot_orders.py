@@ -155,6 +155,7 @@ def lose_the_leader_during_a_copy(cluster, leader, source, node):
     cluster.start(source)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("compacted", [False, True])
 def test_an_older_snapshot_completes_a_replica(monkeypatch, compacted):
     """Two of three nodes are up, and one of them has all data, so the shard works."""
@@ -176,6 +177,7 @@ def test_an_older_snapshot_completes_a_replica(monkeypatch, compacted):
     assert client.ask("DBSIZE") == b":90\r\n"
 
 
+@pytest.mark.slow
 def test_an_older_snapshot_takes_back_how_far_the_replica_was_flushed(monkeypatch):
     cluster, leader, source, node = interrupted_copy(monkeypatch)
     lose_the_leader_during_a_copy(cluster, leader, source, node)

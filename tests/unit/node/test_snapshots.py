@@ -464,6 +464,7 @@ def test_a_chunk_that_is_missing_in_the_sum_is_found(behind):
     assert_same(cluster)
 
 
+@pytest.mark.slow
 def test_a_new_leader_sends_its_own_and_chunks_of_the_old_one_are_refused(behind):
     cluster, node = behind
     old = cluster.leader()
@@ -524,6 +525,7 @@ def test_an_incomplete_replica_gives_its_vote_when_the_leader_is_lost(behind):
     assert_same(cluster)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kept", range(12))
 def test_a_power_cut_in_the_middle_leaves_old_data_or_an_incomplete_replica(behind, kept):
     cluster, node, _ = stop_in_the_middle(behind)
@@ -563,6 +565,7 @@ def test_the_log_does_not_start_over_before_the_engine_holds_the_snapshot(behind
     assert_same(cluster)
 
 
+@pytest.mark.slow
 def test_other_shards_do_not_wait_for_a_snapshot():
     cluster = Cluster(shards=2, flush_log_bytes=2_000, log_tail_entries=5)
     keys = {shard: f"k{{{shard}}}" for shard in range(40)}
@@ -585,6 +588,7 @@ def test_other_shards_do_not_wait_for_a_snapshot():
     assert Client(cluster, cluster.leader(1)).ask("SET", own[1], "1") == OK
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("flushed", [False, True])
 def test_a_power_cut_between_snapshot_and_log(behind, flushed):
     cluster, node = behind
@@ -623,6 +627,7 @@ def test_a_snapshot_that_is_not_newer_is_refused():
     assert not cluster.members[leader].snapshots.sending
 
 
+@pytest.mark.slow
 def test_watch_over_a_snapshot_fails_rather_than_misses_a_change():
     """The follower has not seen the deletion: with the snapshot it forgets what it knew of the past."""
     cluster = Cluster(flush_log_bytes=2_000, log_tail_entries=5)
@@ -732,6 +737,7 @@ def assert_caught_up_after_one_snapshot(cluster, node):
     assert not cluster.nodes[leader].replicas[0].pending_snapshots
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("late", [False, True])
 def test_a_late_request_for_a_snapshot_does_not_cost_a_follower_the_entries_after_its_own(late):
     """A follower asks for a snapshot in answer to each heartbeat. That answer waits for a log write, so the

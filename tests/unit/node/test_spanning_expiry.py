@@ -162,6 +162,7 @@ def test_reads_of_all_keys_wait_only_if_a_locked_key_has_expired(scene):
     assert scene.home.encode() in scene.reader.replies[read]
 
 
+@pytest.mark.slow
 def test_a_transaction_that_nobody_completes_does_not_keep_other_keys_from_expiring(scene):
     cluster = scene.cluster
     shard = another_leaders_shard(cluster)

@@ -239,6 +239,7 @@ def test_locks_end_soon_if_nobody_says_that_the_transaction_has_ended():
     assert other.replies[ticket] == OK
 
 
+@pytest.mark.slow
 def test_locks_end_if_a_decision_that_did_not_run_waits_for_an_overdue_batch():
     """The client has given up the transaction, and its next write is in that batch."""
     cluster = Cluster(shards=4)
@@ -263,6 +264,7 @@ def test_locks_end_if_a_decision_that_did_not_run_waits_for_an_overdue_batch():
     assert settled(cluster)
 
 
+@pytest.mark.slow
 def test_an_overdue_decision_that_is_in_the_log_aborts_nothing():
     cluster = Cluster(shards=4)
     near, far = key_in(cluster, 0), key_in(cluster, another_leaders_shard(cluster))

@@ -1,9 +1,12 @@
 """A frozen node keeps its connections, but cannot vote for the new half of a split."""
 
+import pytest
+
 from tests.unit.node.harness import Cluster
 from tests.unit.node.test_room_for_splits import ONE, epochs, split_beside
 
 
+@pytest.mark.slow
 def test_a_split_does_not_count_on_a_frozen_voter_in_place_of_a_full_one():
     cluster = Cluster()
     frozen = cluster.nodes.pop(3)

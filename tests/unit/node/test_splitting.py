@@ -289,6 +289,7 @@ def test_a_merge_that_waits_for_its_lock_ends_when_the_epoch_changes(cluster):
     assert Client(cluster, leader).ask("MSET", *keys()) == OK
 
 
+@pytest.mark.slow
 def test_two_halves_become_one_again(cluster):
     client = Client(cluster, cluster.leader())
     for key in keys():
@@ -330,6 +331,7 @@ def split_twice_while_away(cluster):
     return away
 
 
+@pytest.mark.slow
 def test_a_node_that_missed_two_splits_finds_all_shards(cluster):
     client = Client(cluster, cluster.leader())
     for key in keys():
@@ -598,6 +600,7 @@ def test_a_node_that_had_a_replica_never_votes_by_an_empty_log(cluster):
     assert 1 not in shards.replicas
 
 
+@pytest.mark.slow
 def test_a_watch_that_waited_during_a_split_leaves_nothing_behind(cluster):
     client = Client(cluster, cluster.follower())
     client.node.commands.leaders.retry_us[0] = cluster.clock.us + 2_000_000

@@ -44,6 +44,7 @@ def test_it_ends_at_once_if_nobody_uses_it(cluster):
     assert [_is_over(cluster, ending) for _ in range(2)] == [False, True]
 
 
+@pytest.mark.slow
 def test_it_answers_every_pop_that_it_runs_although_they_never_pause(cluster):
     leader = cluster.leader()
     ending, clients = _ending(cluster), []
@@ -70,6 +71,7 @@ def _transaction_on_two_shards(size):
     return cluster, Client(cluster, cluster.leader(1)), ("MSET", keys[1], "1", keys[0], "1")
 
 
+@pytest.mark.slow
 def test_it_stays_for_the_transactions_of_another_node():
     cluster, client, command = _transaction_on_two_shards(size=2)
     ending = _ending(cluster)

@@ -75,6 +75,7 @@ def test_reads_of_expired_keys_behind_a_stuck_batch_are_answered():
     assert len(client.replies) == 5
 
 
+@pytest.mark.slow
 @pytest.mark.only("paxos")
 def test_a_stuck_shard_does_not_stop_expiry_in_others():
     cluster = cluster_of("all", size=4, shards=4)

@@ -117,6 +117,7 @@ def test_a_replica_that_has_missed_a_split_has_the_half_that_no_other_has():
     assert rescued(behind, node) == {key: "old" if key in UPPER else "new" for key in KEYS}
 
 
+@pytest.mark.slow
 def test_a_replica_that_has_missed_a_merge_does_not_count():
     cluster = Cluster()
     split(cluster)
@@ -138,6 +139,7 @@ def test_the_half_of_a_split_that_has_not_begun_is_rescued():
     assert rescued(survivor(cluster, number)) == dict.fromkeys(KEYS, "v")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_flushed", [False, True])
 def test_slots_that_were_given_but_not_taken_are_rescued(monkeypatch, is_flushed):
     monkeypatch.setattr(Splitting, "_take", lambda self, offer: None)
@@ -226,6 +228,7 @@ def test_the_log_of_a_dropped_copy_does_not_revive_a_child_that_has_moved_away()
     assert Remains([salvaged(cluster, source)]).missing == [(HALF, 16383)]
 
 
+@pytest.mark.slow
 def test_a_transaction_is_whole_whenever_the_node_that_leads_its_shards_stops():
     seen = []
     for writes in range(6):
@@ -253,6 +256,7 @@ def test_nodes_of_different_stores_are_refused():
         Remains([survivor(cluster, 1) for cluster in clusters])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(4))
 def test_a_node_that_kept_up_has_all_writes(seed):
     rng, model = random.Random(seed), {}
@@ -278,6 +282,7 @@ def test_a_node_that_kept_up_has_all_writes(seed):
         assert rescued(survivor(cluster, number)) == model
 
 
+@pytest.mark.slow
 def test_of_two_outdated_replicas_the_one_that_has_missed_fewer_splits_counts():
     cluster = Cluster(5, replication_factor=5)
     write(cluster, "oldest")

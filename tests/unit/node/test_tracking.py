@@ -95,6 +95,7 @@ def test_nobody_collects_names_without_a_cache(cluster):
     )
 
 
+@pytest.mark.slow
 def test_a_cache_is_emptied_when_another_node_leads(cluster, cache):
     cache.read("a")
     leader = cluster.leader()
@@ -237,6 +238,7 @@ def test_the_readers_of_the_keys_are_bounded(cluster, cache, monkeypatch):
     assert service._bytes == 0
 
 
+@pytest.mark.slow
 def test_a_client_that_has_gone_stays_under_its_own_key_until_that_changes(cluster, cache):
     """docs/reference/limits.md states this."""
     gone = Cache(cluster, cache.client.number)

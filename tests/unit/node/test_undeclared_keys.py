@@ -172,6 +172,7 @@ def test_consumers_of_one_list_do_not_keep_each_other_from_working():
     assert clients[0].ask("MGET", *jobs).count(b"done") == len(jobs)
 
 
+@pytest.mark.slow
 def test_a_script_whose_keys_cannot_be_read_in_time_changes_nothing():
     """The node that forwarded it would otherwise answer that it may have been applied."""
     cluster = Cluster(shards=4, replication_factor=1)

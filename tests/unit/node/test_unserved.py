@@ -57,6 +57,7 @@ def assert_unserved(cluster, said, key, slots):
     assert client.replies[ticket] == f"-CLUSTERDOWN nothing was changed: {text}\r\n".encode()
 
 
+@pytest.mark.slow
 def test_a_shard_that_waits_for_a_peer_that_has_left_is_reported(said):
     """The node got shard 1 as a snapshot, which is gone with the engine."""
     cluster = Cluster(2, shards=2, founders=(1, 2))
@@ -74,6 +75,7 @@ def test_a_shard_that_waits_for_a_peer_that_has_left_is_reported(said):
     assert Client(cluster, 1).ask("GET", LOWER) == b"$1\r\n1\r\n"
 
 
+@pytest.mark.slow
 def test_slots_whose_shard_was_merged_away_with_its_log_are_reported(said, monkeypatch):
     """The log repeats the first split, but not the second one, which was in the log of shard 1."""
     cluster = Cluster(1, meta_shard=True)

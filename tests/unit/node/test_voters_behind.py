@@ -41,6 +41,7 @@ def return_late():
     return cluster, away
 
 
+@pytest.mark.slow
 def test_no_node_may_stop_until_a_returned_voter_has_its_snapshot():
     cluster, away = return_late()
     leader = cluster.leader()

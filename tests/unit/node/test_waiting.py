@@ -363,6 +363,7 @@ def test_an_element_goes_back_to_one_of_several_shards(is_far, comes_again):
     assert cluster.idle()
 
 
+@pytest.mark.slow
 def test_a_wait_survives_the_split_of_its_shard(cluster):
     keys = [f"k{number}" for number in range(8)]
     clients = [Client(cluster, 1 + number % 3) for number in range(8)]
@@ -507,6 +508,7 @@ def test_an_answer_is_asked_for_again_if_only_the_leaders_connection_broke(clust
     assert client.replies == {1: pair("q", "a")}
 
 
+@pytest.mark.slow
 def test_the_time_ends_although_there_is_no_leader(cluster):
     client = Client(cluster, cluster.follower())
     client.send("BLPOP", "q", "1")
@@ -542,6 +544,7 @@ def test_readers_of_streams_in_several_shards():
     assert b"1-1" in client.replies[1]
 
 
+@pytest.mark.slow
 def test_consumers_of_streams_in_several_shards_do_not_wake_one_another():
     cluster = Cluster(shards=4)
     keys = key_in(cluster, 0), key_in(cluster, another_leaders_shard(cluster))
@@ -658,6 +661,7 @@ def pop_unnoticed(cluster, client):
     cluster.edit = None
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("leaves", [True, False])
 @pytest.mark.parametrize("without_leader_ms", [0, 8_000])
 def test_an_element_goes_back_if_the_wait_ends_while_the_leader_changes(
@@ -698,6 +702,7 @@ def test_an_element_goes_back_although_the_leader_that_took_it_for_its_client_is
     assert other.ask("LRANGE", "q", "0", "-1") == BOTH
 
 
+@pytest.mark.slow
 def test_an_element_goes_back_when_the_disk_has_room_again(cluster, monkeypatch):
     client, other = Client(cluster, cluster.follower()), Client(cluster, cluster.leader())
     client.send("BLPOP", "q", "0")
@@ -890,6 +895,7 @@ def test_a_client_that_counts_gets_an_element_after_its_key_had_another_type(sha
     assert client.replies == {1: pair(keys[0], "a")}
 
 
+@pytest.mark.slow
 def test_a_new_reader_of_a_stream_hides_no_entry_from_those_that_waited_before_a_split(cluster):
     first, second = (Client(cluster, cluster.leader()) for _ in range(2))
     words = ("XREAD", "BLOCK", "0", "STREAMS", "a", "$")
@@ -1056,6 +1062,7 @@ def test_an_element_goes_back_if_a_client_hangs_up_that_has_waited_behind_anothe
     assert cluster.idle()
 
 
+@pytest.mark.slow
 def test_clients_that_wait_behind_another_outlast_a_time_without_a_leader(cluster):
     here = cluster.follower()
     clients = [Client(cluster, here) for _ in range(3)]
@@ -1258,6 +1265,7 @@ def test_a_wait_does_not_take_busygroup_in_another_commands_receipt_for_a_refusa
     assert second.replies[1] == error
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("counts", [False, True])
 def test_an_element_goes_back_although_a_shard_of_its_contract_is_silent_for_seconds(counts):
     cluster = Cluster(shards=2)
@@ -1282,6 +1290,7 @@ def test_an_element_goes_back_although_a_shard_of_its_contract_is_silent_for_sec
     assert other.ask("LLEN", queue) == b":1\r\n"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("counts", [False, True])
 def test_a_node_that_stops_first_puts_back_what_a_pop_with_a_lost_reply_has_taken(counts):
     cluster = Cluster()

@@ -54,6 +54,7 @@ def test_a_flush_that_waits_for_a_split_deletes_all_keys(cluster, flush):
     assert client.ask("DBSIZE") == b":0\r\n"
 
 
+@pytest.mark.slow
 def test_a_flush_whose_coordinator_does_not_know_of_the_split_deletes_all_keys():
     cluster = Cluster(shards=2)
     coordinator = cluster.leader(1)
@@ -116,6 +117,7 @@ def test_commands_wait_until_the_owner_of_all_slots_is_known(cluster, words, rep
     assert client.replies[ticket].startswith(reply)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("leads", [False, True])
 def test_a_library_is_loaded_once_although_a_shard_splits_meanwhile(cluster, leads):
     split(cluster)
@@ -132,6 +134,7 @@ def test_a_library_is_loaded_once_although_a_shard_splits_meanwhile(cluster, lea
     assert {client.ask("FCALL", "f", "1", key) for key in keys()} == {b"$1\r\nv\r\n"}
 
 
+@pytest.mark.slow
 def test_transactions_on_a_database_follow_it_to_another_shard(cluster):
     split(cluster)
     client = Client(cluster, cluster.follower())
@@ -152,6 +155,7 @@ def test_transactions_on_a_database_follow_it_to_another_shard(cluster):
     assert client.ask("GET", "k") == b"$-1\r\n"
 
 
+@pytest.mark.slow
 def test_a_shard_does_not_flush_a_database_of_which_it_has_only_a_part(cluster):
     split(cluster)
     runner = cluster.nodes[cluster.leader()].replicas[0].runner
@@ -215,6 +219,7 @@ def test_a_script_counts_and_flushes_a_database_that_is_in_another_shard(cluster
     assert client.ask("DBSIZE") == b":40\r\n"
 
 
+@pytest.mark.slow
 def test_a_random_key_never_comes_from_a_shard_that_gives_its_slots_away(cluster, monkeypatch):
     split(cluster)
     leader = cluster.leader(1)

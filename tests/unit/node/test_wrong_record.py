@@ -120,6 +120,7 @@ def test_a_restart_does_not_bring_an_old_record_back():
     assert 3 in cluster.members[1].peers.nodes
 
 
+@pytest.mark.slow
 def test_a_peer_that_was_away_does_not_bring_a_deleted_user_back():
     """It sends its old copy to a node that has just started, while the record has no leader."""
     cluster = Remembering(3)

@@ -82,6 +82,7 @@ def test_a_cluster_keeps_its_placement_over_versions():
     ]  # fmt: skip
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("zones", "factor"), [("abcabc", 3), ("abcabcabcd", 3), ("aabaabaab", 3), ("abcababcab", 5)]
 )

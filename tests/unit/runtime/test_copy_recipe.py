@@ -51,6 +51,7 @@ def store(tmp_path, capsys):
     return directory
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("part", ["data", "log"])
 def test_repair_warns_that_it_changes_the_files_behind_a_link(part, store, tmp_path, capsys):
     elsewhere = (store / part).rename(tmp_path / "elsewhere")
@@ -63,6 +64,7 @@ def test_repair_warns_that_it_changes_the_files_behind_a_link(part, store, tmp_p
     assert "--accept-loss can damage the original" in warning
 
 
+@pytest.mark.slow
 def test_repair_warns_of_a_copy_that_consists_of_hard_links(store, tmp_path, capsys):
     """Both directories have the same mark, so writes to one look like lost writes to the other."""
     shutil.copytree(store, tmp_path / "copy", copy_function=os.link)
@@ -83,6 +85,7 @@ def last_index(directory):
     return look_at(RealDisk(str(directory / "log"))).scans[0].last_index
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("writes", [1, 2])
 def test_the_commands_refuse_to_overwrite_an_earlier_copy(writes, store, tmp_path):
     """The segment that the first check has added would hide all later writes."""
@@ -98,6 +101,7 @@ def test_the_commands_refuse_to_overwrite_an_earlier_copy(writes, store, tmp_pat
     assert status != 0
 
 
+@pytest.mark.slow
 def test_a_copy_that_is_put_over_the_original_does_not_undo_later_writes(store, tmp_path):
     list(append(store, [1]))
     copy = shutil.copytree(store, tmp_path / "copy")
@@ -107,6 +111,7 @@ def test_a_copy_that_is_put_over_the_original_does_not_undo_later_writes(store, 
     assert (last_index(copy), last_index(store)) == (1, 2)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "name", ["log/whole-pages", "audit", "has-password", "password", "secret", "ca.pem"]
 )
@@ -136,6 +141,7 @@ def test_repair_notices_a_damaged_value_if_it_reads_the_data(store, capsys):
     assert "the data are damaged" in capsys.readouterr().err
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("files", "old", "new"),
     [("OPTIONS-*", "num_levels=7", "num_levels=1"), ("rocksdict-config.json", "true", "false")],

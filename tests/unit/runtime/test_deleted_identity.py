@@ -9,6 +9,7 @@ from quoit.runtime.driver import Driver
 from tests.unit.runtime.test_driver import options, run
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("also", ["nothing", "no log", "no copy", "other settings"])
 def test_a_directory_keeps_its_number_while_it_has_its_log_and_the_copy(
     tmp_path: Path, also: str

@@ -7,6 +7,8 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from types import SimpleNamespace
 
+import pytest
+
 from quoit.runtime import upkeep
 from quoit.storage.buffered import BufferedEngine
 from quoit.storage.engine import RocksEngine
@@ -19,6 +21,7 @@ def fill(engine: RocksEngine) -> None:
     engine.write([([], {key: os.urandom(100_000) for key in KEYS})])
 
 
+@pytest.mark.slow
 def test_without_room_for_a_step_a_rewrite_waits_until_all_data_fit(tmp_path):
     free = 128 * MIB
     with closing(RocksEngine(str(tmp_path), lambda: free)) as engine:

@@ -138,6 +138,7 @@ def test_a_node_starts_serves_stops_and_remembers(tmp_path, engine):
     run(look)
 
 
+@pytest.mark.slow
 def test_a_directory_serves_one_process_at_a_time(tmp_path):
     async def main():
         first = Driver(options(tmp_path))
@@ -303,6 +304,7 @@ async def _greeted(port):
     return reader, writer
 
 
+@pytest.mark.slow
 def test_clients_are_accepted_until_the_node_stops(tmp_path):
     async def main():
         driver, port = await _serving(tmp_path)
@@ -376,6 +378,7 @@ def test_three_nodes_forward_agree_and_survive_one(tmp_path):
     run(main)
 
 
+@pytest.mark.slow
 def test_a_stopped_node_keeps_no_connection_of_its_peers(tmp_path, accepted):
     async def main():
         ports = free_ports(2)
@@ -497,6 +500,7 @@ def test_a_node_on_a_full_disk_does_not_forget_its_first_peer(tmp_path, monkeypa
     run(main)
 
 
+@pytest.mark.slow
 def test_the_disk_gets_its_room_back_after_a_flushall_without_further_writes(tmp_path):
     async def main():
         driver = Driver(options(tmp_path, engine="rocksdb"))
@@ -545,6 +549,7 @@ def test_what_was_deleted_during_a_compaction_gets_another_one(tmp_path, monkeyp
     run(main)
 
 
+@pytest.mark.slow
 def test_a_node_on_a_full_disk_flushes_later_and_starts_again(tmp_path, monkeypatch):
     tried = []
 
@@ -642,6 +647,7 @@ def test_the_real_clock_runs_forwards():
     assert 2_000 <= passed_us <= (time.monotonic_ns() - begun_ns) // 1000 + 1
 
 
+@pytest.mark.slow
 def test_an_election_timeout_never_gets_shorter_than_the_leases(tmp_path):
     async def main():
         created = Driver(options(tmp_path, election_timeout_us=300_000))
@@ -812,6 +818,7 @@ def test_a_refusal_is_not_forgotten_while_older_notes_still_wait(tmp_path):
     run(main)
 
 
+@pytest.mark.slow
 def test_a_clock_that_is_set_while_the_node_runs_does_not_end_the_way_back(tmp_path):
     """The node is killed later, so it cannot correct `upgraded.json` at its end."""
 
@@ -835,6 +842,7 @@ def test_a_clock_that_is_set_while_the_node_runs_does_not_end_the_way_back(tmp_p
     run(main)
 
 
+@pytest.mark.slow
 def test_a_start_that_is_refused_does_not_count_as_an_older_release(tmp_path):
     """Otherwise a new cluster would wait a day for its level after one wrong flag."""
 
@@ -857,6 +865,7 @@ def test_a_start_that_is_refused_does_not_count_as_an_older_release(tmp_path):
     run(main)
 
 
+@pytest.mark.slow
 def test_a_node_leaves_a_trace_for_newer_releases_even_on_a_full_disk(tmp_path, monkeypatch):
     def full(*args):
         raise DiskFull("no room")

@@ -206,6 +206,7 @@ def test_a_round_that_was_interrupted_is_repeated_by_the_next_process(tmp_path, 
     asyncio.run(main())
 
 
+@pytest.mark.slow
 def test_an_old_receipt_loses_its_reply_but_its_write_does_not_run_again(tmp_path, later):
     word = secrets.token_urlsafe(36)
 
@@ -231,6 +232,7 @@ def test_an_old_receipt_loses_its_reply_but_its_write_does_not_run_again(tmp_pat
     asyncio.run(main())
 
 
+@pytest.mark.slow
 def test_a_round_that_cannot_remove_the_tables_says_so_and_does_not_count(
     tmp_path, later, monkeypatch
 ):
@@ -249,6 +251,7 @@ def test_a_round_that_cannot_remove_the_tables_says_so_and_does_not_count(
     asyncio.run(main())
 
 
+@pytest.mark.slow
 def test_no_step_of_a_round_needs_more_room_than_a_large_disk_keeps_free(tmp_path, monkeypatch):
     monkeypatch.setattr(rocks, "_TABLE_BYTES", 128 * 1024)
     engine = RocksEngine(str(tmp_path))
@@ -288,6 +291,7 @@ def test_the_server_of_a_file_store_finishes_its_round_before_it_ends(tmp_path):
     assert not files_with(tmp_path, word)
 
 
+@pytest.mark.slow
 def test_the_history_outlasts_a_round_but_not_the_promise(tmp_path, later):
     word = secrets.token_urlsafe(36)
 

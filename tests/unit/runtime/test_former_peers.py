@@ -59,6 +59,7 @@ def open_directory(settings: NodeOptions) -> None:
         lock.release()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("engine", "lost"),
     [
@@ -132,6 +133,7 @@ def test_a_store_does_not_join_a_cluster_with_its_data(
         join.joined(config)
 
 
+@pytest.mark.slow
 def test_a_directory_without_data_may_join(tmp_path: Path) -> None:
     open_directory(options(tmp_path, ports=(0, 0, 0), engine="rocks"))
     lose(tmp_path / "n1", "*.json")

@@ -45,6 +45,7 @@ def lose_engine(tmp_path: Path, at_first: int, now: int) -> None:
     assert start(tmp_path, at_first, now).quarantine.advice
 
 
+@pytest.mark.slow
 def test_after_the_factor_was_raised_the_node_stays_down_until_its_engine_is_moved(
     tmp_path: Path,
 ) -> None:
@@ -56,6 +57,7 @@ def test_after_the_factor_was_raised_the_node_stays_down_until_its_engine_is_mov
     assert not start(tmp_path, at_first=1, now=3).quarantine.advice
 
 
+@pytest.mark.slow
 def test_after_the_factor_was_lowered_the_node_keeps_its_files_and_counts_on_its_peers(
     tmp_path: Path,
 ) -> None:

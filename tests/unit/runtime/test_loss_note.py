@@ -2,11 +2,14 @@
 
 from pathlib import Path
 
+import pytest
+
 from quoit.runtime.lost import find_losses, kept_at, next_kept, note_loss
 
 GAPS = [(b"m\0\1", b"m\0\4")]
 
 
+@pytest.mark.slow
 def test_no_changed_bit_in_the_note_hides_a_loss(tmp_path: Path) -> None:
     kept = kept_at(tmp_path, 1)
     note_loss(kept, "block 7", GAPS)

@@ -74,6 +74,7 @@ def test_erasure_does_not_wait_for_a_lost_key_that_the_leader_never_had(
     assert not expiry.has_expired(cluster.clock.wall_ms())
 
 
+@pytest.mark.slow
 def test_erasure_passes_many_lost_keys_in_steps() -> None:
     """Each costs a read of the damaged files, during which the node serves nobody."""
     cluster = Cluster(1)

@@ -39,6 +39,7 @@ def opened(path: Path):
     return closing(open_engine(str(path / "data"), 0, 1 << 20)[0])
 
 
+@pytest.mark.slow
 def test_a_lost_page_that_has_become_empty_is_not_lost_any_more(tmp_path: Path) -> None:
     """The log can bring a page back, and HDEL deletes it with its last field. Later commands read it."""
     lose_first_block(tmp_path, add_table(tmp_path, 0, ShardState(seq=11, slot_high=16383), PAGES))
@@ -61,6 +62,7 @@ def test_deleted_pages_leave_a_limited_number_of_marks(monkeypatch: pytest.Monke
     assert loss.marks == {*PAGES[:2], KEY}
 
 
+@pytest.mark.slow
 def test_the_old_record_of_a_giver_hides_no_lost_pages_of_the_taker(tmp_path: Path) -> None:
     """The spare copy is older than a merge, and the taker has lost its other voters since."""
     three, own = Members((1, 2, 3)), tmp_path / "data" / "spare" / "own"
@@ -90,6 +92,7 @@ def test_later_damage_to_the_manifest_of_the_kept_files_hides_no_loss(
         engine.read(PAGES[0])
 
 
+@pytest.mark.slow
 def test_a_loss_stays_when_the_bad_block_can_be_read_again(tmp_path: Path) -> None:
     """Only the kernel's cached copy may have been damaged."""
     table = add_table(tmp_path, 0, ShardState(seq=11, slot_high=16383), [KEY, *PAGES])
@@ -109,6 +112,7 @@ def test_a_loss_stays_when_the_bad_block_can_be_read_again(tmp_path: Path) -> No
         assert engine.read(KEY) is None
 
 
+@pytest.mark.slow
 def test_a_key_counts_as_missing_if_only_its_own_of_two_bad_blocks_can_be_read_again(
     tmp_path: Path,
 ) -> None:
@@ -125,6 +129,7 @@ def test_a_key_counts_as_missing_if_only_its_own_of_two_bad_blocks_can_be_read_a
         assert engine.read(KEY) is None
 
 
+@pytest.mark.slow
 def test_a_salvaged_key_in_a_gap_is_not_lost_after_its_deletion(tmp_path: Path) -> None:
     """The damaged files still have its value, and its deletion leaves no mark."""
     table = add_table(tmp_path, 0, ShardState(seq=11, slot_high=16383), PAGES)

@@ -60,6 +60,7 @@ if sys.argv[1] == "again":
 """
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("reader_is", "then"), [("stuck", "end"), ("stuck", "again"), ("gone", "end")]
 )
@@ -81,6 +82,7 @@ def test_messages_have_the_encoding_of_their_stream(tmp_path):
         assert (tmp_path / "log").read_bytes() == b"\xe9 ?\n"
 
 
+@pytest.mark.slow
 def test_a_full_pipe_that_does_not_block_loses_nothing():
     reader, writer = os.pipe()
     os.set_blocking(writer, False)

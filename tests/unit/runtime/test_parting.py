@@ -37,6 +37,7 @@ async def two_nodes(tmp_path: Path) -> AsyncIterator[tuple[Driver, Driver]]:
         await first.stop()
 
 
+@pytest.mark.slow
 def test_a_node_that_has_missed_its_removal_is_refused(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -56,6 +57,7 @@ def test_a_node_that_has_missed_its_removal_is_refused(
     run(main)
 
 
+@pytest.mark.slow
 def test_a_refusal_does_not_cut_short_the_orderly_stop_of_a_removed_node(tmp_path: Path) -> None:
     async def main() -> None:
         async with two_nodes(tmp_path) as (first, second):
@@ -67,6 +69,7 @@ def test_a_refusal_does_not_cut_short_the_orderly_stop_of_a_removed_node(tmp_pat
     run(main)
 
 
+@pytest.mark.slow
 def test_a_node_that_is_removed_again_gets_the_full_time_to_finish(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -86,6 +89,7 @@ def test_a_node_that_is_removed_again_gets_the_full_time_to_finish(
     run(main)
 
 
+@pytest.mark.slow
 def test_the_old_connection_to_a_removed_node_does_not_leave_it_busy(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -141,6 +141,7 @@ def test_a_failed_read_does_not_hide_that_the_manifest_is_cut(
         check_manifest(data)
 
 
+@pytest.mark.slow
 def test_a_failed_read_of_the_note_does_not_leave_a_salvage_unfinished(data, outage, monkeypatch):
     rename = Quarantine._rename
 
@@ -174,6 +175,7 @@ def test_a_failed_read_costs_a_node_neither_its_identity_nor_its_refusal(
     assert (place / "node.json").read_bytes() == identity
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("seconds", "name"), [(0.5, "IDENTITY"), (60, "unreadable-IDENTITY.orig")])
 def test_a_salvage_does_without_an_identity_that_stays_unreadable(
     data, outage, monkeypatch, seconds, name

@@ -30,6 +30,7 @@ class HangsUp(asyncio.Protocol):
         transport.close()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("has_tls", [True, False])
 @in_loop
 async def test_an_address_that_hangs_up_says_nothing_about_tls_at_the_next_one(
@@ -53,6 +54,7 @@ async def test_an_address_that_hangs_up_says_nothing_about_tls_at_the_next_one(
             assert dialer.is_plain != has_tls
 
 
+@pytest.mark.slow
 @in_loop
 async def test_one_hang_up_at_the_right_address_leads_to_a_plain_connection(tmp_path):
     """A known limit: nodes without TLS hang up in the same way."""

@@ -253,6 +253,7 @@ def test_a_note_that_cannot_be_read_throws_nothing_away(tmp_path):
     assert (tmp_path / "data" / "table").exists()
 
 
+@pytest.mark.slow
 def test_no_changed_bit_in_the_note_keeps_the_node_from_starting(tmp_path):
     fill(tmp_path)
     opened(tmp_path).found(EngineDamaged("block 7"), 1000)

@@ -191,6 +191,7 @@ def test_a_bad_block_costs_only_what_was_in_it(
     try_blocks(tmp_path, stored, [last, rng.choice(tables), others["MANIFEST"], others["OPTIONS"]])
 
 
+@pytest.mark.slow
 def test_an_unreadable_sector_costs_no_more_than_a_changed_one(
     tmp_path: Path, stored: tuple[Path, Records], monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -280,6 +281,7 @@ def test_a_merged_table_without_copy_keeps_what_is_outside_of_the_bad_blocks(
     assert check(tmp_path, model, table.name, last) <= 250 * (1 + len(others))
 
 
+@pytest.mark.slow
 def test_a_copy_of_damage_does_not_keep_a_table_from_being_read(
     tmp_path: Path, stored: tuple[Path, Records]
 ) -> None:
@@ -299,6 +301,7 @@ def test_a_copy_of_damage_does_not_keep_a_table_from_being_read(
     engine.close()
 
 
+@pytest.mark.slow
 def test_a_file_system_without_hard_links_costs_no_more_than_another_one(
     tmp_path: Path, stored: tuple[Path, Records], monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -318,6 +321,7 @@ def test_large_values_are_copied_a_few_at_a_time() -> None:
     assert max(sizes) <= 16
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("which", [0, 1])
 def test_a_missing_table_costs_no_newer_records(
     tmp_path: Path, stored: tuple[Path, Records], which: int
@@ -337,6 +341,7 @@ def test_a_missing_table_costs_no_newer_records(
     engine.close()
 
 
+@pytest.mark.slow
 def test_every_key_that_can_be_read_is_copied_however_long_its_beginning_is(tmp_path: Path) -> None:
     """Such as the URLs in a hash."""
     rng = random.Random(1)
@@ -401,6 +406,7 @@ def test_damaged_tables_are_left_out_if_the_log_has_what_is_in_them(
     before.close()
 
 
+@pytest.mark.slow
 def test_a_copy_of_an_earlier_table_with_the_same_name_replaces_nothing(tmp_path: Path) -> None:
     data, before = tmp_path / "data", tmp_path / "before"
 
@@ -748,6 +754,7 @@ def test_zeros_in_front_of_another_table_are_no_torn_tail(tmp_path: Path) -> Non
         salvaged(data)
 
 
+@pytest.mark.slow
 def test_tables_can_be_left_out_if_the_manifest_ends_within_a_long_record(tmp_path: Path) -> None:
     """The part of the record that is in the first block has a checksum of its own."""
     data = tmp_path / "data"
@@ -788,6 +795,7 @@ def narrow_tables(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("quoit.storage.engine._OWN_END", b"")
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("narrow_tables")
 @pytest.mark.parametrize("merges_states", [False, True])
 def test_a_second_salvage_leaves_out_no_table_of_the_first_one(
@@ -823,6 +831,7 @@ def test_a_second_salvage_leaves_out_no_table_of_the_first_one(
     assert salvaged(leave_out_newest(fresh, Recovery({0: log})) or fresh) == model
 
 
+@pytest.mark.slow
 def test_tables_that_are_newer_than_a_salvage_can_be_left_out(tmp_path: Path) -> None:
     data, fresh = tmp_path / "data", tmp_path / "first" / "data"
     for step, place in enumerate((data, fresh), 1):
@@ -1040,6 +1049,7 @@ def test_other_users_cannot_read_salvaged_data(tmp_path: Path) -> None:
     assert not (tmp_path / "data.new").stat().st_mode & 0o077
 
 
+@pytest.mark.slow
 def test_no_key_is_lost_with_the_first_block_of_a_shard_that_peers_have(tmp_path: Path) -> None:
     """The gap begins before the first slot."""
     data = tmp_path / "data"

@@ -67,6 +67,7 @@ def test_the_only_voter_says_that_it_may_have_lost_receipts_or_intents(
     assert said == ([] if prefix == b"m" else [[0]])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("alone", [True, None])
 @pytest.mark.parametrize("flushed", [(1, 2), (2,)])
 def test_a_shard_whose_other_voters_have_left_since_the_last_flush_keeps_its_readable_keys(

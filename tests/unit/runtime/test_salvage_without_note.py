@@ -44,6 +44,7 @@ def note(tmp_path, monkeypatch):
     return content
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("from_log", [False, True])
 def test_a_complete_copy_becomes_the_data(tmp_path, note, from_log):
     if from_log:

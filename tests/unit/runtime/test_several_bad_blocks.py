@@ -43,6 +43,7 @@ def check(path: Path, keys: list[bytes], spoiled: list[bytes]) -> None:
         assert missing == list(filter(Loss(1, gaps, old).has, missing))
 
 
+@pytest.mark.slow
 def test_the_blocks_between_two_bad_ones_are_copied(tmp_path: Path) -> None:
     """Both bad blocks reach from one collection to the next, so they cover most of the key space."""
     prefixes = sorted(generation_prefix(physical_key(0, name), 1) for name in (b"a", b"b", b"c"))
@@ -52,6 +53,7 @@ def test_the_blocks_between_two_bad_ones_are_copied(tmp_path: Path) -> None:
     check(tmp_path, keys, [keys[45], keys[90]])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_merged", [False, True])
 def test_a_damaged_table_fills_the_gap_of_another_one(tmp_path: Path, is_merged: bool) -> None:
     keys = sorted(physical_key(0, b"k%d" % number) for number in range(200))
@@ -78,6 +80,7 @@ def test_the_keys_in_front_of_a_damaged_table_are_copied(tmp_path: Path, count: 
     check(tmp_path, keys, keys[100 : 100 + count])
 
 
+@pytest.mark.slow
 def test_an_old_range_deletion_hides_no_newer_keys(tmp_path: Path) -> None:
     """Its table was merged with the newest keys, so only the manifest knows that it is below the others."""
     keys = sorted(physical_key(0, b"k%d" % number) for number in range(60))

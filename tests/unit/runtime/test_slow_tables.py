@@ -12,6 +12,7 @@ from quoit.storage.rocks import Rocks
 from tests.unit.storage.test_engine import until
 
 
+@pytest.mark.slow
 def test_no_write_waits_for_tables_that_the_disk_does_not_take(tmp_path, monkeypatch):
     """It would hold the GIL, so the node would send no heartbeats and answer nobody."""
     monkeypatch.setattr(room, "MEMTABLE_BYTES", 64 * 1024)

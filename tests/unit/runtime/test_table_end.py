@@ -122,6 +122,7 @@ def test_a_table_gets_back_its_end_although_the_file_identity_is_damaged(
     assert read_all(tmp_path) == model
 
 
+@pytest.mark.slow
 def test_a_repair_that_ends_while_it_tries_a_wrong_session_can_be_repeated(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

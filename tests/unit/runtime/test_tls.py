@@ -95,6 +95,7 @@ def connected(driver):
     return all(one.current is not None for one in driver.connections.dialers.values())
 
 
+@pytest.mark.slow
 @in_loop
 async def test_one_port_serves_both_kinds_until_plain_is_turned_off(tmp_path):
     async with running(secured(tmp_path)) as (driver,):
@@ -192,6 +193,7 @@ async def test_nodes_use_tls_with_each_other_and_none_with_a_node_that_has_none(
         await until(lambda: nodes[0].encryption.status().plain_peers == ["n3"])
 
 
+@pytest.mark.slow
 @in_loop
 async def test_with_plain_off_a_node_without_tls_is_neither_dialed_nor_accepted(tmp_path):
     ports = free_ports(2)
@@ -290,6 +292,7 @@ def company(days, subject="company", issuer="company"):
     )
 
 
+@pytest.mark.slow
 @in_loop
 async def test_a_changed_company_certificate_is_used_once_its_key_fits(tmp_path):
     def context(certificate):
@@ -604,6 +607,7 @@ async def test_what_another_thread_could_not_send_goes_before_later_data(tmp_pat
         await until(lambda: inner.data == b"first second")
 
 
+@pytest.mark.slow
 @in_loop
 async def test_another_thread_can_send_frames_between_those_of_the_event_loop(tmp_path):
     ports = free_ports(2)
@@ -648,6 +652,7 @@ async def test_clients_that_connect_together_are_not_taken_for_silent_ones(tmp_p
                 assert await asyncio.get_running_loop().sock_recv(client, 200) == NEEDS_TLS
 
 
+@pytest.mark.slow
 @in_loop
 async def test_a_node_without_tls_says_once_that_its_peer_has_it(tmp_path, monkeypatch):
     monkeypatch.setattr(connections, "logger", logger := Mock())
@@ -719,6 +724,7 @@ async def test_the_check_for_a_frozen_node_uses_changed_certificates(tmp_path):
             assert await frozen._answers(host, subscriber.connection.check._tls)
 
 
+@pytest.mark.slow
 @in_loop
 async def test_the_log_tells_once_of_each_certificate_that_has_expired(tmp_path, monkeypatch):
     monkeypatch.setattr(encryption, "logger", logger := Mock())

@@ -25,6 +25,7 @@ def context_for(tmp_path, certificate, key):
     return Certificates(options, options.tls, Sources(SECRET, certificate, key), 0).clients
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("in_certificate", "in_key"), [(PSS, PSS), (RSA, PSS), (RSA, RSA)], ids=["pss", "mixed", "rsa"]
 )

@@ -144,6 +144,7 @@ def test_it_is_full_by_bytes_and_empty_again_when_settled():
     assert not engine.full
 
 
+@pytest.mark.slow
 def test_it_agrees_with_a_dict_whatever_the_order_of_steps():
     rng = random.Random(3)
     for _ in range(30):

@@ -30,6 +30,7 @@ def test_a_walk_after_a_write_does_not_sort_the_whole_buffer_again(engine, new):
     assert len(compared) < 100 + 20 * new
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(5))
 def test_walks_see_all_writes_while_the_buffer_grows_and_moves(engine, seed):
     rng, model = random.Random(seed), {}

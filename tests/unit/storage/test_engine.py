@@ -53,6 +53,7 @@ def test_no_write_waits_for_a_compaction_however_many_tables_are_new(tmp_path):
     engine.close()
 
 
+@pytest.mark.slow
 def test_a_start_merges_tables_only_if_the_disk_has_room(tmp_path):
     """The merge would take the last room from the log and from other programs, and then fail."""
     with contextlib.closing(RocksEngine(str(tmp_path), lambda: 1 << 20)) as engine:

@@ -87,6 +87,7 @@ def test_a_rewrite_that_has_found_the_disk_full_goes_on_when_there_is_room(machi
     assert not machine.engine.wants_compaction
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("free", [FREE, 100 << 30])
 def test_a_rewrite_that_never_fits_does_not_fill_the_disk_for_ever(machine, free):
     machine.free = free
@@ -99,6 +100,7 @@ def test_a_rewrite_that_never_fits_does_not_fill_the_disk_for_ever(machine, free
     assert machine.errors == errors
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("free", [FREE, 100 << 30])
 def test_only_a_tight_disk_lets_flushall_wait_after_a_failed_rewrite(machine, free):
     """The pause is nine times as long as the rewrite, so it can last for hours on a large disk."""

@@ -39,6 +39,7 @@ def test_after_a_restart_the_room_of_a_deleted_range_waits_for_erasure(tmp_path)
         assert not engine.tables()
 
 
+@pytest.mark.slow
 def test_the_newest_deletions_count_only_after_the_next_flush(tmp_path):
     with opened(tmp_path) as engine:
         engine.write([([], dict.fromkeys(KEYS, b"v"))])
@@ -87,6 +88,7 @@ def test_flushing_a_shard_without_keys_frees_no_room(tmp_path, command):
         assert not engine.tables()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["plain", "expiring", "overwritten"])
 def test_expiring_and_overwritten_keys_count_twice_against_the_deleted_ones(tmp_path, kind):
     remaining = [key + b"-stays" for key in KEYS[:15_000]]

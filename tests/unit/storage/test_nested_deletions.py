@@ -29,6 +29,7 @@ def engine(tmp_path):
         yield opened
 
 
+@pytest.mark.slow
 def test_a_memtable_does_not_collect_many_flushes_and_deleted_collections(engine):
     for turn in range(150):
         engine.write([deletions(20 * turn, 20), FLUSHDB])

@@ -21,6 +21,7 @@ def write(engine: RocksEngine, size: int) -> None:
     engine.write([([], {b"m%d" % key: os.urandom(100_000) for key in range(size // 100_000)})])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("rewrite", [RocksEngine.compact, RocksEngine.erase])
 @pytest.mark.parametrize("old_bytes", [100_000, 1_000_000], ids=["few tables", "crowded"])
 def test_a_compaction_waits_while_a_flush_has_no_room(tmp_path, rewrite, old_bytes):

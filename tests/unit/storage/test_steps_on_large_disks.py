@@ -55,6 +55,7 @@ def store(tmp_path, monkeypatch):
         yield store
 
 
+@pytest.mark.slow
 def test_the_merge_before_a_rewrite_fits(store):
     store.change(KEYS[::50])
     store.engine.erase()
@@ -82,6 +83,7 @@ def test_joining_small_tables_fits_after_new_writes(store, monkeypatch):
     assert store.largest_step() < LEFT
 
 
+@pytest.mark.slow
 def test_a_step_that_rocksdb_takes_with_its_own_limit_may_not_fit(store):
     """This pins a documented limit (docs/explanation/storage-and-damage.md, "A full disk")."""
     store.engine.erase()

@@ -24,6 +24,7 @@ def check(cluster, stopping, kick=None, at=0):
     return found
 
 
+@pytest.mark.slow
 def test_the_leader_must_stay_while_its_followers_cannot_reach_each_other():
     cluster = Cluster()
     leader, ends = cluster.leader(), sorted(cluster.followers())
@@ -38,6 +39,7 @@ def test_the_leader_must_stay_while_its_followers_cannot_reach_each_other():
     assert check(cluster, leader) == [200, "ok\n"]
 
 
+@pytest.mark.slow
 def test_peers_that_send_no_figures_do_not_fail_the_check():
     cluster = Cluster()
     assert check(cluster, cluster.leader(), kick=lambda: None) == [200, "ok\n"]
@@ -55,6 +57,7 @@ def test_it_is_enough_if_one_voter_reaches_a_quorum(working, is_divided):
     assert bool(divided(status, 5, unheard)) == is_divided
 
 
+@pytest.mark.slow
 def test_a_full_node_does_not_make_up_for_broken_links():
     cluster = Cluster(5, replication_factor=5)
     leader, (full, cut_off, *others) = cluster.leader(), cluster.followers()
@@ -68,6 +71,7 @@ def test_a_full_node_does_not_make_up_for_broken_links():
     assert check(cluster, full)[0] == 200
 
 
+@pytest.mark.slow
 def test_a_broken_link_is_missed_if_the_node_that_knows_of_it_cannot_be_asked():
     """run-a-cluster.md states this limit."""
     cluster = Cluster(4)
@@ -94,6 +98,7 @@ def test_a_busy_link_does_not_keep_an_old_report_alive(direction):
     assert [check(cluster, node, at=asked)[0] for node in cluster.nodes] == [200] * 3
 
 
+@pytest.mark.slow
 def test_a_node_without_a_replica_is_not_ready_while_announcements_are_late():
     """run-a-cluster.md states this limit."""
     cluster = Cluster(4)
@@ -112,6 +117,7 @@ def test_a_node_without_a_replica_is_not_ready_while_announcements_are_late():
     assert Client(cluster, outside).ask("SET", "a", "1") == b"+OK\r\n"
 
 
+@pytest.mark.slow
 def test_only_other_nodes_notice_that_the_messages_of_one_get_stuck():
     """run-a-cluster.md states this limit."""
     cluster = Cluster()

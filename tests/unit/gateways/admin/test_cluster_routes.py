@@ -46,6 +46,7 @@ def change(served: Served, *changes: Any) -> None:
         assert outcomes == [""]
 
 
+@pytest.mark.slow
 def test_one_node_is_told_by_name_or_number(served: Served) -> None:
     for name in ("n4", "4"):
         found = ask(served.admins[1], f"/v1/nodes/{name}")
@@ -53,6 +54,7 @@ def test_one_node_is_told_by_name_or_number(served: Served) -> None:
     refused(served.admins[1], "/v1/nodes/n9", None, "there are: n1, n2, n3, n4, n5", 404)
 
 
+@pytest.mark.slow
 def test_a_node_that_a_quorum_needs_is_not_drained(served: Served) -> None:
     with served.lock:
         served.cluster.stop(3)
@@ -61,6 +63,7 @@ def test_a_node_that_a_quorum_needs_is_not_drained(served: Served) -> None:
     assert ask(served.admins[5], "/v1/nodes/n4/drain", {}, 10.0)["state"] == "draining"
 
 
+@pytest.mark.slow
 def test_nodes_that_cannot_be_reached_hold_nothing_after_a_decommission(served: Served) -> None:
     ask(served.admins[1], "/v1/settings", {"replication_factor": 4}, 10.0)
     with served.lock:
@@ -72,6 +75,7 @@ def test_nodes_that_cannot_be_reached_hold_nothing_after_a_decommission(served: 
     assert ask(served.admins[1], path, {}, 10.0)["state"] in ("decommissioning", "removed")
 
 
+@pytest.mark.slow
 def test_two_nodes_are_not_decommissioned_at_once_if_only_one_may_go(served: Served) -> None:
     ask(served.admins[1], "/v1/settings", {"replication_factor": 4}, 10.0)
     answers: list[str] = []
@@ -120,6 +124,7 @@ def test_a_dead_node_is_not_removed_while_a_shard_needs_what_it_has(served: Serv
     assert ask(served.admins[1], "/v1/nodes/n4/remove", {}, 10.0)["state"] == "removed"
 
 
+@pytest.mark.slow
 def test_a_setting_changed_through_an_old_copy_takes_no_other_back(served: Served) -> None:
     with served.lock:
         old = served.cluster.members[5].cluster.state
@@ -130,6 +135,7 @@ def test_a_setting_changed_through_an_old_copy_takes_no_other_back(served: Serve
     assert (found["dead_after_s"], found["rebalance_moves"]) == (77, 9)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("fields", "words"),
     [
@@ -152,6 +158,7 @@ def test_who_may_not_join_is_told_why(served: Served, fields: dict[str, Any], wo
         assert len(served.cluster.members[2].cluster.state.nodes) == 5
 
 
+@pytest.mark.slow
 def test_a_node_that_does_not_know_the_secret_gets_no_number(served: Served) -> None:
     """Neither without a proof, nor with one that was recorded and belongs to another address."""
     recorded = join_request()
@@ -161,6 +168,7 @@ def test_a_node_that_does_not_know_the_secret_gets_no_number(served: Served) -> 
         assert len(served.cluster.members[2].cluster.state.nodes) == 5
 
 
+@pytest.mark.slow
 def test_wrong_requests_change_nothing(served: Served) -> None:
     admin = served.admins[3]
     refused(admin, "/v1/nodes/n2/explode", {}, "there are: drain, recommission", 404)
@@ -176,6 +184,7 @@ def test_wrong_requests_change_nothing(served: Served) -> None:
         assert post(admin, path, b"{}", **headers)[0] == 415
 
 
+@pytest.mark.slow
 def test_plans_are_known_where_the_record_is_led(served: Served) -> None:
     leader = served.leader(META_SHARD)
     other = served.admins[5]
@@ -190,6 +199,7 @@ def test_plans_are_known_where_the_record_is_led(served: Served) -> None:
     refused(served.admins[leader], "/v1/jobs/1/cancel", {}, "there is no job 1")
 
 
+@pytest.mark.slow
 def test_a_node_elsewhere_needs_a_token(served: Served) -> None:
     """The same handlers, told that the request came from another machine."""
 
@@ -214,6 +224,7 @@ def test_a_node_elsewhere_needs_a_token(served: Served) -> None:
         assert len(served.cluster.members[1].cluster.state.nodes) == 5
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("name", "value", "words"),
     [
@@ -232,11 +243,13 @@ def test_a_preview_says_why_a_value_does_not_fit(
     assert words in ask(served.admins[1], "/v1/preview", action)["refused"]
 
 
+@pytest.mark.slow
 def test_a_preview_of_an_unknown_action_names_the_known_ones(served: Served) -> None:
     words = "action must be drain, undrain, decommission, move, cancel or set"
     refused(served.admins[1], "/v1/preview", {"action": "stop"}, words, 400)
 
 
+@pytest.mark.slow
 def test_a_preview_warns_if_a_lost_node_would_not_be_replaced_for_days(served: Served) -> None:
     for value, warns in (("7200", False), ("86400000", True)):
         action = {"action": "set", "name": "dead_after_s", "value": value}
@@ -245,12 +258,14 @@ def test_a_preview_warns_if_a_lost_node_would_not_be_replaced_for_days(served: S
         assert found["sentences"][-1].endswith("only after 1,000 days.") == warns
 
 
+@pytest.mark.slow
 def test_a_preview_says_that_a_setting_is_empty_already(served: Served) -> None:
     action = {"action": "set", "name": "lead_zones", "value": ""}
     found = ask(served.admins[1], "/v1/preview", action)
     assert found["sentences"] == ["Nothing changes: lead_zones is empty already."]
 
 
+@pytest.mark.slow
 def test_a_preview_says_that_splits_can_change_its_plan(served: Served) -> None:
     """Five nodes have two shards, so they split them unless each node holds all data."""
 
@@ -285,6 +300,7 @@ def test_the_preview_of_splitting_says_that_data_will_spread(served: Served) -> 
     assert "shards also split" in previewed(served, action="set", name="split", value="on")
 
 
+@pytest.mark.slow
 def test_a_preview_allows_rebalancing_before_all_shards_have_reported(
     served: Served, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -294,6 +310,7 @@ def test_a_preview_allows_rebalancing_before_all_shards_have_reported(
     assert "may move" in previewed(served, action="set", name="rebalance", value="on")
 
 
+@pytest.mark.slow
 def test_a_preview_shows_no_moves_for_an_empty_node_while_rebalance_is_off(served: Served) -> None:
     assert "moves from n2" in previewed(served, action="decommission", node="n2")
     assert "moves from" not in previewed(served, action="decommission", node="n4")
@@ -330,6 +347,7 @@ def test_a_preview_says_that_the_record_loses_copies_although_rebalance_is_off(
     assert "the cluster's record" in text and "No replica moves" not in text
 
 
+@pytest.mark.slow
 def test_a_preview_says_that_its_plan_ignores_moves_under_way(
     served: Served, monkeypatch: pytest.MonkeyPatch
 ) -> None:

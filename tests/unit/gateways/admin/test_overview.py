@@ -123,6 +123,7 @@ def test_a_stream_ends_when_its_user_may_no_longer_read(monkeypatch: pytest.Monk
     run(test)
 
 
+@pytest.mark.slow
 def test_a_reader_that_reads_nothing_loses_its_stream_to_the_next(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:

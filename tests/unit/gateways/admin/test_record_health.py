@@ -54,6 +54,7 @@ def test_a_node_is_not_ready_if_a_shard_has_a_leader_but_will_never_serve() -> N
     assert health == (503, "these accept no writes:\nshard 0 will never serve its slots\n")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("number", [3, 4, 5])
 def test_a_lost_record_is_told_by_every_node(cluster: Cluster, number: int) -> None:
     for gone in (1, 2):
@@ -114,6 +115,7 @@ def test_every_node_of_a_whole_cluster_is_ready(size: int, settings: dict[str, o
         ]  # fmt: skip
 
 
+@pytest.mark.slow
 def test_metrics_tell_of_the_record_beside_the_shards(cluster: Cluster) -> None:
     def metrics() -> str:
         registry = CollectorRegistry()

@@ -10,6 +10,7 @@ from quoit.gateways.admin.preview import Action, _Planner
 from quoit.sim.options import Options
 
 
+@pytest.mark.slow
 def test_a_preview_promises_no_change_while_a_voter_of_the_record_is_away(monkeypatch):
     own = {"meta_shard": True, "consensus": "paxos", "quorum": "all"}
     monkeypatch.setattr(simulated, "Options", lambda **given: Options(**{**given, **own}))
