@@ -402,4 +402,15 @@ ROOM_MUTANTS = [
         test="tests/unit/node/test_full_disk.py::"
         "test_a_voter_that_lacks_the_first_entry_of_a_serving_leader_still_names_it",
     ),
+    Mutant(
+        id="xGheld3",
+        what="a voter that catches up denies a leader that has not called it behind",
+        module="quoit.node.services.announcements",
+        function="Announcements.is_stuck",
+        old=" and not self._has_served(replica)",
+        new="",
+        checks="test",
+        test="tests/unit/node/test_voters_behind.py::"
+        "test_a_voter_that_catches_up_names_its_leader_although_that_does_not_call_it_behind",
+    ),
 ]

@@ -49,7 +49,7 @@ class ShardStatus(msgspec.Struct):
     replicas: list[int]
     """The voters. For the preferred leader, see `/v1/ring`."""
     leader: int
-    """Id of the leader; 0 if this node knows of none."""
+    """Id of the leader; 0 if this node knows of none, or sees that it cannot commit its first entry."""
     role: str
     """leader, follower, learner, observer, candidate, pre-candidate, damaged, incomplete, or none if this
     node has no replica."""
@@ -67,8 +67,9 @@ class ShardStatus(msgspec.Struct):
     config_index: int = 0
     """Index of the log entry that made these nodes the members; 0 for the first members."""
     behind: list[int] = []
-    """The voters that the leader cannot reach, or that have not caught up with it. Empty if there is no
-    leader, or if it runs an older release."""
+    """The voters that the leader cannot reach, or that have not caught up with it. Empty if this node
+    knows of no leader, or if it runs an older release. While a new leader cannot commit its first entry,
+    they may be those that the previous one named."""
     observers: list[int] = []
     """Nodes that receive the log and will never vote."""
 

@@ -113,6 +113,18 @@ def test_all_voters_count_under_a_leader_of_an_older_release():
     assert not losses(member.status(), leader)
 
 
+@pytest.mark.slow
+def test_a_voter_that_catches_up_names_its_leader_although_that_does_not_call_it_behind():
+    """The oldest releases name no voters, and a newer leader's news may wait behind large values."""
+    cluster, away = return_late()
+    leader = cluster.move_leader()
+    member = cluster.members[away]
+    cluster.members[leader].announcements.behind_in = lambda shard: ()
+    cluster.pass_s(5)
+    assert not member.announcements.behind_in(0) and member.announcements.opening
+    assert member.status().shards[0].leader == leader
+
+
 def test_a_refusal_says_that_a_voter_is_behind_because_it_is_silent():
     cluster, away = return_late()
     status = cluster.members[cluster.leader()].status()

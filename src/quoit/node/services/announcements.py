@@ -163,7 +163,15 @@ class Announcements(Service):
         if since_us is None or self.clock.now_us() - since_us < _STUCK_US:
             return False
         replica = self.shards.replicas.get(shard)
-        return replica is not None and self._is_opening(replica)
+        return replica is not None and self._is_opening(replica) and not self._has_served(replica)
+
+    def _has_served(self, replica: Replica) -> bool:
+        """Whether an announcement proves that the replica's leader has committed an entry. Only write-all
+        leaders and those of new shards announce themselves before that."""
+        known = self.known.get(replica.id)
+        if known is None or known.term != replica.core.term or self.shards.config.quorum == "all":
+            return False
+        return bool(known.config_index or not known.epoch)
 
     def _is_opening(self, replica: Replica) -> bool:
         core = replica.core
