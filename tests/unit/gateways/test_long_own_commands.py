@@ -1,12 +1,21 @@
 """Many of the gateway's own commands that take long or have large replies."""
 
 from collections.abc import Callable, Iterator
+from hashlib import sha1
 
 import pytest
 
 from quoit.base import limits
+from quoit.data.users import User, changed
 from quoit.gateways.resp.splice import elements
-from tests.unit.gateways.harness import Place, encode
+from tests.unit.gateways.harness import Client, Place, encode
+
+
+class Unlisted(dict[bytes, None]):
+    """Subscriptions that nobody may go through."""
+
+    def __iter__(self) -> Iterator[bytes]:
+        raise AssertionError("a command goes through the subscriptions")
 
 
 @pytest.mark.parametrize("before", ["PING", "CLIENT TRACKING ON"])
@@ -20,6 +29,10 @@ from tests.unit.gateways.harness import Place, encode
         "INFO clients",
         "CONFIG GET max*",
         "CLUSTER INFO",
+        "CLUSTER SHARDS",
+        f"CLUSTER REPLICAS {sha1(b'c1/1').hexdigest()}",
+        f"CLUSTER SLAVES {sha1(b'c1/1').hexdigest()}",
+        "QUOIT STATUS",
         "CLIENT TRACKING ON BCAST PREFIX a",
     ],
 )
@@ -70,11 +83,6 @@ def test_single_long_commands_of_many_clients_all_run_in_one_pass(
 
 def test_info_counts_the_subscriptions_without_going_through_them() -> None:
     """Some libraries send INFO on each new connection, and thousands may connect at once."""
-
-    class Unlisted(dict[bytes, None]):
-        def __iter__(self) -> Iterator[bytes]:
-            raise AssertionError("INFO goes through the subscriptions")
-
     place = Place()
     first, second = place.client(), place.client()
     for line in ("SUBSCRIBE a b c", "PSUBSCRIBE a b", "SSUBSCRIBE a b c"):
@@ -87,3 +95,42 @@ def test_info_counts_the_subscriptions_without_going_through_them() -> None:
     found.names = Unlisted(found.names)
     reply = place.client().run("INFO", "stats")
     assert b"pubsub_channels:4\r\npubsub_patterns:2\r\npubsubshard_channels:1\r\n" in reply
+
+
+def _limited_subscriber(place: Place) -> Client:
+    """A client of the user `u`, who may not use the key `b`."""
+    place.host.member.users.all = {"u": changed(User(), ["on", "nopass", "~a", "&*", "+@all"])}
+    client = place.client()
+    for line in ("HELLO 3 AUTH u x", "SUBSCRIBE a b c", "PSUBSCRIBE a b c", "SSUBSCRIBE a"):
+        client.run(*line.split())
+    return client
+
+
+def test_a_refused_command_does_not_go_through_the_subscriptions() -> None:
+    """ACL LOG keeps the client's line of CLIENT LIST, and a pipeline may have thousands of such commands."""
+    client = _limited_subscriber(Place())
+    client.run("PUNSUBSCRIBE", "b", "unknown")
+    found = client.connection.subscriptions
+    assert found is not None
+    found.names = Unlisted(found.names)
+    assert client.run("GET", "b").startswith(b"-NOPERM")
+    assert b" flags=P db=0 sub=3 psub=2 ssub=1 " in client.run("CLIENT", "INFO")
+
+
+@pytest.mark.parametrize("line", ["AUTH u x", "HELLO 3 AUTH u x"])
+def test_the_log_ins_of_a_subscriber_let_others_have_their_turn(
+    monkeypatch: pytest.MonkeyPatch, line: str
+) -> None:
+    """Each of them compares all subscriptions with the user's rights."""
+    place, words = Place(), line.split()
+    client = _limited_subscriber(place)
+    reply = client.run(*words)
+    calls = place.gateway.calls
+    monkeypatch.setattr("quoit.gateways.resp.intake.monotonic", lambda: 0.015 * calls[words[0]])
+    passes: list[Callable[[], None]] = []
+    place.gateway.intake.soon = passes.append
+    client.send(encode(*words) * 10)
+    assert client.taken() == reply * 3
+    while passes:
+        passes.pop(0)()
+    assert client.taken() == reply * 7

@@ -436,7 +436,7 @@ class RespConnection(Outlet):
                             if self.completing or (
                                 spec.handler is None
                                 and commands
-                                and may_be_long(spec, args)
+                                and may_be_long(spec, args, subscribes=bool(self.subscriptions))
                                 and self._give_way()
                             ):
                                 self._backlog, commands = commands, deque()  # This ends the loop.

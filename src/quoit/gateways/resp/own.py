@@ -73,16 +73,19 @@ def full_name(spec: Spec, args: list[bytes]) -> str:
     return spec.name
 
 
-def may_be_long(spec: Spec, args: list[bytes]) -> bool:
-    """Whether a gateway's command may go through all clients, users, shards, settings or the like."""
+def may_be_long(spec: Spec, args: list[bytes], *, subscribes: bool = False) -> bool:
+    """Whether a gateway's command may go through all clients, users, shards, settings or the like.
+    `subscribes` says that its client has subscriptions, which a log-in compares with the user's rights."""
+    if spec.name in ("AUTH", "HELLO"):
+        return subscribes
     if spec.name == "CLIENT":
         # A new prefix of CLIENT TRACKING is compared with all earlier ones.
         return args[1].upper() in (b"KILL", b"LIST") or b"PREFIX" in map(bytes.upper, args[3:])
     if spec.name == "CONFIG":
         return args[1].upper() == b"GET"
     if spec.name == "CLUSTER":
-        return args[1].upper() == b"INFO"
-    return spec.group == "pubsub" or spec.name in ("ACL", "COMMAND", "INFO", "SLOWLOG")
+        return args[1].upper() in (b"INFO", b"REPLICAS", b"SHARDS", b"SLAVES")
+    return spec.group == "pubsub" or spec.name in ("ACL", "COMMAND", "INFO", "QUOIT", "SLOWLOG")
 
 
 def unknown_command(args: list[bytes]) -> bytes:

@@ -36,17 +36,17 @@ class Subscriptions:
 
     names  channels and patterns, each with the letter of its kind (node/services/channels.py)
     memory  about how many bytes they take on this node
-    _sharded  how many of them are sharded channels
+    kinds  the letter of each kind -> how many of `names` have it
     _owed   what `Deliveries.taken` has to reach before the command that `holds` may run; None without one
     """
 
-    __slots__ = ("_connection", "_owed", "_sharded", "memory", "names")
+    __slots__ = ("_connection", "_owed", "kinds", "memory", "names")
 
     def __init__(self, connection: "RespConnection") -> None:
         self._connection = connection
         self.names: dict[bytes, None] = {}
         self.memory = 0
-        self._sharded = 0
+        self.kinds = dict.fromkeys(_KINDS.values(), 0)
         self._owed: int | None = None
 
     def __len__(self) -> int:
@@ -85,7 +85,7 @@ class Subscriptions:
             name = kind + word
             if name not in self.names:
                 self.names[name] = None
-                self._sharded += kind == SHARDED
+                self.kinds[kind] += 1
                 self.memory += _NAME_BYTES + len(name)
                 added.append(name)
             replies.append(confirmation(verb, word, self._count(kind), proto))
@@ -101,7 +101,7 @@ class Subscriptions:
             name = kind + word
             if name in self.names:
                 del self.names[name]
-                self._sharded -= kind == SHARDED
+                self.kinds[kind] -= 1
                 self.memory -= _NAME_BYTES + len(name)
                 removed.append(name)
             replies.append(confirmation(verb, word, self._count(kind), proto))
@@ -134,4 +134,5 @@ class Subscriptions:
 
     def _count(self, kind: bytes) -> int:
         """The number in a confirmation. Sharded channels have one of their own."""
-        return self._sharded if kind == SHARDED else len(self.names) - self._sharded
+        sharded = self.kinds[SHARDED]
+        return sharded if kind == SHARDED else len(self.names) - sharded

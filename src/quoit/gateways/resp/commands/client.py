@@ -85,14 +85,13 @@ def describe(connection: "RespConnection") -> str:
     """One line of CLIENT LIST, with the fields of Redis 7.4."""
     client, session, multi = connection.client, connection.session, connection.multi
     now_ms = connection.host.commands.wall_ms
-    names = connection.subscriptions.names if connection.subscriptions is not None else ()
-    kinds = [name[:1] for name in names]
+    kinds = connection.subscriptions.kinds if connection.subscriptions is not None else {}
     options = connection.caching.options if connection.caching is not None else None
     incomplete, waiting, _ = connection.buffered()
     states = {
         "O": session.id in connection.gateway.monitors.clients,
         "x": multi is not None, "r": session.readonly, "e": connection.no_evict,
-        "T": client.no_touch, "P": bool(names), "t": options is not None,
+        "T": client.no_touch, "P": any(kinds.values()), "t": options is not None,
         "R": connection.caching is not None and connection.caching.broken,
         "B": options is not None and options.prefixes is not None,
         "b": session in connection.host.member.waiting.of,
@@ -108,9 +107,9 @@ def describe(connection: "RespConnection") -> str:
         "idle": max(0, now_ms - client.active_ms) // 1000,
         "flags": flags or "N",
         "db": session.db,
-        "sub": kinds.count(CHANNEL),
-        "psub": kinds.count(PATTERN),
-        "ssub": kinds.count(SHARDED),
+        "sub": kinds.get(CHANNEL, 0),
+        "psub": kinds.get(PATTERN, 0),
+        "ssub": kinds.get(SHARDED, 0),
         "multi": -1 if multi is None else len(multi),
         "watch": len(session.watched),
         "qbuf": incomplete,
