@@ -170,6 +170,26 @@ def test_a_scan_misses_no_key_if_its_node_starts_again_and_leads_others() -> Non
 
 
 @pytest.mark.slow
+def test_a_scan_misses_keys_if_another_share_gets_its_number_after_a_restart(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """docs/how-to/connect-redis-clients.md states this limit."""
+    monkeypatch.setattr("quoit.gateways.resp.cluster_port.crc32", lambda _: 0)
+    cluster = Cluster(shards=3)
+    client = ClusterClient(cluster)
+    client.fill()
+    node = cluster.leader(0)
+    led = set(client.scan(node))
+    cursor, page = client.ask(node, "SCAN", 0, "COUNT", 5)
+    assert cluster.leader(1) != node
+    monkeypatch.setattr("quoit.gateways.resp.cluster_port.led_here", lambda *_: [1])
+    again = ClusterClient(cluster)  # The ports have forgotten everything.
+    again.scan(node)
+    assert cursor != "0"
+    assert led - {*page, *again.scan(node, cursor)}
+
+
+@pytest.mark.slow
 def test_nothing_is_counted_while_a_shard_has_no_leader() -> None:
     """The others would answer without its keys, and the sum would be too small."""
     cluster = Cluster()
