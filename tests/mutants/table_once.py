@@ -414,6 +414,17 @@ ONCE_MUTANTS = [
         "test_a_waiting_pop_keeps_its_receipt_when_the_clocks_jump_ahead_by_days",
     ),
     Mutant(
+        id="xST2behind",
+        what="a pipeline goes on behind a pop that its client has repeated elsewhere",
+        module="quoit.node.dispatcher",
+        function="Dispatcher._reply_once",
+        old="(UNKNOWN, TOO_OLD, OVERTAKEN)",
+        new="(UNKNOWN, TOO_OLD)",
+        checks="test",
+        test="tests/unit/node/test_left_pipelines.py::"
+        "test_a_write_does_not_run_early_behind_an_overtaken_pop",
+    ),
+    Mutant(
         id="xST2empty",
         what="a void receipt that never had an element is forgotten, so a merge prefers its copy",
         module="quoit.shard.receipts",
