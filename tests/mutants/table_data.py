@@ -152,4 +152,15 @@ DATA_MUTANTS = [
         test="tests/unit/data/test_late_deadlines.py"
         "::test_the_deadline_ends_the_search_in_one_long_member",
     ),
+    Mutant(
+        id="xLONGNAME2",
+        what="nothing interrupts the search for many parts of a pattern in one long member",
+        module="quoit.data.glob",
+        function="_Segment.find",
+        old="spend((at - start) >> 6)",
+        new="pass",
+        checks="test",
+        test="tests/unit/data/test_late_deadlines.py"
+        "::test_the_deadline_ends_many_short_searches_in_one_member",
+    ),
 ]

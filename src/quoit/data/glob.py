@@ -118,6 +118,9 @@ class _Segment:
             for at in range(start, stop):
                 state = (state << 1 | 1) & masks[kinds[subject[at]]]
                 if state & goal:
+                    if spend is not None:
+                        # A pattern may have hundreds of segments that each match within one step.
+                        spend((at - start) >> 6)
                     return at + 1
             if spend is None or stop == end:
                 return -1

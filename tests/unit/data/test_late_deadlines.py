@@ -29,6 +29,13 @@ def test_the_deadline_ends_the_search_in_one_long_member(shard, monkeypatch, add
     assert shard.run(scan, "k", 0, "MATCH", "*[0-9]x*").startswith(OVERDUE)
 
 
+def test_the_deadline_ends_many_short_searches_in_one_member(shard, monkeypatch):
+    shard.run("SADD", "k", (bytes(10_000) + b"a1") * 20)
+    calls = pass_deadline_in(shard, monkeypatch, _Segment, "find")
+    assert shard.run("SSCAN", "k", 0, "MATCH", "*a[0-9]" * 20 + "*").startswith(OVERDUE)
+    assert len(calls) < 10
+
+
 @pytest.mark.parametrize("before", range(65_533, 65_538))
 def test_a_match_may_span_two_steps_of_the_search(before):
     glob = Glob(b"*a[0-9]x*")
