@@ -958,6 +958,17 @@ CLIENT_MUTANTS = [
         "test_a_first_address_with_outdated_users_fails_no_command",
     ),
     Mutant(
+        id="xCexpiredcert",
+        what="one login that meets an expired certificate closes the pool's working connections",
+        module="quoit.client.nodes",
+        function="_Node._note_failed_login",
+        old="self.hosts.refused((self.host, self.port), reason=_UNTRUSTED)",
+        new="self.avoid(is_stall=False)",
+        checks="test",
+        test="tests/client/test_untrusted_certificates.py::"
+        "test_a_certificate_that_is_no_longer_accepted_closes_no_working_connection",
+    ),
+    Mutant(
         id="xCforkstart",
         what="the command that starts a directory's server waits for a child that another thread has forked",
         module="quoit.client.directory",

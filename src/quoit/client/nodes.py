@@ -42,6 +42,7 @@ default only since 8.0. Linux has the first of these options, and macOS the seco
 _SILENCE_S = 45
 """After this time, the probes have failed. Nodes keep the receipt of a write for much longer."""
 _REFUSALS = (redis.AuthenticationError, redis.ResponseError)
+_UNTRUSTED = "has a certificate that this client does not accept"
 
 
 class Hosts(Order):
@@ -69,12 +70,14 @@ class Hosts(Order):
         self.stalls[host] += is_stall
         self.refused(host, is_lost=is_lost)
 
-    def refused(self, host: tuple[str, int], *, is_lost: bool = True) -> None:
+    def refused(
+        self, host: tuple[str, int], *, is_lost: bool = True, reason: str = "does not answer"
+    ) -> None:
         """Let new connections prefer another address. The open ones stay, because they may work and could not
         be opened again: the node may be full, the password changed, or the name server down."""
         if is_lost and host not in self._lost and len(self.failures) > 1:
             self._lost[host] = None
-            _logger.warning("quoit node %s:%d does not answer; trying the others", *host)
+            _logger.warning("quoit node %s:%d %s; trying the others", *host, reason)
         self.pass_over(host)
 
     def pass_over(self, host: tuple[str, int]) -> None:
@@ -188,6 +191,9 @@ class _Node(Trial):
         """Prefer another node. If this one may be gone, its other connections could hang, so they move."""
         if str(error) == CUT_OFF:
             self.hosts.refused((self.host, self.port), is_lost=False)
+        elif "CERTIFICATE_VERIFY_FAILED" in str(error):
+            # If the certificate has expired, the open connections work and could not be opened again.
+            self.hosts.refused((self.host, self.port), reason=_UNTRUSTED)
         elif _spares_open_connections(error):
             self.hosts.refused((self.host, self.port))
         else:
