@@ -188,6 +188,24 @@ def test_open_connections_stay_while_another_one_tries_the_first_address(cluster
     assert is_old(cluster, 1, db)
 
 
+@pytest.mark.slow
+def test_a_subscriber_that_moves_avoids_a_first_address_on_trial(cluster, aged, clock):
+    db = aged()
+    cluster.kill(1)
+    db.set("k", "1")
+    cluster.restart(1)
+    cluster.partition(1)
+    subscriber = db.pubsub()
+    subscriber.subscribe("news")
+    assert subscriber.get_message(timeout=None)["type"] == "subscribe"
+    clock.now_s += 30
+    # Another connection of the pool begins the trial.
+    assert db.connection_pool.connection_kwargs["hosts"].nearest()[0] == "n1"
+    cluster.kill(2)
+    assert subscriber.get_message(timeout=None)["type"] == "subscribe"
+    assert cluster.client(3).publish("news", "hello") == 1
+
+
 def test_a_silent_first_address_costs_a_program_with_time_limits_one_command(
     cluster, aged, clock, monkeypatch
 ):
@@ -341,6 +359,18 @@ def test_a_subscriber_goes_on_listening_after_its_node_has_failed(cluster):
     assert next(messages)["type"] == "subscribe"
     cluster.client(2).publish("news", "hello")
     assert next(messages)["data"] == b"hello"
+
+
+def test_a_subscriber_moves_after_its_pool_has_had_an_answer_from_the_failed_node(cluster, aged):
+    db = aged()
+    subscriber = db.pubsub()
+    subscriber.subscribe("news")
+    assert subscriber.get_message(timeout=None)["type"] == "subscribe"
+    db.get("k")
+    cluster.kill(1)
+    assert subscriber.get_message(timeout=None)["type"] == "subscribe"
+    cluster.client(2).publish("news", "hello")
+    assert subscriber.get_message(timeout=None)["data"] == b"hello"
 
 
 def test_a_subscriber_and_the_other_connections_do_not_disturb_each_other(cluster, monkeypatch):

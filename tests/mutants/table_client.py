@@ -958,6 +958,28 @@ CLIENT_MUTANTS = [
         "test_a_first_address_with_outdated_users_fails_no_command",
     ),
     Mutant(
+        id="xCreturnsub",
+        what="a subscriber moves to a first address that is on trial and cut off, and hears nothing",
+        module="quoit.client.first_address",
+        function="Trial._addresses",
+        old="host == unchecked",
+        new="False",
+        checks="test",
+        test="tests/client/test_max_age.py::"
+        "test_a_subscriber_that_moves_avoids_a_first_address_on_trial",
+    ),
+    Mutant(
+        id="xCmovelogin",
+        what="an asyncio subscriber with max_age connects again within its login, until RecursionError",
+        module="quoit.client.nodes",
+        function="_Node._must_move",
+        old="or self._logs_in ",
+        new="",
+        checks="test",
+        test="tests/client/test_max_age.py::"
+        "test_a_subscriber_moves_after_its_pool_has_had_an_answer_from_the_failed_node",
+    ),
+    Mutant(
         id="xCexpiredcert",
         what="one login that meets an expired certificate closes the pool's working connections",
         module="quoit.client.nodes",

@@ -11,6 +11,7 @@ import redis
 
 from quoit.client.clock import real_s
 from quoit.client.interrupts import is_own
+from quoit.client.rule import has_subscriber
 
 __all__ = ["CUT_OFF", "Order", "Trial"]
 
@@ -76,6 +77,14 @@ class Trial:
     port: int
     _is_trial = False
     _unread: float
+
+    def _addresses(self) -> list[tuple[str, int]]:
+        """The addresses to try, in order. A subscriber subscribes again before it could check the first
+        address, and would stay there even if that node is cut off. So it tries one on trial last."""
+        unchecked = self.hosts.on_trial
+        if unchecked is not None and has_subscriber(self):
+            return sorted(self.hosts, key=lambda host: host == unchecked)
+        return list(self.hosts)
 
     def _begin_trial(self) -> bool:
         """Whether to send CLUSTER INFO now. A subscriber that has subscribed again cannot."""

@@ -170,14 +170,15 @@ class _Node(Trial):
         """Whether a connection that accepts old data has to be opened again: the pool prefers another node,
         or it has had an answer that this connection's node may not know. A subscriber stays, because it would
         lose messages, and redis-py asks before each of them."""
-        if not self._age_ms or self._bound or self._unread < 0:
+        # An asyncio subscriber calls `connect` within its own login, when it subscribes again.
+        if not self._age_ms or self._bound or self._logs_in or self._unread < 0:
             return False
         host, hosts = (self.host, self.port), self.hosts
         return hosts.nearest() != host or hosts.answers.elsewhere_s(host) >= self._told_s
 
     def _is_behind(self) -> bool:
         # No pool checks the connection of a single client, whose pipelines may use another node.
-        if not self._told_s or self._logs_in or self.numbers.busy:
+        if not self._told_s or self.numbers.busy:
             return False
         return self.is_connected and self._must_move()  # type: ignore[attr-defined]
 
@@ -364,7 +365,7 @@ class NodeConnection(_Node, Careful, Connection):
         patience = self.socket_timeout
         try:
             self.socket_timeout = self.socket_connect_timeout
-            for host in self.hosts:
+            for host in self._addresses():
                 self.host, self.port = host
                 self._failures = self.hosts.failures[host]
                 self._stalls = self.hosts.stalls[host]
@@ -467,7 +468,7 @@ class AsyncNodeConnection(_Node, AsyncCareful, AsyncConnection):
         errors: list[Exception] = []
         patience, self.socket_timeout = self.socket_timeout, self.socket_connect_timeout
         try:
-            for host in self.hosts:
+            for host in self._addresses():
                 self.host, self.port = host
                 self._failures = self.hosts.failures[host]
                 self._is_trial = host == self.hosts.on_trial
