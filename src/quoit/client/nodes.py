@@ -42,6 +42,7 @@ default only since 8.0. Linux has the first of these options, and macOS the seco
 _SILENCE_S = 45
 """After this time, the probes have failed. Nodes keep the receipt of a write for much longer."""
 _REFUSALS = (redis.AuthenticationError, redis.ResponseError)
+_UNTRUSTED = "has a certificate that this client does not accept"
 
 
 class Hosts(Order):
@@ -69,12 +70,14 @@ class Hosts(Order):
         self.stalls[host] += is_stall
         self.refused(host, is_lost=is_lost)
 
-    def refused(self, host: tuple[str, int], *, is_lost: bool = True) -> None:
+    def refused(
+        self, host: tuple[str, int], *, is_lost: bool = True, reason: str = "does not answer"
+    ) -> None:
         """Let new connections prefer another address. The open ones stay, because they may work and could not
         be opened again: the node may be full, the password changed, or the name server down."""
         if is_lost and host not in self._lost and len(self.failures) > 1:
             self._lost[host] = None
-            _logger.warning("quoit node %s:%d does not answer; trying the others", *host)
+            _logger.warning("quoit node %s:%d %s; trying the others", *host, reason)
         self.pass_over(host)
 
     def pass_over(self, host: tuple[str, int]) -> None:
@@ -167,14 +170,15 @@ class _Node(Trial):
         """Whether a connection that accepts old data has to be opened again: the pool prefers another node,
         or it has had an answer that this connection's node may not know. A subscriber stays, because it would
         lose messages, and redis-py asks before each of them."""
-        if not self._age_ms or self._bound or self._unread < 0:
+        # An asyncio subscriber calls `connect` within its own login, when it subscribes again.
+        if not self._age_ms or self._bound or self._logs_in or self._unread < 0:
             return False
         host, hosts = (self.host, self.port), self.hosts
         return hosts.nearest() != host or hosts.answers.elsewhere_s(host) >= self._told_s
 
     def _is_behind(self) -> bool:
         # No pool checks the connection of a single client, whose pipelines may use another node.
-        if not self._told_s or self._logs_in or self.numbers.busy:
+        if not self._told_s or self.numbers.busy:
             return False
         return self.is_connected and self._must_move()  # type: ignore[attr-defined]
 
@@ -188,6 +192,9 @@ class _Node(Trial):
         """Prefer another node. If this one may be gone, its other connections could hang, so they move."""
         if str(error) == CUT_OFF:
             self.hosts.refused((self.host, self.port), is_lost=False)
+        elif "CERTIFICATE_VERIFY_FAILED" in str(error):
+            # If the certificate has expired, the open connections work and could not be opened again.
+            self.hosts.refused((self.host, self.port), reason=_UNTRUSTED)
         elif _spares_open_connections(error):
             self.hosts.refused((self.host, self.port))
         else:
@@ -358,7 +365,7 @@ class NodeConnection(_Node, Careful, Connection):
         patience = self.socket_timeout
         try:
             self.socket_timeout = self.socket_connect_timeout
-            for host in self.hosts:
+            for host in self._addresses():
                 self.host, self.port = host
                 self._failures = self.hosts.failures[host]
                 self._stalls = self.hosts.stalls[host]
@@ -461,7 +468,7 @@ class AsyncNodeConnection(_Node, AsyncCareful, AsyncConnection):
         errors: list[Exception] = []
         patience, self.socket_timeout = self.socket_timeout, self.socket_connect_timeout
         try:
-            for host in self.hosts:
+            for host in self._addresses():
                 self.host, self.port = host
                 self._failures = self.hosts.failures[host]
                 self._is_trial = host == self.hosts.on_trial
