@@ -1234,6 +1234,17 @@ DISK_MUTANTS = [
         "test_a_failed_read_does_not_hide_that_the_manifest_is_cut",
     ),
     Mutant(
+        id="xLONG1",
+        what="a salvage overwrites the intact end of a table that is longer than the manifest says",
+        module="quoit.runtime.table_end",
+        function="renew_ends",
+        old="read_around(path, sizes[name])",
+        new="read_around(path)",
+        checks="test",
+        test="tests/unit/runtime/test_table_end.py::"
+        "test_bytes_behind_the_end_of_a_table_cost_no_keys",
+    ),
+    Mutant(
         id="xLIMIT1",
         what="a table's new end hides that keys in front of a readable block are lost",
         module="quoit.runtime.table_end",

@@ -116,8 +116,8 @@ def renew_ends(data: Path, sessions: list[bytes]) -> list[str]:
         if has_copy(data, name) and name not in unreadable:
             continue
         path = data / name
-        # RocksDB looks for the end where the manifest says, even if the file was cut short.
-        table = bytes(read_around(path)).ljust(sizes[name], b"\0")
+        # RocksDB looks for the end where the manifest says, even if the file is shorter or longer.
+        table = bytes(read_around(path, sizes[name])).ljust(sizes[name], b"\0")
         # Without its range deletions, a table would no longer hide what older tables have.
         is_oldest = all(last < low or high < first for _, low, high in tables[place + 1 :])
         is_whole = _has_whole_end(table)

@@ -105,6 +105,17 @@ def test_a_table_that_was_cut_short_gets_back_its_end(tmp_path: Path, missing: i
                 engine.get(b"m098")
 
 
+@pytest.mark.parametrize("is_spoiled", [False, True], ids=["intact end", "damaged end"])
+def test_bytes_behind_the_end_of_a_table_cost_no_keys(tmp_path: Path, is_spoiled: bool) -> None:
+    with closing(RocksEngine(str(tmp_path))) as engine:
+        table, model = two_tables(engine, tmp_path)
+    if is_spoiled:
+        spoil_end(table)
+    table.write_bytes(table.read_bytes() + bytes(500))
+    assert renew_ends(tmp_path, find_sessions(tmp_path)) == ([table.name] if is_spoiled else [])
+    assert read_all(tmp_path) == model
+
+
 @pytest.mark.parametrize("is_reopened", [False, True])
 @pytest.mark.parametrize(
     "damage", [Path.unlink, lambda path: path.write_bytes(b"x" * 36)], ids=["missing", "changed"]
