@@ -429,4 +429,10 @@ def read_around(path: Path, bytes_max: int = 1 << 62) -> bytearray:
 
 def replace_whole(path: Path, content: bytes) -> None:
     """Replace a file of the engine. The new one is in other sectors of the disk."""
-    replace_file(RealDisk(str(path.parent)), path.name, content)
+    try:
+        replace_file(RealDisk(str(path.parent)), path.name, content)
+    except DiskFull:
+        # A part of a table would keep the last room of the disk from other programs.
+        with contextlib.suppress(OSError):
+            path.with_name(f"{path.name}.new").unlink()
+        raise

@@ -8,9 +8,10 @@ from unittest.mock import Mock
 
 import pytest
 
-from quoit.base.errors import EngineDamaged
+from quoit.base.errors import DiskFull, EngineDamaged
 from quoit.data.keys import physical_key
 from quoit.runtime import table_end
+from quoit.runtime.disk import RealFile
 from quoit.runtime.lost import marks_of
 from quoit.runtime.salvage import salvage
 from quoit.runtime.spares import SparedEngine
@@ -103,6 +104,19 @@ def test_a_table_that_was_cut_short_gets_back_its_end(tmp_path: Path, missing: i
         else:
             with pytest.raises(EngineDamaged):
                 engine.get(b"m098")
+
+
+def test_a_repair_that_finds_the_disk_full_gives_the_room_back(tmp_path: Path) -> None:
+    with closing(RocksEngine(str(tmp_path))) as engine:
+        table, model = two_tables(engine, tmp_path)
+    spoil_end(table)
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(RealFile, "sync", Mock(side_effect=DiskFull("the disk is full")))
+        with pytest.raises(DiskFull):
+            renew_ends(tmp_path, find_sessions(tmp_path))
+    assert list(tmp_path.glob(f"{table.name}*")) == [table]
+    assert renew_ends(tmp_path, find_sessions(tmp_path)) == [table.name]
+    assert read_all(tmp_path) == model
 
 
 @pytest.mark.parametrize("is_spoiled", [False, True], ids=["intact end", "damaged end"])
