@@ -2,17 +2,12 @@
 
 import pytest
 
-from tests.upgrade.releases import RELEASED, cluster_of
-
-NAME_NOBODY = RELEASED[:4]
-"""Leaders of these releases do not say which voters are behind."""
+from tests.upgrade.releases import cluster_of
 
 
 @pytest.mark.slow
-def test_a_node_that_catches_up_slowly_names_the_leader_only_if_that_says_who_is_behind(
-    old_commit, old, new
-):
-    """This is a limit, which docs/how-to/upgrade.md states."""
+def test_a_node_that_catches_up_slowly_names_the_leader(old, new):
+    """The oldest releases do not say which voters are behind."""
     cluster = cluster_of({1: old, 2: old, 3: new}, way_back_us=1 << 50)
     cluster.lead(2)
     cluster.stop(3)
@@ -30,7 +25,7 @@ def test_a_node_that_catches_up_slowly_names_the_leader_only_if_that_says_who_is
     cluster.start(3)
     cluster.pass_ms(6000)
     assert cluster.client(3).ask("SET", "key", "value") == b"+OK\r\n"
-    assert cluster.members[3].status().shards[0].leader == (0 if old_commit in NAME_NOBODY else 1)
+    assert cluster.members[3].status().shards[0].leader == 1
     cluster.deliver = deliver
     cluster.pass_ms(2000)
     assert cluster.members[3].status().shards[0].leader == 1
