@@ -97,9 +97,10 @@ class KeptFile(Generic[_T]):
         return None
 
     def _was_written_alone(self, disk: Disk, data: bytes) -> bool:
-        """Whether `data` ends like a file without a checksum, and is not just the beginning of the copy."""
+        """Whether `data` ends like a file without a checksum, and is not the copy, cut or extended."""
         copy = _bytes(disk, self._names()[1]) or b""
-        return data.rstrip(b"\n").endswith(b"}") and not copy.startswith(data)
+        is_resized = bool(copy) and (copy.startswith(data) or data.startswith(copy))
+        return data.rstrip(b"\n").endswith(b"}") and not is_resized
 
     def _check(self, data: bytes) -> None:
         text, last = data[: -_BITS - 1], data[-_BITS - 1 :]

@@ -54,6 +54,15 @@ def test_a_file_that_was_cut_anywhere_is_read_from_its_copy() -> None:
         assert FILE.read(disk) == VALUE
 
 
+@pytest.mark.parametrize("extra", [bytes(100), b"\xff" * 9, b"}", b'{"version": 6}\n'])
+def test_a_file_with_extra_bytes_is_read_from_its_copy(extra: bytes) -> None:
+    disk = written()
+    replace_file(disk, "record.json", (read_file(disk, "record.json") or b"") + extra)
+    assert FILE.read(disk) == VALUE
+    FILE.mend(disk)
+    assert FILE.replaced(disk) == ""
+
+
 def test_older_releases_read_the_file_and_may_replace_it() -> None:
     disk = written()
     assert json.loads(read_file(disk, "record.json") or b"") == VALUE
