@@ -1234,6 +1234,17 @@ DISK_MUTANTS = [
         "test_a_failed_read_does_not_hide_that_the_manifest_is_cut",
     ),
     Mutant(
+        id="xSTALE1",
+        what="a salvage cuts off an earlier manifest together with the records in later pages",
+        module="quoit.runtime.manifest",
+        function="_without_stale_end",
+        old="len(data) - _PAGE_BYTES",
+        new="0",
+        checks="test",
+        test="tests/unit/runtime/test_stale_manifests.py::"
+        "test_an_earlier_manifest_that_may_hide_records_is_not_cut_off",
+    ),
+    Mutant(
         id="xLONG1",
         what="a salvage overwrites the intact end of a table that is longer than the manifest says",
         module="quoit.runtime.table_end",

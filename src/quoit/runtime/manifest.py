@@ -34,6 +34,7 @@ _FULL, _FIRST, _MIDDLE, _LAST = 1, 2, 3, 4
 _ORDINARY = (_FULL, _FIRST, _MIDDLE, _LAST)
 _RECYCLED = (5, 6, 7, 8, 10, 11)
 _SECTOR_BYTES = 512
+_PAGE_BYTES = 4096
 _SHORT_BYTES = 32
 """A record that adds a table has a longer payload than this."""
 _DELETED_FILE = 6
@@ -87,9 +88,25 @@ def cut_torn_tail(directory: Path) -> None:
     and the rest of the write behind them, which looks like damage. Restore the manifest from its spare copy
     first, because damage to its last records looks the same. Raises OSError."""
     path, data = _read(directory)
-    at = _valid_end(data)
-    if at < len(data) and _is_torn(data, at):
+    own = _without_stale_end(data, read_copy(directory, path.name))
+    at = _valid_end(own)
+    if at < len(data) and _is_torn(own, at):
         os.truncate(path, at)
+
+
+def _without_stale_end(data: bytes, copy: bytes) -> bytes:
+    """A manifest without the beginning of another one in its last page. Each start deletes a manifest, and a
+    file system that does not clear new blocks can show its records again after a power cut. They are valid
+    anywhere, but only a manifest's first record has nothing but the engine's identity.
+
+    Such records stay if there is no copy, or if more pages follow, because they may have replaced others."""
+    size = len(_DB_ID) + _DB_ID[-1]
+    if copy:
+        for at in range(max(len(copy), len(data) - _PAGE_BYTES), len(data)):
+            payload = data[at + _head.size : at + _head.size + size]
+            if payload.startswith(_DB_ID) and data.startswith(_record(_FULL, payload), at):
+                return data[:at]
+    return data
 
 
 def _is_torn(data: bytes, start: int) -> bool:
