@@ -425,6 +425,28 @@ ONCE_MUTANTS = [
         "test_a_write_does_not_run_early_behind_an_overtaken_pop",
     ),
     Mutant(
+        id="xST2asks",
+        what="the first attempt of a pipeline waits in line and never learns of its repetition",
+        module="quoit.node.services.waiting",
+        function="Waiting.begin",
+        old="if wait.is_followed:",
+        new="if False:",
+        checks="test",
+        test="tests/unit/node/test_left_pipelines.py::"
+        "test_a_write_does_not_run_twice_behind_a_pop_that_outlasts_the_receipts",
+    ),
+    Mutant(
+        id="xST2own",
+        what="a first attempt is overtaken by its own probe",
+        module="quoit.node.services.returning",
+        function="Returns.probe",
+        old="attempt_number(0, is_again=False)",
+        new="0",
+        checks="test",
+        test="tests/unit/node/test_left_pipelines.py::"
+        "test_a_pipeline_whose_client_is_there_goes_on_after_a_probe_was_sent_again",
+    ),
+    Mutant(
         id="xST2empty",
         what="a void receipt that never had an element is forgotten, so a merge prefers its copy",
         module="quoit.shard.receipts",

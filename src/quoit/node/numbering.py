@@ -65,6 +65,10 @@ class Numbering:
         """Until when a command may begin that the client has sent before. None for all others."""
         return None
 
+    def is_followed(self, once: Once) -> bool:
+        """Whether the client has announced later commands in the same pipeline."""
+        return False
+
     def has_lost_watch(self, ticket: int) -> bool:
         """Whether the EXEC with this ticket may only be answered from its receipt, because the versions of
         the keys that the client had watched are lost."""
@@ -137,6 +141,10 @@ class Counted(Numbering):
             place = BLOCKING_PLACES + number % _BLOCKING_COUNT
             return Once(claim.name + place.to_bytes(2, "big"), number, False, is_again)
         return Once(self._first_place, number, False, is_again) if write else None
+
+    def is_followed(self, once: Once) -> bool:
+        """See Numbering."""
+        return once.is_kept and once.number - self._claim.number < self._claim.depth - 1
 
     def has_lost_watch(self, ticket: int) -> bool:
         """See Numbering."""

@@ -29,7 +29,7 @@ from quoit.node.search import TOO_LATE
 from quoit.node.session import Pipeline
 from quoit.node.watching import NEVER
 from quoit.shard.batch import EXEC, SPANNING, Transaction
-from quoit.shard.holders import HOLDERS_LEVEL
+from quoit.shard.holders import HOLDERS_LEVEL, attempt_number
 from quoit.shard.items import Item, Origin
 from quoit.shard.receipts import FIRST_PLACE, FORGET_MS, Once
 from quoit.wire import resp
@@ -79,13 +79,16 @@ class Returns:
         self.commands.dispatch(self.commands.router.shard(db, key), item.becomes(EXEC, seal), False)
 
     def probe(self, item: Item) -> None:
-        """Answer the repetition of a blocking command from its receipt. If there is no receipt, the reply
-        is empty or WRONGTYPE, and the command can still run later. This needs level 9."""
+        """Answer a blocking command from its receipt. If there is no receipt, the reply is empty or
+        WRONGTYPE, and the command can still run later. This needs level 9."""
         # This read never finds an entry. Leaders look for its receipt only if it runs in a batch.
         key = keys_of(item.spec, item.args)[0]
         read = item.becomes(COMMANDS[b"XREAD"], [b"XREAD", b"BLOCK", b"0", b"STREAMS", key, b"$"])
         # The time that it waits for a leader must not count for the command.
         read.once = item.once and replace(item.once, since_us=0)
+        if read.once is not None and not (read.once.is_again or read.once.attempt):
+            # If the node sends it again without a number, it leaves a void receipt, which stops the command.
+            read.once.attempt = attempt_number(0, is_again=False)
         self.commands.dispatch(self.commands.router.shard(item.db, key), read, True)
 
     def pause(self, one: "Return") -> None:

@@ -24,6 +24,9 @@ little longer, because there may be enough for all.
 If a client has repeated a command, earlier repetitions may still wait at other nodes. So when its time is
 over, or at CLIENT UNBLOCK, the node *seals* it: null goes into the receipt, unless another attempt has taken
 something. Until then, the node *probes* now and then: it looks for the receipt without running the command.
+
+A first attempt probes, too, if later commands of its pipeline wait for it. Its client may have repeated the
+pipeline elsewhere, and the node has to learn that before the receipts of those commands are forgotten.
 """
 
 import heapq
@@ -54,7 +57,7 @@ from quoit.node.shards import Shards
 from quoit.shard.batch import MOVING
 from quoit.shard.holders import HOLDERS_LEVEL, attempt_number
 from quoit.shard.items import Item
-from quoit.shard.receipts import FORGET_MS, LEVEL
+from quoit.shard.receipts import FORGET_MS, LEVEL, OVERTAKEN
 from quoit.wire import resp
 
 __all__ = ["Waiting"]
@@ -72,7 +75,7 @@ to another leader, and a transaction over several shards does not begin again.""
 _OVERTIME_US = 1_000_000
 """How long a command may stay in a moving line after its time is over, and how long sealing may take."""
 _RECEIPT_US = FORGET_MS * 250
-"""How often a repeated command looks for its receipt, which lives much longer."""
+"""How often a command that probes looks for its receipt, which lives much longer."""
 _RECEIPTS_MAX = 20
 """How many commands do so at once."""
 _ENDED_MAX = 100
@@ -150,6 +153,9 @@ class Waiting(Service):
             and not item.origin.ended
         ):
             self.lines.join(wait)
+            if wait.is_followed:
+                wait.tried_us = self.clock.now_us()
+                self._repeated[wait] = None
             for line in wait.lines:
                 first = next(iter(line.waits), wait)
                 if self._is_held_up(line) and self._shards_of(first) - self._shards_of(wait):
@@ -229,11 +235,13 @@ class Waiting(Service):
         """An attempt has this reply."""
         wait.trying = False
         wait.owner.client, wait.owner.wait_us = None, NO_LIMIT
-        if wait.is_repeated:
+        if wait.is_repeated or wait.is_followed:
             self._repeated[wait] = None
         probes, wait.probes = wait.probes, False
-        wait.may_hold = probes and reply == UNKNOWN
-        if wait.may_hold or (probes and finds_nothing(reply)):
+        wait.may_hold = probes and wait.is_repeated and reply == UNKNOWN
+        # A first attempt has taken nothing. It only asks whether its client has left.
+        goes_on = finds_nothing(reply) if wait.is_repeated else reply != OVERTAKEN
+        if wait.may_hold or (probes and goes_on):
             self._go_on_after_probe(wait)
             return
         if reply == UNKNOWN and wait.spec.name == "XREAD":
@@ -599,13 +607,15 @@ class Waiting(Service):
             self.end(wait.item.origin, is_due=True)
 
     def _look_for_receipts(self, now_us: int) -> None:
-        """Probe for the repeated commands that have not looked for long. An earlier attempt may have taken
+        """Probe for the commands that have not looked for long. An earlier attempt may have taken
         something for a broken connection, and its receipt could be forgotten before their turn comes."""
+        if self.commands.level < HOLDERS_LEVEL:
+            return
         leaders = self.commands.leaders
         due = (
             wait
             for wait in takewhile(lambda one: one.tried_us + _RECEIPT_US <= now_us, self._repeated)
-            if self._can_seal(wait) and leaders.first_unreachable(self._shards_of(wait)) is None
+            if leaders.first_unreachable(self._shards_of(wait)) is None
         )
         for wait in list(islice(due, _RECEIPTS_MAX)):
             # An attempt that is refused at once can wake or end the others.

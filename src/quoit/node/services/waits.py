@@ -98,8 +98,19 @@ class Wait(Origin):
     def is_repeated(self) -> bool:
         """Whether it takes something, and other attempts may run under the same number."""
         once = self.item.once
-        takes = self.spec.write and self.spec.name != "SQL.BEGIN"
-        return takes and once is not None and once.is_again
+        return self._takes and once is not None and once.is_again
+
+    @property
+    def is_followed(self) -> bool:
+        """Whether it takes something, and later commands of a pipeline that may come again wait for it."""
+        once, numbering = self.item.once, self.item.origin.numbering
+        if once is None or numbering is None:
+            return False
+        return self._takes and numbering.is_followed(once)
+
+    @property
+    def _takes(self) -> bool:
+        return self.spec.write and self.spec.name != "SQL.BEGIN"
 
     def is_stuck(self, now_us: int) -> bool:
         """Whether it uses several shards, and has waited too long for one of them."""
