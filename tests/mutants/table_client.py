@@ -980,6 +980,28 @@ CLIENT_MUTANTS = [
         "test_a_subscriber_moves_after_its_pool_has_had_an_answer_from_the_failed_node",
     ),
     Mutant(
+        id="xCsuspectlogin",
+        what="an asyncio subscriber begins a login within its login when another connection fails",
+        module="quoit.client.nodes",
+        function="_Node._is_suspect",
+        old="not self._logs_in and ",
+        new="",
+        checks="test",
+        test="tests/client/test_subscriber_logins.py::"
+        "test_a_subscriber_finishes_a_login_during_which_other_connections_fail",
+    ),
+    Mutant(
+        id="xCrenewlogin",
+        what="an asyncio subscriber that began during an upgrade ends with RecursionError when it moves",
+        module="quoit.client.rule",
+        function="Rule._must_renew",
+        old=" and not self._logs_in",
+        new="",
+        checks="test",
+        test="tests/client/test_subscriber_logins.py::"
+        "test_a_subscriber_moves_if_it_began_before_the_cluster_recognized_commands",
+    ),
+    Mutant(
         id="xCexpiredcert",
         what="one login that meets an expired certificate closes the pool's working connections",
         module="quoit.client.nodes",

@@ -208,7 +208,8 @@ class _Node(Trial):
     def _is_suspect(self) -> bool:
         """Whether another connection to the same node has failed since this one was opened. If the node
         hangs, a command on this connection would wait for a whole time-out, too."""
-        return self.hosts.failures[self.host, self.port] != self._failures
+        # An asyncio subscriber asks this within its own login, where it must not begin another one.
+        return not self._logs_in and self.hosts.failures[self.host, self.port] != self._failures
 
 
 _MALFORMED = (

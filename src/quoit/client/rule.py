@@ -649,7 +649,8 @@ class Rule(_Connection):
         """Whether the next user of the pool needs another connection."""
         if self._bound:
             return self._is_left_open()
-        return self._unread == 0 and self.numbers.is_due()
+        # An asyncio subscriber asks this within its own login, when it subscribes again.
+        return self._unread == 0 and not self._logs_in and self.numbers.is_due()
 
     def _failed(self) -> None:
         """Forget what the last command would have changed."""
