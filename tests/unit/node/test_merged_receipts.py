@@ -35,7 +35,7 @@ def test_a_merge_ends_although_dropped_replies_have_made_the_shard_too_large(mon
 @pytest.mark.slow
 def test_a_merge_does_not_bring_back_a_job_that_another_worker_has_got(monkeypatch):
     monkeypatch.setattr(receipts, "FORGET_MS", 2_000)
-    monkeypatch.setattr(receipts, "LASTING_MS", 2_000)
+    monkeypatch.setattr(receipts, "LASTING_MS", 250)
     monkeypatch.setattr(waiting, "_RECEIPT_US", 500_000)
     cluster = Cluster()
     other = Client(cluster, cluster.leader())
@@ -76,7 +76,7 @@ def test_a_merge_keeps_the_receipt_of_a_job_for_which_a_repetition_has_waited_lo
     monkeypatch, pop, reply
 ):
     monkeypatch.setattr(receipts, "FORGET_MS", 2_000)
-    monkeypatch.setattr(receipts, "LASTING_MS", 2_000)
+    monkeypatch.setattr(receipts, "LASTING_MS", 250)
     monkeypatch.setattr(waiting, "_RECEIPT_US", 500_000)
     cluster = Cluster()
     other = Client(cluster, cluster.leader())
@@ -85,6 +85,7 @@ def test_a_merge_keeps_the_receipt_of_a_job_for_which_a_repetition_has_waited_lo
     first.ask(*pop)
     # The new shard gets a copy of the void receipt. It has no writes, so it never forgets that.
     split(cluster)
+    cluster.pass_ms(1100, tick_ms=50)
     other.ask("INCR", "{b}count")
     cluster.pass_s(3)
     # The client never reads the reply, and sends the command again after the merge.
