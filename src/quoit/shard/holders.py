@@ -81,7 +81,7 @@ class Holders:
 
     @property
     def have_changed(self) -> bool:
-        """Whether there is more to say than that one attempt has got the element."""
+        """Whether any attempt has released the element, or more than one has got it."""
         return self.age > 1
 
     def admits(self, attempt: int) -> bool:

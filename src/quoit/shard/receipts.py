@@ -46,9 +46,10 @@ FORGET_MS = 120_000
 LASTING_MS = 86_400_000
 """How long lasting receipts are kept, by the shard's time."""
 LASTING_MAX = 10_000
-"""Beyond so many, the oldest lasting receipts are forgotten like the others."""
+"""If a shard has more lasting receipts than this, it forgets the oldest ones like ordinary receipts."""
 _SHORTENED_MAX = 200
-"""How many of them lose their replies in one entry of the log. This takes more room than a deletion."""
+"""How many lasting receipts one entry of the log strips of their replies at most. Each takes more room in
+the entry than a deletion."""
 REPLY_BYTES_MAX = 64 * 1024
 POPPED_BYTES_MAX = 1024 * 1024
 """The limit for the replies of pops, which have the only copy of what they took."""
@@ -408,7 +409,8 @@ class Receipts:
         return old
 
     def _forget(self, old: Kept, now_ms: int, before_ms: int, in_flight: set[bytes]) -> None:
-        """Add the changes for the receipts up to the stamp `before_ms`."""
+        """Put into `old` what becomes of the receipts up to the stamp `before_ms`. Ordinary ones are
+        deleted. Lasting ones lose their replies, and are deleted if they are too old or too many."""
         most, shortened = len(old) + _FORGOTTEN_MAX, 0
         surplus = len(self._lasting) - LASTING_MAX
         # If the shard's time jumps ahead, `before_ms` follows late enough for waiting pops to renew theirs.

@@ -36,7 +36,7 @@ _SETTLED_TIMES = 5
 """The others then get only one repetition in so many. It must be well below _SILENT_TIMES, also that of
 older releases."""
 _BEHIND_US = 2_000_000
-"""A voter is behind if it takes longer than this to store what is committed, and the entry behind that."""
+"""A voter is behind if it takes longer than this to store the committed entries and the next one."""
 _STUCK_US = 2 * _BEHIND_US
 """How long a leader may take for its first commit. A voter that merely lags has been named by then."""
 _NEWS_TIMES = 3
@@ -174,6 +174,7 @@ class Announcements(Service):
         return bool(known.config_index or not known.epoch)
 
     def _is_opening(self, replica: Replica) -> bool:
+        """Whether this voter knows a leader, but no committed entry of that leader's term."""
         core = replica.core
         if replica.was_serving or not core.leader or self.links.own not in core.members.voters:
             return False
