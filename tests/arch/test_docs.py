@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 from quoit.cli.main import COMMANDS
+from tests.upgrade.releases import RELEASED
 
 ROOT = Path(__file__).resolve().parents[2]
 PAGES = sorted([*ROOT.glob("*.md"), *ROOT.glob("docs/**/*.md")])
@@ -173,3 +174,12 @@ def test_figures_are_those_of_the_run_that_the_readme_names() -> None:
     figures = _text(ROOT / "docs" / "reference" / "benchmarks.md").partition("\n## Figures\n")[2]
     measured = [goal for goal in run["goals"] if goal["value"] is not None]
     assert [goal for goal in measured if f" {goal['value']:g}" not in figures] == []
+
+
+def test_the_tables_of_early_builds_begin_with_the_newest_release() -> None:
+    """Readers are told to stop at the first row that does not apply."""
+    page = _text(ROOT / "docs" / "how-to" / "upgrade-from-an-early-build.md")
+    for section in page.split("\n## ")[1:]:
+        builds = re.findall(r"^\| ([0-9a-f]{7,}) \|", section, re.MULTILINE)
+        assert builds
+        assert builds == sorted(builds, key=RELEASED.index, reverse=True)
