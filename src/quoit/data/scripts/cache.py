@@ -140,7 +140,7 @@ class ScriptCache:
         if not self.moment_us:
             now_us = now_ms * 1000
             spanning_us = self._spanning_us
-            last_us = self._moments.get(first_slot, 0) if spanning_us is None else spanning_us
+            last_us = self.last_moment(now_ms, first_slot) if spanning_us is None else spanning_us
             moment_us = max(now_us, last_us + 1)
             if moment_us <= self._newest_us < now_us + _CLOCK_ERROR_US:
                 moment_us = self._newest_us + 1
@@ -157,7 +157,14 @@ class ScriptCache:
     def last_moment(self, now_ms: int, first_slot: int) -> int:
         """A moment that no earlier script of a shard has exceeded. `now_ms` is the shard's time, which is
         later than what its previous leader gave out."""
-        return max(now_ms * 1000 - 1, self._moments.get(first_slot, 0))
+        return max(now_ms * 1000 - 1, self._remembered(now_ms, first_slot))
+
+    def _remembered(self, now_ms: int, first_slot: int) -> int:
+        """The last moment of a shard's scripts, or 0 if it is from a wrong time that the shard does not have
+        any more. TIME would stand still until then. Other shards can put a moment _CLOCK_ERROR_US ahead, and
+        further scripts count on from there, so only twice as much is wrong."""
+        last_us = self._moments.get(first_slot, 0)
+        return last_us if last_us < now_ms * 1000 + 2 * _CLOCK_ERROR_US else 0
 
     def begin_spanning(self, last_us: int) -> None:
         """Until `end_spanning`, scripts use several shards, whose last moment is `last_us`."""
@@ -171,7 +178,7 @@ class ScriptCache:
     def note_moment(self, moment_us: int, now_ms: int, first_slot: int) -> None:
         """A script over several shards has got this moment, so the next ones of a shard get later ones,
         unless the moment is from a wrong clock."""
-        if self._moments.get(first_slot, 0) < moment_us < now_ms * 1000 + _CLOCK_ERROR_US:
+        if self._remembered(now_ms, first_slot) < moment_us < now_ms * 1000 + _CLOCK_ERROR_US:
             self._moments[first_slot] = moment_us
             self._newest_us = max(self._newest_us, moment_us)
 
