@@ -28,6 +28,17 @@ COMMAND_MUTANTS = [
         test=_TEST_SCRIPTS + "test_a_new_leader_gives_scripts_no_time_of_the_previous_one_again",
     ),
     Mutant(
+        id="xOldClock1",
+        what="a leader that returns goes on with a wrong time that is not in the log",
+        module="quoit.shard.replica",
+        function="Replica.stop_serving",
+        old="self.clock.stop_leading(self.state.stamp_ms)",
+        new="pass",
+        checks="test",
+        test="tests/unit/node/test_clock_errors.py"
+        "::test_a_leader_that_returns_has_forgotten_a_wrong_time_that_is_not_in_the_log",
+    ),
+    Mutant(
         id="xU2",
         what="each script of a transaction may take as long as one alone",
         module=_BATCH,

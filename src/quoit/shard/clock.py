@@ -22,22 +22,34 @@ class ShardClock:
 
     _time_us   the latest time that was taken from a stamp or from Unix time
     _since_us  when it was taken, on this node's monotonic clock
+    _left_ms   the last applied stamp when this node stopped leading; None once it leads or sees another
     """
 
-    __slots__ = ("_clock", "_since_us", "_time_us")
+    __slots__ = ("_clock", "_left_ms", "_since_us", "_time_us")
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
         self._time_us = 0
         self._since_us = clock.now_us()
+        self._left_ms: int | None = None
+
+    def stop_leading(self, stamp_ms: int) -> None:
+        """Forget this node's time if the log gets another stamp before it leads again. That time may be from
+        a wrong clock of which the next leader does not know, and would let its keys expire early."""
+        self._left_ms = stamp_ms
 
     def now_ms(self, stamp_ms: int, *, leads: bool = True) -> int:
-        """The shard's time in ms. It is never below an earlier result for a leader or `stamp_ms`, the last
-        applied stamp, and above the stamp of another leader.
+        """The shard's time in ms. It is never below an earlier result in one leadership or `stamp_ms`, the
+        last applied stamp, and above the stamp of another leader.
 
         With write-all, followers read, too. They do not keep their Unix time, because a time that was wrong
         for a moment would let keys expire early when they lead."""
         now_us = self._clock.now_us()
+        if self._left_ms is not None:
+            if stamp_ms != self._left_ms:
+                self._time_us, self._since_us, self._left_ms = 0, now_us, None
+            elif leads:
+                self._left_ms = None
         time_us = self._time_us + (now_us - self._since_us) * _SPEED_PERCENT // 100
         wall_us = self._clock.wall_ms() * 1000
         seen_us = wall_us if leads else 0

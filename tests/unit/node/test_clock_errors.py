@@ -290,3 +290,21 @@ def test_the_time_of_a_write_all_follower_goes_on_while_the_shard_is_ahead():
     assert seconds(client, "a") == 100
     cluster.pass_s(2)
     assert seconds(client, "a") == 98
+
+
+@pytest.mark.slow
+def test_a_leader_that_returns_has_forgotten_a_wrong_time_that_is_not_in_the_log():
+    cluster = Cluster()
+    first = cluster.leader()
+    client = Client(cluster, first)
+    assert client.ask("SET", "old", "1", "EX", "86400") == OK
+    cluster.clocks[first].ahead_ms = HOUR_MS
+    cluster.pass_ms(300)
+    cluster.clocks[first].ahead_ms = 0
+    second = cluster.move_leader()
+    assert client.ask("SET", "new", "1", "EX", "1800") == OK
+    cluster.pass_ms(200)
+    cluster.nodes[second].replicas[0].core.transfer(first, cluster.clock.us)
+    cluster.pass_ms(400)
+    assert cluster.leader() == first
+    assert seconds(client, "new") > 1790
