@@ -308,6 +308,17 @@ LOAD_MUTANTS = [
         "::test_a_script_of_a_user_with_limited_rights_does_not_overtake_a_redirected_write",
     ),
     Mutant(
+        id="xSCANSHARE1",
+        what="after a restart, a SCAN continues with a share that cannot be its own",
+        module="quoit.gateways.resp.cluster_port",
+        function="Shares.of_cursor",
+        old="_following(share, position) == position",
+        new="True",
+        checks="test",
+        test="tests/unit/gateways/test_cluster_port.py"
+        "::test_an_old_cursor_is_not_taken_for_one_of_a_share_without_its_slot",
+    ),
+    Mutant(
         id="xOWNROOM1",
         what="the gateway's own replies in a transaction fill the memory",
         module="quoit.gateways.resp.transaction",

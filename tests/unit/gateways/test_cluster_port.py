@@ -169,24 +169,39 @@ def test_a_scan_misses_no_key_if_its_node_starts_again_and_leads_others() -> Non
     assert set(found) == set(KEYS)
 
 
-@pytest.mark.slow
-def test_a_scan_misses_keys_if_another_share_gets_its_number_after_a_restart(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
-    """docs/how-to/connect-redis-clients.md states this limit."""
+def missed_after_restart(
+    monkeypatch: pytest.MonkeyPatch, before: list[int], after: list[int]
+) -> set[str]:
+    """The keys that a SCAN misses if its node leads other shards after a restart, and another SCAN gives
+    them the number of the old share."""
     monkeypatch.setattr("quoit.gateways.resp.cluster_port.crc32", lambda _: 0)
     cluster = Cluster(shards=3)
     client = ClusterClient(cluster)
     client.fill()
-    node = cluster.leader(0)
-    led = set(client.scan(node))
-    cursor, page = client.ask(node, "SCAN", 0, "COUNT", 5)
-    assert cluster.leader(1) != node
-    monkeypatch.setattr("quoit.gateways.resp.cluster_port.led_here", lambda *_: [1])
-    again = ClusterClient(cluster)  # The ports have forgotten everything.
-    again.scan(node)
+    monkeypatch.setattr("quoit.gateways.resp.cluster_port.led_here", lambda *_: before)
+    led = set(client.scan(1))
+    cursor, page = client.ask(1, "SCAN", 0, "COUNT", 5)
     assert cursor != "0"
-    assert led - {*page, *again.scan(node, cursor)}
+    monkeypatch.setattr("quoit.gateways.resp.cluster_port.led_here", lambda *_: after)
+    again = ClusterClient(cluster)  # The ports have forgotten everything.
+    again.scan(1)
+    return led - {*page, *again.scan(1, cursor)}
+
+
+@pytest.mark.slow
+def test_an_old_cursor_is_not_taken_for_one_of_a_share_without_its_slot(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    assert not missed_after_restart(monkeypatch, [0], [1])
+    assert not missed_after_restart(monkeypatch, [1], [0])
+
+
+@pytest.mark.slow
+def test_a_scan_misses_keys_if_another_share_has_its_number_and_slot_after_a_restart(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """docs/how-to/connect-redis-clients.md states this limit."""
+    assert missed_after_restart(monkeypatch, [0, 2], [0])
 
 
 @pytest.mark.slow

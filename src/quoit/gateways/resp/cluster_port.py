@@ -81,6 +81,12 @@ class Shares:
         """The share with this number."""
         return self._shares.get(number, _ALL_SLOTS)
 
+    def of_cursor(self, cursor: int) -> Share:
+        """The share with which a SCAN continues. A cursor always points into its own share. If it does not
+        point into the one with its number, that number meant another share before."""
+        share, position = self.get(cursor >> _POSITION_BITS), cursor & _POSITION
+        return share if _following(share, position) == position else _ALL_SLOTS
+
 
 class ClusterHost:
     """The node as the connections of this port see it."""
@@ -239,7 +245,7 @@ class ClusterCommands:
             again = partial(self._scan_again, session, ticket, args, session.rights, until_ms)
             await_leader(self._node, session, ticket, missing, again)
             return None
-        share = self._shares.get(cursor >> _POSITION_BITS) if cursor else self._led()
+        share = self._shares.of_cursor(cursor) if cursor else self._led()
         position = _following(share, cursor & _POSITION)
         if position is None:
             return _page(0, [])
