@@ -153,6 +153,20 @@ def test_scans_that_began_together_return_each_key_once_although_a_leader_change
 
 
 @pytest.mark.slow
+def test_scans_of_one_master_after_the_other_miss_a_shard_whose_leader_changes() -> None:
+    """docs/how-to/connect-redis-clients.md states this limit."""
+    cluster = Cluster(shards=3)
+    client = ClusterClient(cluster)
+    client.fill()
+    last = cluster.leader(0)
+    found = [key for node in cluster.followers(0) for key in client.scan(node)]
+    cluster.move_leader(0)
+    found += client.scan(last)
+    router = cluster.nodes[last].commands.router
+    assert set(found) == {key for key in KEYS if router.shard(0, key.encode()) != 0}
+
+
+@pytest.mark.slow
 def test_a_scan_misses_no_key_if_its_node_starts_again_and_leads_others() -> None:
     cluster = Cluster(shards=3)
     client = ClusterClient(cluster)
