@@ -447,6 +447,61 @@ ONCE_MUTANTS = [
         "test_a_pipeline_whose_client_is_there_goes_on_after_a_probe_was_sent_again",
     ),
     Mutant(
+        id="xLPends",
+        what="a pop without a proof takes a job, although the writes behind it cannot run",
+        module="quoit.node.services.left_pipelines",
+        function="LeftPipelines.look",
+        old="elif proof.has_expired(now_us):",
+        new="elif False:",
+        checks="test",
+        test="tests/unit/node/test_left_pipelines.py::"
+        "test_a_pop_takes_nothing_once_the_write_behind_it_cannot_run",
+    ),
+    Mutant(
+        id="xLPstops",
+        what="a pipeline goes on although its proof has expired",
+        module="quoit.node.services.left_pipelines",
+        function="LeftPipelines.finish",
+        old="self.is_unproven(wait) or ",
+        new="",
+        checks="test",
+        test="tests/unit/node/test_left_pipelines.py::"
+        "test_a_check_that_comes_after_the_receipts_may_be_gone_proves_nothing",
+    ),
+    Mutant(
+        id="xLPlate",
+        what="a check counts although the receipts may have been forgotten before it",
+        module="quoit.node.numbering",
+        function="Proof.renew",
+        old="if now_us < self._at_us + FORGET_MS * 1000:",
+        new="if True:",
+        checks="test",
+        test="tests/unit/node/test_left_pipelines.py::"
+        "test_a_check_that_comes_after_the_receipts_may_be_gone_proves_nothing",
+    ),
+    Mutant(
+        id="xLPmarks",
+        what="the repetition of a blocking read leaves no marker",
+        module="quoit.node.services.left_pipelines",
+        function="LeftPipelines.begin",
+        old="elif not wait.takes:",
+        new="elif False:",
+        checks="test",
+        test="tests/unit/node/test_left_pipelines.py::"
+        "test_a_write_does_not_run_twice_behind_a_read_that_outlasts_the_receipts",
+    ),
+    Mutant(
+        id="xLPfails",
+        what="a repetition goes on although its marker was refused",
+        module="quoit.node.services.left_pipelines",
+        function="LeftPipelines._marked",
+        old="numbering.stop()",
+        new="pass",
+        checks="test",
+        test="tests/unit/node/test_left_pipelines.py::"
+        "test_a_repetition_stops_behind_a_read_if_its_original_could_not_learn_of_it",
+    ),
+    Mutant(
         id="xST2empty",
         what="a void receipt that never had an element is forgotten, so a merge prefers its copy",
         module="quoit.shard.receipts",

@@ -11,7 +11,16 @@ import msgspec
 
 from quoit.shard.receipts import BLOCKING_PLACES, FIRST_PLACE, FORGET_MS, Once
 
-__all__ = ["AGAIN_MS_MAX", "PLACES_MAX", "TOO_OLD", "Claim", "Counted", "Forwards", "Numbering"]
+__all__ = [
+    "AGAIN_MS_MAX",
+    "PLACES_MAX",
+    "TOO_OLD",
+    "Claim",
+    "Counted",
+    "Forwards",
+    "Numbering",
+    "Proof",
+]
 
 PLACES_MAX = 0xFFFF
 AGAIN_MS_MAX = FORGET_MS // 2
@@ -24,6 +33,38 @@ TOO_OLD = b"-UNKNOWN this may have run, but it was sent too long ago to be recog
 """Clients do not send a command again after this reply."""
 _BLOCKING_COUNT = 8
 """How many places a client has for its blocking commands. Clients rely on this (client/numbers.py)."""
+
+
+class Proof:
+    """What the first attempt of a pipeline knows: at the time `_at_us`, no repetition had passed the blocking
+    command at which it waits. So receipts of the later commands are younger (services/left_pipelines.py).
+
+    _first_us  when the first blocking command of the pipeline began
+    """
+
+    __slots__ = ("_at_us", "_first_us")
+
+    def __init__(self, now_us: int) -> None:
+        self._first_us = self._at_us = now_us
+
+    @property
+    def is_final(self) -> bool:
+        """Whether it holds for ever, because it is too late for a repetition (_BEGIN_MS_MAX)."""
+        return self._at_us >= self._first_us + FORGET_MS * 1000
+
+    def is_due(self, now_us: int) -> bool:
+        """Whether it is time to renew it."""
+        return not self.is_final and now_us >= self._at_us + FORGET_MS * 250
+
+    def has_expired(self, now_us: int) -> bool:
+        """Whether those receipts could be forgotten before the later commands reach their leaders."""
+        return not self.is_final and now_us >= self._at_us + FORGET_MS * 1000 * 5 // 6
+
+    def renew(self, sent_us: int, now_us: int) -> None:
+        """A command that was sent at `sent_us` has found no receipt of a repetition. That proves nothing if
+        one could have been written and forgotten since the previous proof."""
+        if now_us < self._at_us + FORGET_MS * 1000:
+            self._at_us = max(self._at_us, sent_us)
 
 
 class Numbering:
@@ -104,7 +145,7 @@ class Claim(msgspec.Struct, frozen=True):
 class Counted(Numbering):
     """The numbers of a client that counts its commands."""
 
-    __slots__ = ("_claim", "_deadline_us", "_first_place", "_shift")
+    __slots__ = ("_claim", "_deadline_us", "_first_place", "_proof", "_shift")
 
     def __init__(self, claim: Claim, ticket: int) -> None:
         """`ticket` is that of the next command."""
@@ -113,6 +154,12 @@ class Counted(Numbering):
         self._shift = claim.number - ticket
         self._first_place = claim.name + FIRST_PLACE
         self._deadline_us: int | None = None
+        self._proof: Proof | None = None
+
+    def proof(self, now_us: int) -> Proof:
+        """The proof of the claim's pipeline, in which a blocking command begins now."""
+        self._proof = self._proof or Proof(now_us)
+        return self._proof
 
     def set_deadline(self, now_us: int, before: Numbering | None) -> None:
         """The claim has arrived now, and replaces the numbering `before`. A pipeline is announced twice with

@@ -25,8 +25,7 @@ If a client has repeated a command, earlier repetitions may still wait at other 
 over, or at CLIENT UNBLOCK, the node *seals* it: null goes into the receipt, unless another attempt has taken
 something. Until then, the node *probes* now and then: it looks for the receipt without running the command.
 
-A first attempt probes, too, if later commands of its pipeline wait for it. Its client may have repeated the
-pipeline elsewhere, and the node has to learn that before the receipts of those commands are forgotten.
+A first attempt probes, too, if later commands of its pipeline wait for it (left_pipelines.py).
 """
 
 import heapq
@@ -42,6 +41,7 @@ from quoit.node.links import Links
 from quoit.node.numbering import Forwards
 from quoit.node.parking import FOLLOW
 from quoit.node.service import Service, reader
+from quoit.node.services.left_pipelines import UNPROVEN, LeftPipelines
 from quoit.node.services.returning import RETURNABLE, Return, Returns, finds_nothing
 from quoit.node.services.waits import ALL, Line, Lines, Wait
 from quoit.node.services.wanted_keys import (
@@ -77,7 +77,7 @@ _OVERTIME_US = 1_000_000
 _RECEIPT_US = FORGET_MS * 250
 """How often a command that probes looks for its receipt, which lives much longer."""
 _RECEIPTS_MAX = 20
-"""How many commands do so at once."""
+"""How many commands do so at once, unless they would then fall behind."""
 _ENDED_MAX = 100
 """How many waits that have ended may be in the heap, besides as many as there are."""
 _REFUSALS = (b"-BUSY ", b"-CLUSTERDOWN")
@@ -96,6 +96,7 @@ class Waiting(Service):
     wanted  the keys of this node's shards for which nodes wait
     returns  the elements that go back
     due     (deadline, number, wait): a heap, also of waits that have ended
+    _left   stops the pipelines that their clients may have repeated elsewhere
     _awake  the lines whose next commands have to look
     _gone   the sessions that are not closed yet, but whose clients will read no more replies
     _repeated  the waits that may need probes, in the order in which their latest attempts have ended
@@ -112,6 +113,7 @@ class Waiting(Service):
         self.wanted = WantedKeys(links, shards, self.number)
         self.due: list[tuple[int, int, Wait]] = []
         self.returns = Returns(commands)
+        self._left = LeftPipelines(self)
         self._awake: deque[Line] = deque()
         self._gone: dict[Session, None] = {}
         self._repeated: dict[Wait, None] = {}
@@ -128,7 +130,7 @@ class Waiting(Service):
 
     def begin(self, shard: int, item: Item) -> None:
         """Run an item with the spec BLOCKED."""
-        wait = Wait(self, shard, item, self._pipeline())
+        wait = Wait(self, shard, item, self.take_pipeline())
         self.commands.set_aside(item)
         self.of[item.origin] = wait
         if wait.deadline_us:
@@ -141,6 +143,10 @@ class Waiting(Service):
         ):
             random = self.commands.rng.randrange(0, 1 << 62)
             once.attempt = attempt_number(random, is_again=once.is_again)
+        self._left.begin(wait)
+        if self._left.is_unproven(wait):
+            self._finish(wait, UNPROVEN)
+            return
         # Those that came earlier must get something first. But nobody may know whether another key has
         # something, and a consumer has to exist before it waits. If the client has sent the command before,
         # that may have taken something. A command without keys has to get its error.
@@ -160,6 +166,9 @@ class Waiting(Service):
                 first = next(iter(line.waits), wait)
                 if self._is_held_up(line) and self._shards_of(first) - self._shards_of(wait):
                     self._wake(line)
+            if self._left.needs_proof(wait) and not wait.trying:
+                # Earlier commands of its pipeline have waited, too.
+                self._try(wait, probes=True)
         else:
             self._try_first(wait)
 
@@ -195,7 +204,8 @@ class Waiting(Service):
         self._count += 1
         heapq.heappush(self.due, (at_us, self._count, wait))
 
-    def _pipeline(self) -> Pipeline:
+    def take_pipeline(self) -> Pipeline:
+        """A pipeline that nobody else uses."""
         if self._idle:
             pipeline = self._idle.pop()
         else:
@@ -206,6 +216,10 @@ class Waiting(Service):
             name = self.commands.rng.randrange(0, 1 << 64).to_bytes(8, "big")
             pipeline.numbering = Forwards(name)
         return pipeline
+
+    def return_pipeline(self, pipeline: Pipeline) -> None:
+        """Keep a pipeline whose commands have their replies for later use."""
+        self._idle.append(pipeline)
 
     def _shards_of(self, wait: Wait) -> set[int]:
         """The shards of the command's keys. They are kept, because each of its lines may ask for them."""
@@ -233,6 +247,7 @@ class Waiting(Service):
 
     def tried(self, wait: Wait, reply: bytes) -> None:
         """An attempt has this reply."""
+        self._left.tried(wait, reply)
         wait.trying = False
         wait.owner.client, wait.owner.wait_us = None, NO_LIMIT
         if wait.is_repeated or wait.is_followed:
@@ -352,6 +367,7 @@ class Waiting(Service):
         """Answer the client, and let the next ones in its lines look if necessary."""
         session = wait.item.origin
         self.of.pop(session, None)
+        self._left.finish(wait, reply)
         self._repeated.pop(wait, None)
         if len(self.due) > 2 * len(self.of) + _ENDED_MAX:
             self.due = [one for one in self.due if self.of.get(one[2].item.origin) is one[2]]
@@ -371,7 +387,7 @@ class Waiting(Service):
         elif can_return and wait.may_hold and (way_back := self._return_of(wait)).can_repeat:
             way_back.probe()
         elif took or wait.seals or not (can_return and wait.keys and self._return_of(wait).fence()):
-            self._idle.append(wait.owner)
+            self.return_pipeline(wait.owner)
         self.commands.take_back()
         self.commands.answer(wait.shard, wait.item, reply)
         # The next ones may be about to get something, too, or the same error. If a key's version is
@@ -586,6 +602,7 @@ class Waiting(Service):
             return
         self._look_us = now_us + _LOOK_US
         self.returns.resume()
+        self._left.look(now_us, self._probes_max)
         if self.lines:
             self._look_at_lines(now_us)
             self._look_for_receipts(now_us)
@@ -606,6 +623,10 @@ class Waiting(Service):
         else:
             self.end(wait.item.origin, is_due=True)
 
+    @property
+    def _probes_max(self) -> int:
+        return max(_RECEIPTS_MAX, len(self.of) * _LOOK_US // _RECEIPT_US)
+
     def _look_for_receipts(self, now_us: int) -> None:
         """Probe for the commands that have not looked for long. An earlier attempt may have taken
         something for a broken connection, and its receipt could be forgotten before their turn comes."""
@@ -617,7 +638,7 @@ class Waiting(Service):
             for wait in takewhile(lambda one: one.tried_us + _RECEIPT_US <= now_us, self._repeated)
             if leaders.first_unreachable(self._shards_of(wait)) is None
         )
-        for wait in list(islice(due, _RECEIPTS_MAX)):
+        for wait in list(islice(due, self._probes_max)):
             # An attempt that is refused at once can wake or end the others.
             if not wait.trying and self.of.get(wait.item.origin) is wait:
                 self._try(wait, probes=True)

@@ -98,7 +98,7 @@ class Wait(Origin):
     def is_repeated(self) -> bool:
         """Whether it takes something, and other attempts may run under the same number."""
         once = self.item.once
-        return self._takes and once is not None and once.is_again
+        return self.takes and once is not None and once.is_again
 
     @property
     def is_followed(self) -> bool:
@@ -106,10 +106,11 @@ class Wait(Origin):
         once, numbering = self.item.once, self.item.origin.numbering
         if once is None or numbering is None:
             return False
-        return self._takes and numbering.is_followed(once)
+        return self.takes and numbering.is_followed(once)
 
     @property
-    def _takes(self) -> bool:
+    def takes(self) -> bool:
+        """Whether it takes something out of its keys."""
         return self.spec.write and self.spec.name != "SQL.BEGIN"
 
     def is_stuck(self, now_us: int) -> bool:
