@@ -386,3 +386,18 @@ def test_getex_without_a_time_reads_although_renewals_are_refused(monkeypatch):
         "PERSIST session",
     ):
         assert client.ask(*command.split()).startswith(b"-DISKFULL")
+
+
+@pytest.mark.slow
+def test_a_waiting_move_ends_on_a_full_disk_when_its_leader_changes():
+    cluster = Cluster()
+    mover, popper = Client(cluster, cluster.follower()), Client(cluster, cluster.follower())
+    mover.ask("BLMOVE", "jobs", "taken", "LEFT", "LEFT", "0")
+    popper.ask("BLPOP", "jobs", "0")
+    for disk in cluster.disks.values():
+        disk.free_bytes = lambda: limits.DISK_RESERVE_BYTES - 1
+    cluster.pass_s(2)
+    cluster.move_leader()
+    cluster.pass_s(1)
+    assert mover.replies[1].startswith(b"-DISKFULL")
+    assert not popper.replies
