@@ -456,4 +456,25 @@ MEMBER_MUTANTS = [
         test="tests/unit/cluster/test_slow_successors.py"
         "::test_a_slow_leader_keeps_its_shard_if_the_others_are_full",
     ),
+    Mutant(
+        id="xCLOSED",
+        what="one broken link makes a node dead that others reach",
+        module="quoit.cluster.rebalancer",
+        function="Rebalancer._is_lost",
+        old=" or node.id in report.connected",
+        new="",
+        checks="test",
+        test="tests/unit/cluster/test_closed_port.py::test_it_stays_live_while_one_node_reaches_it",
+    ),
+    Mutant(
+        id="xCLOSEDJOIN",
+        what="a new node is removed while its port is closed",
+        module="quoit.cluster.rebalancer",
+        function="Rebalancer._is_lost",
+        old="(JOINING, REMOVED)",
+        new="(REMOVED,)",
+        checks="test",
+        test="tests/unit/cluster/test_closed_port.py"
+        "::test_a_new_node_is_not_removed_while_its_operator_repairs_the_port",
+    ),
 ]

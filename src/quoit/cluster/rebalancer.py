@@ -20,7 +20,8 @@ from quoit.cluster.observed import Observed
 from quoit.cluster.record import ClusterRecord
 from quoit.cluster.reports import EVERY_US, Reports
 from quoit.cluster.splits import MergeRequest, Pair, SplitRequest, calm_pairs
-from quoit.cluster.state import ClusterState
+from quoit.cluster.state import JOINING, REMOVED, ClusterState, NodeRecord
+from quoit.detector.peer import PeerState
 from quoit.node.dispatcher import Dispatcher
 from quoit.node.links import Links
 from quoit.node.service import Service, reader
@@ -190,11 +191,27 @@ class Rebalancer(Service):
         """Note since when nodes have been unreachable. While most of them are, this node may be the one that
         is cut off. So those that are still away afterwards get their full time to return."""
         nodes = self.cluster.state.nodes
-        away = {one.id for one in nodes if one.id != self.own and self.liveness.is_away(one.id)}
+        away = {one.id for one in nodes if one.id != self.own and self._is_lost(one, now_us)}
         holding = [one.id for one in nodes if one.is_holder]
         if 2 * len(away.intersection(holding)) > len(holding):
             self.lost = {}
         self.lost = {node: self.lost.get(node, now_us) for node in away}
+
+    def _is_lost(self, node: NodeRecord, now_us: int) -> bool:
+        """Whether the node is unreachable, or is heard but accepts no connections, so that it gets no writes.
+        Only the leader has the reports that show the latter."""
+        if self.liveness.is_away(node.id):
+            return True
+        # A joining node has no replicas to rebuild, and would be removed while somebody repairs its port.
+        if not self.leading or node.id in self.links.connected or node.state in (JOINING, REMOVED):
+            return False
+        if node.id not in self.lost and self.liveness.state_of(node.id) is PeerState.SUSPECT:
+            return False  # The time of a node that has stopped begins with the detector's verdict.
+        return not any(
+            report.connected is None or node.id in report.connected
+            for peer, (report, at_us) in self.nodes.items()
+            if peer in self.links.connected and now_us - at_us < _GRACE_US
+        )
 
     def _send(self, node: int, message: Message) -> None:
         if node == self.own:

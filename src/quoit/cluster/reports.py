@@ -150,8 +150,9 @@ class Reports(Service):
             if self.includes(shard)
         }
         here = len(self.shards.replicas.keys() | self.shards.unborn.keys())
+        connected = tuple(self.shards.links.connected)
         return NodeReport(
-            self.load, shards, self.snapshots.job, self.snapshots.costs(), version, here
+            self.load, shards, self.snapshots.job, self.snapshots.costs(), version, here, connected
         )
 
     def shard(self, replica: Replica) -> ShardReport:

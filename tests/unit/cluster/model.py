@@ -24,6 +24,7 @@ from quoit.cluster.reports import Reports
 from quoit.cluster.rules import change_cluster
 from quoit.cluster.splits import MergeRequest, SplitRequest
 from quoit.cluster.state import ClusterState, NodeRecord, Settings, holders
+from quoit.detector.peer import PeerState
 from quoit.placement.ring import NodeInfo
 from quoit.placement.shard_map import ShardMap
 from quoit.quorum.members import Members
@@ -127,7 +128,7 @@ class Model:
 
     def start(self, own):
         links = SimpleNamespace(connected={})
-        shards = SimpleNamespace(serving={}, replicas={}, unborn={}, full=())
+        shards = SimpleNamespace(serving={}, replicas={}, unborn={}, full=(), links=links)
         membership = SimpleNamespace(operations={}, changes=0)
         reports = Reports(
             SimpleNamespace(node_id=own, longest_tick_us=TICK_US),
@@ -143,7 +144,9 @@ class Model:
             shards,
             SimpleNamespace(leader_of=lambda shard: own),
             self.cluster_of(own),
-            SimpleNamespace(is_away=lambda node: not self.reaches(node)),
+            SimpleNamespace(
+                is_away=lambda node: not self.reaches(node), state_of=lambda node: PeerState.LIVE
+            ),
             membership,
             None,
             reports,
