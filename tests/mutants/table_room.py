@@ -413,4 +413,26 @@ ROOM_MUTANTS = [
         test="tests/unit/node/test_voters_behind.py::"
         "test_a_voter_that_catches_up_names_its_leader_although_that_does_not_call_it_behind",
     ),
+    Mutant(
+        id="xGheld4",
+        what="a write-all leader does not tell the other voters who holds up its first entry",
+        module="quoit.node.services.announcements",
+        function="Announcements._tell_voters",
+        old="pace.behind or pace.news",
+        new="False",
+        checks="test",
+        test="tests/unit/node/test_voters_behind.py::"
+        "test_with_write_all_nodes_that_read_stay_ready_while_the_former_leader_is_behind",
+    ),
+    Mutant(
+        id="xGheld5",
+        what="a write-all node is ready although an open write has stopped its reads",
+        module="quoit.cluster.member",
+        function="Member._is_held_up",
+        old="able if can_read else there",
+        new="able",
+        checks="test",
+        test="tests/unit/node/test_voters_behind.py::"
+        "test_with_write_all_nodes_are_not_ready_if_a_frozen_leader_has_left_a_write_open",
+    ),
 ]

@@ -6,6 +6,7 @@ import pytest
 from quoit.cli.status import sentence
 from quoit.gateways.admin.health import leaderless, losses, readiness
 from quoit.node.services.announcements import Announcements, Leading
+from quoit.storage.memory import MemoryEngine
 from tests.unit.node.harness import Client, Cluster
 from tests.unit.node.letters import letters, sealed
 
@@ -163,3 +164,49 @@ def test_a_hanging_disk_counts_only_in_shards_with_writes():
     assert Client(cluster, asked).ask("SET", "a", "1") == b"+OK\r\n"
     cluster.pass_s(5)
     assert list(losses(cluster.members[asked].status(), asked)) == [1]
+
+
+def are_ready(cluster, numbers):
+    return [all(readiness(cluster.members[one].status(), False).values()) for one in numbers]
+
+
+@pytest.mark.slow
+@pytest.mark.only("paxos")
+@pytest.mark.parametrize("fault", ["frozen", "rebuilt"])
+def test_with_write_all_nodes_that_read_stay_ready_while_the_former_leader_is_behind(fault):
+    cluster = Cluster(quorum="all", flush_log_bytes=1000, log_tail_entries=0, log_tail_bytes=100)
+    former, others = cluster.leader(), cluster.followers()
+    for _ in range(30):
+        Client(cluster, former).ask("SET", "k", b"v" * 100)
+        cluster.pass_ms(10)
+    cluster.pass_ms(200)
+    if fault == "frozen":
+        cluster.slow = {link for one in others for link in ((one, former), (former, one))}
+    else:
+        cluster.stop(former)
+        cluster.engines[former] = MemoryEngine(crashable=True)
+        cluster.still = {former}
+        cluster.start(former)
+    for _ in range(7):
+        cluster.pass_s(1)
+        assert all(Client(cluster, one).ask("STRLEN", "k") == b":100\r\n" for one in others)
+        assert all(are_ready(cluster, others))
+    for one in others:
+        assert f"still catching up: n{former}" in losses(cluster.members[one].status())[0]
+    cluster.still = set()
+    cluster.release()
+    cluster.pass_s(2)
+    assert all(are_ready(cluster, cluster.nodes))
+    assert not any(losses(member.status()) for member in cluster.members.values())
+
+
+@pytest.mark.slow
+@pytest.mark.only("paxos")
+def test_with_write_all_nodes_are_not_ready_if_a_frozen_leader_has_left_a_write_open():
+    cluster = Cluster(quorum="all")
+    former, others = cluster.leader(), cluster.followers()
+    cluster.slow = {(one, former) for one in others}
+    Client(cluster, former).ask("SET", "k", "v")
+    cluster.slow |= {(former, one) for one in others}
+    cluster.pass_s(6)
+    assert not any(are_ready(cluster, others))

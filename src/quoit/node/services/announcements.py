@@ -157,8 +157,8 @@ class Announcements(Service):
         return self.behind.get(shard, ())
 
     def is_stuck(self, shard: int) -> bool:
-        """Whether the shard's leader has long been unable to commit its first entry. It cannot say which
-        voters hold it up, because it judges them only while it serves."""
+        """Whether the shard's leader has long been unable to commit its first entry. Only write-all leaders
+        and those of new shards say which voters hold them up before that."""
         since_us = self.opening.get(shard)
         if since_us is None or self.clock.now_us() - since_us < _STUCK_US:
             return False
@@ -237,7 +237,8 @@ class Announcements(Service):
             if self._is_opening(replica)
         }
         led = self._led()
-        self.paces = {replica.id: self._look(replica, now_us) for replica in led}
+        waiting = self._waiting_for_all(set(led))
+        self.paces = {replica.id: self._look(replica, now_us) for replica in led + waiting}
         for replica in led:
             changed = now_us - self.changed_us.get(replica.id, 0) < _SETTLED_US
             if changed or self.paces[replica.id].news:
@@ -249,17 +250,28 @@ class Announcements(Service):
             else:
                 to = new
             self._announce(replica, to)
-        if self.shards.config.quorum == "all":
-            self._call_missing_voters(now_us)
+        for replica in waiting:
+            self._tell_voters(replica, now_us)
 
-    def _call_missing_voters(self, now_us: int) -> None:
+    def _waiting_for_all(self, led: Container[Replica]) -> list[Replica]:
+        """The write-all leaders that are not among `led`, but know their members. These are current unless a
+        change is open, because none is chosen without the leader."""
+        if self.shards.config.quorum != "all":
+            return []
+        return [
+            replica
+            for replica in self.shards.replicas.values()
+            if replica not in led and replica.core.takes_proposals() and replica.core.has_applied
+        ]
+
+    def _tell_voters(self, replica: Replica, now_us: int) -> None:
         """A write-all leader cannot serve while a voter has no replica, and only an announcement creates
-        one. Its members are current unless a change is open, because none is chosen without it."""
-        for replica in self.shards.replicas.values():
-            core = replica.core
-            if replica.id not in self.paces and core.takes_proposals() and core.has_applied:
-                voters = [peer for peer in core.members.voters if peer in self.links.connected]
-                self._announce(replica, [one for one in voters if not core.hears((one,), now_us)])
+        one. The voters that answer go on reading, and need to hear only who holds up the writes."""
+        core, pace = replica.core, self.paces[replica.id]
+        voters = [peer for peer in core.members.voters if peer in self.links.connected]
+        if not (pace.behind or pace.news):
+            voters = [one for one in voters if not core.hears((one,), now_us)]
+        self._announce(replica, voters)
 
     def _look(self, replica: Replica, now_us: int) -> _Pace:
         """Find out which voters of a shard that this node leads are behind."""
