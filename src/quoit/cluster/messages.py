@@ -90,4 +90,4 @@ class NodeReport(msgspec.Struct, frozen=True, array_like=True, tag=142):
     replicas: int = 0
     """How many replicas the sender has, of whichever state, including those that a split will create."""
     connected: tuple[int, ...] | None = None
-    """The peers that have accepted the sender's connection; None if it runs build f5008c81 or older."""
+    """The peers that have accepted the sender's connection; None if it runs build 86ac28cd or older."""
