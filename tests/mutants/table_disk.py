@@ -1245,6 +1245,17 @@ DISK_MUTANTS = [
         "test_an_earlier_manifest_that_may_hide_records_is_not_cut_off",
     ),
     Mutant(
+        id="xSTALE2",
+        what="an earlier manifest behind the last record hides all later writes",
+        module="quoit.runtime.manifest",
+        function="_valid_end",
+        old="_begins_manifest(data, at)",
+        new="False",
+        checks="test",
+        test="tests/unit/runtime/test_stale_manifests.py::"
+        "test_an_earlier_manifest_that_rocksdb_would_accept_does_not_hide_keys",
+    ),
+    Mutant(
         id="xLONG1",
         what="a salvage overwrites the intact end of a table that is longer than the manifest says",
         module="quoit.runtime.table_end",

@@ -8,7 +8,8 @@ Without the file CURRENT, it would begin an empty manifest, and delete all table
 
 It also ignores zeros, with all records behind them in the same block, and goes on with the next block. A disk
 can return zeros for a sector, and spares.py writes them in place of one that cannot be read. RocksDB would
-then open the data without some of the tables, and return what older tables have.
+then open the data without some of the tables, and return what older tables have. If an earlier manifest
+follows the last record, RocksDB may go back to its sequence number, which hides all later writes.
 
     block    32 KiB; no record crosses its end, so up to 6 bytes there may be unused
     record   crc u32 (masked CRC32C) | length u16 | type u8 | payload; little-endian
@@ -96,17 +97,21 @@ def cut_torn_tail(directory: Path) -> None:
 
 def _without_stale_end(data: bytes, copy: bytes) -> bytes:
     """A manifest without the beginning of another one in its last page. Each start deletes a manifest, and a
-    file system that does not clear new blocks can show its records again after a power cut. They are valid
-    anywhere, but only a manifest's first record has nothing but the engine's identity.
+    file system that does not clear new blocks can show its records again after a power cut.
 
     Such records stay if there is no copy, or if more pages follow, because they may have replaced others."""
-    size = len(_DB_ID) + _DB_ID[-1]
     if copy:
         for at in range(max(len(copy), len(data) - _PAGE_BYTES), len(data)):
-            payload = data[at + _head.size : at + _head.size + size]
-            if payload.startswith(_DB_ID) and data.startswith(_record(_FULL, payload), at):
+            if _begins_manifest(data, at):
                 return data[:at]
     return data
+
+
+def _begins_manifest(data: bytes, at: int) -> bool:
+    """Whether the record at this offset has nothing but the engine's identity, as only a first one does."""
+    start = at + _head.size
+    payload = data[start : start + len(_DB_ID) + _DB_ID[-1]]
+    return payload.startswith(_DB_ID) and data.startswith(_record(_FULL, payload), at)
 
 
 def _is_torn(data: bytes, start: int) -> bool:
@@ -188,9 +193,9 @@ def _read(directory: Path) -> tuple[Path, bytes]:
 
 def _valid_end(data: bytes, kinds: tuple[int, ...] = _ORDINARY) -> int:
     """The offset behind the last record of these types that comes before the first one that is incomplete,
-    damaged or of an unusual type."""
+    damaged, of an unusual type, or the beginning of another manifest."""
     at = end = 0
-    while _has_record(data, at):
+    while _has_record(data, at) and not (at and _begins_manifest(data, at)):
         _, size, kind = _head.unpack_from(data, at)
         at += _head.size + size
         left = _BLOCK_BYTES - at % _BLOCK_BYTES

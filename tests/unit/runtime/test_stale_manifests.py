@@ -53,3 +53,15 @@ def test_an_earlier_manifest_that_may_hide_records_is_not_cut_off(
     with pytest.raises(EngineDamaged):
         open_damaged(tmp_path)
     assert manifest.read_bytes() == content
+
+
+def test_an_earlier_manifest_that_rocksdb_would_accept_does_not_hide_keys(tmp_path: Path) -> None:
+    """It names no table, but sets the engine's sequence number back."""
+    SparedEngine(str(tmp_path)).close()
+    empty = max(tmp_path.glob("MANIFEST-*")).read_bytes()
+    manifest, _ = two_lives(tmp_path)
+    manifest.write_bytes(manifest.read_bytes() + empty)
+    with pytest.raises(EngineDamaged):
+        check_manifest(tmp_path)
+    with closing(open_damaged(tmp_path)) as engine:
+        assert engine.get(b"key") == b"new"
