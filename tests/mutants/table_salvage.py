@@ -8,6 +8,7 @@ from tests.mutants.patch import Mutant
 __all__ = ["SALVAGE_MUTANTS"]
 
 _SPARE = "node/test_salvage_with_old_spare.py"
+_LOGGED = "node/test_salvage_from_log.py"
 _RESCUE = "node/test_rescue_after_lost_engine.py"
 
 
@@ -209,5 +210,40 @@ SALVAGE_MUTANTS = [
         83, "a start takes the ended log of a half for lost changes", "runtime.old_states:advance_states",
         "_note_ended_halves(engine, recovery, first)", "pass",
         _SPARE, "test_a_sole_voter_repeats_a_split_whose_half_it_has_taken_back",
+    ),
+    _mutant(
+        101, "a salvage takes an older value from the log", "runtime.logged_records:_newest",
+        " and key not in seen", "",
+        _LOGGED, "test_a_lost_record_gets_its_newest_value",
+    ),
+    _mutant(
+        102, "a salvage takes pages of a deleted collection", "runtime.logged_records:_newest",
+        "dropped.add(key)", "pass",
+        _LOGGED, "test_deleted_records_and_pages_do_not_return",
+    ),
+    _mutant(
+        103, "a salvage takes flushed keys from the log", "runtime.logged_records:_newest",
+        "effects.ranges", "()",
+        _LOGGED, "test_deleted_records_and_pages_do_not_return",
+    ),
+    _mutant(
+        104, "a salvage takes keys from before a merge", "runtime.logged_records:_last_effects",
+        " or entry.kind == TAKE", "",
+        _LOGGED, "test_a_key_that_another_shard_has_deleted_does_not_return",
+    ),
+    _mutant(
+        105, "a salvage takes keys of the other half", "runtime.logged_records:logged_records",
+        "state.slot_high", "16383",
+        _LOGGED, "test_a_key_that_another_shard_has_deleted_does_not_return",
+    ),
+    _mutant(
+        106, "a salvage takes keys from a replaced entry", "runtime.logged_records:_last_effects",
+        "is_replaced or ", "",
+        _LOGGED, "test_a_log_without_the_last_applied_entry_is_not_used",
+    ),
+    _mutant(
+        107, "a salvage takes keys of an accepted loss", "runtime.logged_records:_last_effects",
+        "after, -1", "0, -1",
+        _LOGGED, "test_a_key_whose_loss_was_accepted_does_not_return",
     ),
 ]  # fmt: skip

@@ -11,7 +11,9 @@ from quoit.storage.api import Engine
 __all__ = [
     "END",
     "Gap",
+    "can_get",
     "can_seek",
+    "common",
     "is_in",
     "next_readable",
     "overlap",
@@ -37,6 +39,12 @@ def overlap(gaps: Iterable[Gap], ranges: Iterable[Gap]) -> bool:
     """Whether one of the gaps has a key of one of the ranges."""
     ranges = list(ranges)
     return any(low < end and start < high for low, high in gaps for start, end in ranges)
+
+
+def common(gaps: list[Gap], ranges: list[Gap]) -> list[Gap]:
+    """The parts of the gaps that are in one of the ranges."""
+    parts = [(max(low, start), min(high, end)) for low, high in gaps for start, end in ranges]
+    return [(low, high) for low, high in parts if low < high]
 
 
 def readable_pairs(source: Engine, gaps: list[Gap]) -> Iterator[tuple[bytes, bytes]]:
@@ -120,6 +128,15 @@ def _first_good(source: Engine, bad: int, good: int, size: int) -> tuple[int, in
         else:
             bad = middle
     return bad, good
+
+
+def can_get(source: Engine, key: bytes) -> bool:
+    """Whether a read of `key` needs no bad block."""
+    try:
+        source.get(key)
+    except EngineDamaged:
+        return False
+    return True
 
 
 def can_seek(source: Engine, key: bytes) -> bool:

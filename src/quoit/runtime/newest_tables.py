@@ -19,14 +19,14 @@ from quoit.runtime.damaged_engine import (
     opened_without,
 )
 from quoit.runtime.disk import fault, is_io_error
-from quoit.runtime.gaps import END
+from quoit.runtime.gaps import END, can_get
 from quoit.runtime.own_records import (
     is_behind,
     newest_own,
 )
 from quoit.runtime.spares import OWN_RANGES
 from quoit.shard.state import decode_state
-from quoit.storage.api import Engine, Recovery
+from quoit.storage.api import Recovery
 from quoit.storage.engine import RocksEngine
 
 __all__ = ["leave_out_newest"]
@@ -42,7 +42,7 @@ def leave_out_newest(data: Path, recovery: Recovery) -> Path | None:
     source = open_damaged(data)
     new = _dispensable(source)
     tables = {name: (first, last) for name, first, last in source.tables()}
-    is_of_use = bool(new) and any(_can_get(source, key) for key in tables[new[0]])
+    is_of_use = bool(new) and any(can_get(source, key) for key in tables[new[0]])
     source.close()
     if is_of_use and is_behind(recovery, newest_own(data)):
         return None
@@ -73,14 +73,6 @@ def leave_out_newest(data: Path, recovery: Recovery) -> Path | None:
         logger.warning("older_data_damaged", reason=str(error))
     shutil.rmtree(older, ignore_errors=True)
     return None
-
-
-def _can_get(source: Engine, key: bytes) -> bool:
-    try:
-        source.get(key)
-    except EngineDamaged:
-        return False
-    return True
 
 
 def _dispensable(source: RocksEngine) -> list[str]:

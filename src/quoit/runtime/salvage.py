@@ -8,7 +8,8 @@ compaction needs the block, and then no write succeeds any more.
    (gaps.py).
 3. Other tables may have keys in the gap as well. For each of them, a read shows whether its newest value was
    in the bad block: the filter of a table knows which keys the table has.
-4. The state records of the replicas are made to fit what is left (own_records.py).
+4. The log may still have the newest values of the others (logged_records.py).
+5. The state records of the replicas are made to fit what is left (own_records.py).
 
 The damaged files stay where they are, because they know which reads need a bad block (lost.py).
 """
@@ -32,7 +33,8 @@ from quoit.runtime.damaged_engine import (
     opened_without,
 )
 from quoit.runtime.disk import RealDisk, fault, patiently
-from quoit.runtime.gaps import Gap, is_in, overlap, readable_pairs
+from quoit.runtime.gaps import Gap, common, is_in, overlap, readable_pairs
+from quoit.runtime.logged_records import logged_records
 from quoit.runtime.old_states import advance_states
 from quoit.runtime.own_records import drop_copies, report_outcomes, restore_own
 from quoit.runtime.spares import OWN_RANGES
@@ -79,6 +81,9 @@ def salvage(
             target.write([([], pairs)])
         if gaps:
             _fill_gaps(data, source, target, gaps)
+            if log is not None:
+                for pairs in _batches(logged_records(source, gaps, node, log)):
+                    target.write([([], pairs)])
             restore_own(data, target, gaps)
             if log is not None and recovery is not None and overlap(gaps, OWN_RANGES[:1]):
                 advance_states(target, node, log, recovery, first)
@@ -86,14 +91,9 @@ def salvage(
                 _index_again(target)
             rebuilt = drop_copies(target, gaps, node, recovery)
             report_outcomes(target, gaps)
-            parts = [
-                (max(low, start), min(high, end))
-                for low, high in gaps
-                for start, end in USER_RANGES
-            ]
             # No key can be in what a dropped copy leaves of a gap before the first slot or behind the last.
             used = [*shard_ranges(0, SLOTS - 1), *OWN_RANGES]
-            gaps = [gap for gap in parts if gap[0] < gap[1] and overlap([gap], used)]
+            gaps = [gap for gap in common(gaps, USER_RANGES) if overlap([gap], used)]
         states = {marks + key: state for key, state in target.scan(*OWN_RANGES[0])}
         # With a key behind all others, the last table overlaps all earlier ones. So none of these still
         # counts as new after RocksDB has merged the last one.
