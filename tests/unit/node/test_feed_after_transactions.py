@@ -45,3 +45,18 @@ def test_a_read_of_the_keys_waits_until_the_feed_has_their_changes(cluster):
     letters.release()
     assert client.replies == {1: b":1\r\n"}
     assert Consumer(cluster, stream=f"__keyspace@0__:{key}").read_all() == [(key, "v")]
+
+
+def test_a_write_after_an_acknowledged_flush_can_precede_the_flush_of_other_slots(cluster):
+    first, second = key_in(cluster, 0), key_in(cluster, another_leaders_shard(cluster))
+    client, consumer = Client(cluster, cluster.leader()), Consumer(cluster)
+    client.ask("MSET", first, "old", second, "old")
+    consumer.read_all()
+    letters = HeldLetters(cluster, End)
+    assert client.ask("FLUSHDB") == client.ask("SET", first, "new") == b"+OK\r\n"
+    letters.release()
+    assert consumer.read() == [
+        {"type": "flush", "slots": "0-8191"},
+        {"key": first, "type": "string", "value": "new"},
+        {"type": "flush", "slots": "8192-16383"},
+    ]
