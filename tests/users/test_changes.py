@@ -160,6 +160,20 @@ def test_progress_is_committed_only_behind_committed_changes(cluster):
         next(quoit.changes(db, name="old", start="$"))
 
 
+@pytest.mark.slow
+def test_an_id_outlasts_a_restart_as_the_offset_but_not_as_the_start(cluster):
+    """docs/how-to/react-to-changes.md relies on this for the rebuild of a result."""
+    db = cluster.client()
+    db.set("a", "old")
+    present = cluster.line()(f"XREAD STREAMS {STREAM} +")[0][1][0][0]
+    assert not list(quoit.changes(db, "a", name="n", start=present, block=False))
+    assert [one.value for one in quoit.changes(db, "a", name="n", block=False)] == [b"old"]
+    db.set("changes:n", present)
+    db.set("a", "new")
+    consumer = quoit.changes(db, "a", name="n", block=False)
+    assert [one.value for one in consumer if one.commit()] == [b"new"]
+
+
 def test_a_new_consumer_keeps_its_beginning_if_storing_it_is_cancelled(cluster, monkeypatch):
     """A program may limit each wait for a change with `asyncio.wait_for`."""
 
