@@ -2,11 +2,14 @@
 
 from collections.abc import Callable, Iterator
 from hashlib import sha1
+from unittest.mock import MagicMock
 
 import pytest
 
 from quoit.base import limits
+from quoit.data.table import COMMANDS
 from quoit.data.users import User, changed
+from quoit.gateways.resp.own import OWN, may_be_long
 from quoit.gateways.resp.splice import elements
 from tests.unit.gateways.harness import Client, Place, encode
 
@@ -33,6 +36,12 @@ class Unlisted(dict[bytes, None]):
         f"CLUSTER REPLICAS {sha1(b'c1/1').hexdigest()}",
         f"CLUSTER SLAVES {sha1(b'c1/1').hexdigest()}",
         "QUOIT STATUS",
+        "WAIT 0 0",
+        "SENTINEL MASTERS",
+        "LATENCY LATEST",
+        "CONFIG SET proto-max-bulk-len 2mb",
+        "CLIENT UNPAUSE",
+        "RESET",
         "CLIENT TRACKING ON BCAST PREFIX a",
     ],
 )
@@ -53,6 +62,30 @@ def test_a_pipeline_of_long_commands_lets_others_have_their_turn(
         passes.pop(0)()
     assert client.taken() == reply * 7 + b"+PONG\r\n"
     assert client.transport.reading
+
+
+def _own_commands() -> Iterator[list[bytes]]:
+    """Each of the gateway's commands and subcommands, with as few arguments as it takes."""
+    for name in OWN:
+        spec = COMMANDS[name.encode()]
+        for subcommand, arity in (spec.subcommands or {"": spec.arity}).items():
+            words = f"{name} {subcommand}".encode().split()
+            yield words + [b"0"] * (abs(arity) - len(words))
+
+
+def test_no_command_that_counts_as_short_looks_at_all_clients_or_shards() -> None:
+    looked: list[bytes] = []
+    for args in _own_commands():
+        if not may_be_long(COMMANDS[args[0]], args):
+            place = Place()
+            client, gateway = place.client(), place.gateway
+            gateway.events.later = lambda seconds, call: call
+            gateway.clients = clients = MagicMock(wraps=gateway.clients)
+            place.host.member.status = status = MagicMock(wraps=place.host.member.status)
+            client.run(*args)
+            if clients.mock_calls or status.called:
+                looked.append(b" ".join(args))
+    assert not looked
 
 
 def test_the_gateways_replies_in_a_transaction_have_a_limit(

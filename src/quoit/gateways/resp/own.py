@@ -31,6 +31,15 @@ OwnHandler = Callable[["RespConnection", list[bytes], int], bytes | None]
 OWN: dict[str, OwnHandler] = {}
 """Command name in upper case -> handler."""
 
+_SHORT = frozenset(
+    (
+        "DISCARD", "ECHO", "EXEC", "MULTI", "PING", "QUIT", "READONLY", "READWRITE", "SELECT", "TIME",
+        "UNWATCH", "WATCH",
+    )
+)  # fmt: skip
+"""The commands that concern only their own connection. Any other one counts as long, also a new one."""
+_SHORT_OF_CLIENT = frozenset((b"CACHING", b"ID", b"ONCE", b"REPLY", b"SETINFO", b"SETNAME"))
+
 
 def own(
     name: str, arity: int, *, keys: tuple[int, int] = (0, 0), **options: object
@@ -76,16 +85,17 @@ def full_name(spec: Spec, args: list[bytes]) -> str:
 def may_be_long(spec: Spec, args: list[bytes], *, subscribes: bool = False) -> bool:
     """Whether a gateway's command may go through all clients, users, shards, settings or the like.
     `subscribes` says that its client has subscriptions, which a log-in compares with the user's rights."""
+    if spec.name in _SHORT:
+        return False
     if spec.name in ("AUTH", "HELLO"):
         return subscribes
-    if spec.name == "CLIENT":
-        # A new prefix of CLIENT TRACKING is compared with all earlier ones.
-        return args[1].upper() in (b"KILL", b"LIST") or b"PREFIX" in map(bytes.upper, args[3:])
-    if spec.name == "CONFIG":
-        return args[1].upper() == b"GET"
-    if spec.name == "CLUSTER":
-        return args[1].upper() in (b"INFO", b"REPLICAS", b"SHARDS", b"SLAVES")
-    return spec.group == "pubsub" or spec.name in ("ACL", "COMMAND", "INFO", "QUOIT", "SLOWLOG")
+    if spec.name != "CLIENT":
+        return True
+    subcommand = args[1].upper()
+    if subcommand == b"TRACKING":
+        # A new prefix is compared with all earlier ones.
+        return b"PREFIX" in map(bytes.upper, args[3:])
+    return subcommand not in _SHORT_OF_CLIENT
 
 
 def unknown_command(args: list[bytes]) -> bytes:
