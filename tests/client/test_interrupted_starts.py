@@ -82,6 +82,15 @@ def test_a_time_limit_leaves_no_closed_pipe_to_the_next_command(tmp_path: Path) 
             os.fstat(pipe)
 
 
+def test_a_time_limit_leaves_the_signal_mask_as_it_was(tmp_path: Path) -> None:
+    before = signal.pthread_sigmask(signal.SIG_SETMASK, [signal.SIGTTOU])
+    try:
+        for place, _ in interrupted_starts(tmp_path):
+            assert signal.pthread_sigmask(signal.SIG_BLOCK, ()) == {signal.SIGTTOU}, place
+    finally:
+        signal.pthread_sigmask(signal.SIG_SETMASK, before)
+
+
 @pytest.mark.parametrize("has_other_owner", [False, True])
 def test_the_program_gets_its_timeout_error(tmp_path: Path, has_other_owner: bool) -> None:
     """If root took it for a failure of the owner, it would also run the server itself."""

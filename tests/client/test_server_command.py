@@ -88,3 +88,31 @@ def test_a_signal_to_the_group_of_the_program_reaches_the_launcher(
     assert groups <= {os.getpgrp()}
     for pipe, _until_s in left.values():
         os.close(pipe)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("name", ["SIGTSTP", "SIGTTIN", "SIGTTOU"])
+def test_the_terminal_cannot_stop_the_launcher(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, name: str
+) -> None:
+    """A program that handles Ctrl-Z goes on, so no shell would continue its launcher."""
+
+    class Signalled(subprocess.Popen):
+        def __init__(self, words: Any, **options: Any) -> None:
+            # The system discards these signals in an orphaned group, which that of the tests may be.
+            super().__init__(words, process_group=0, **options)
+            os.kill(self.pid, number)
+            _, status = os.waitpid(self.pid, os.WUNTRACED)
+            if os.WIFSTOPPED(status):
+                self.kill()
+                self.wait()
+                pytest.fail("the launcher has stopped")
+
+    number = getattr(signal, name)
+    monkeypatch.setattr(subprocess, "Popen", Signalled)
+    before = signal.signal(number, lambda *_: None)
+    try:
+        with quoit.connect(f"file:{tmp_path}/data?idle_s=0") as db:
+            assert db.incr("n") == 1
+    finally:
+        signal.signal(number, before)

@@ -1024,6 +1024,16 @@ CLIENT_MUTANTS = [
         "test_a_fork_does_not_delay_the_command_that_starts_the_server",
     ),
     Mutant(
+        id="xCstoppedstart",
+        what="a Ctrl-Z that the program handles stops the launcher of a directory's server for ever",
+        module="quoit.client.directory",
+        function="_Start._spawn",
+        old="_signal.SIG_BLOCK, stops",
+        new="_signal.SIG_BLOCK, ()",
+        checks="test",
+        test="tests/client/test_server_command.py::test_the_terminal_cannot_stop_the_launcher",
+    ),
+    Mutant(
         id="xCauthority",
         what="a command trusts the system's authorities besides the given one",
         module="quoit.cli.clients",

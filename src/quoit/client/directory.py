@@ -5,6 +5,7 @@ ends when it has had no clients for `idle_s` seconds, as in file:./data?idle_s=6
 command starts another one. `quoit serve` with the same directory takes over from it.
 """
 
+import _signal  # type: ignore[import-not-found]
 import asyncio
 import contextlib
 import os
@@ -210,7 +211,7 @@ class _Start:
         try:
             with open_log(self.directory / _LOG, self.owner) as log:
                 words, options = _command(python, self.owner)
-                self.process = subprocess.Popen(
+                self._spawn(
                     [*words, self.directory, str(self.idle_s)],
                     stdin=subprocess.DEVNULL,
                     stdout=writing,
@@ -223,6 +224,18 @@ class _Start:
             self._ended("")
         finally:
             os.close(writing)
+
+    def _spawn(self, words: list[str | Path], **options: Any) -> None:
+        """Start a process that the terminal cannot stop. If the program handles Ctrl-Z and goes on, no shell
+        would continue that process. It inherits this thread's signal mask, which the server clears."""
+        stops = {_signal.SIGTSTP, _signal.SIGTTIN, _signal.SIGTTOU}
+        stops -= _signal.pthread_sigmask(_signal.SIG_BLOCK, ())
+        try:
+            _signal.pthread_sigmask(_signal.SIG_BLOCK, stops)
+            self.process = subprocess.Popen(words, **options)
+        finally:
+            # The module `signal` wraps this in Python, where a handler's exception could come first.
+            _signal.pthread_sigmask(_signal.SIG_UNBLOCK, stops)
 
     def _ended(self, reason: str) -> None:
         self._forget()
