@@ -454,3 +454,27 @@ def test_a_client_that_moves_sees_its_transaction(cluster):
     cluster.kill(1)
     cluster.after(1, cluster.heal)
     assert db.get("k") == b"new"
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("max_age", [0, 5])
+def test_a_pop_at_a_node_that_gets_cut_off_leaves_new_elements_in_the_list(cluster, max_age):
+    """This limit is documented."""
+
+    async def main():
+        async with cluster.async_client(max_age=max_age) as db:
+            pop = asyncio.create_task(db.blpop("jobs", 0))
+            while not cluster.served[1].member.waiting.lines:
+                await asyncio.sleep(0)
+            cluster.partition(1)
+            cluster.run(2)
+            other = cluster.client(2)
+            other.rpush("jobs", "job")
+            cluster.run(20)
+            assert cluster.served[1].member.waiting.lines
+            assert other.llen("jobs") == 1
+            cluster.heal()
+            assert await pop == (b"jobs", b"job")
+            assert other.llen("jobs") == 0
+
+    asyncio.run(main())
