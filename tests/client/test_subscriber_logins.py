@@ -1,15 +1,20 @@
-"""An asyncio subscriber calls `connect` within its own login, which must not begin another login."""
+"""An asyncio subscriber uses its connection during its login, from the same task and from others."""
 
 import asyncio
 from collections.abc import Iterator
+from contextlib import closing
 from typing import Any
 
 import pytest
 
+import quoit
 from quoit.client import numbers
 from quoit.client.simulated import SimulatedCluster
+from tests.client.fake import FakeNode
 from tests.client.plain import KINDS, Plain
+from tests.real.nodes import PATIENCE_S
 
+SUBSCRIBED = b"*3\r\n+subscribe\r\n+news\r\n:1\r\n"
 NOT_UPGRADED = "CLIENT ONCE is possible when all nodes of the cluster have been upgraded"
 
 
@@ -72,3 +77,28 @@ def test_a_subscriber_finishes_a_login_during_which_other_connections_fail(
         failing.setattr(cluster, "connect", connect_while_others_fail)
         assert subscriber.get_message(timeout=None)["type"] == "subscribe"
     assert logins == [2]
+
+
+@pytest.mark.parametrize("opener", ["connect", "send_command"])
+def test_a_listener_waits_for_the_login_of_another_task(opener: str) -> None:
+    """`subscribe` opens the connection only in `send_command` if that was closed after `connect`: because
+    of `max_age`, or by another task during the pause between two attempts."""
+
+    async def main(db: Any) -> None:
+        async with db, db.pubsub() as subscriber, asyncio.timeout(PATIENCE_S):
+            await subscriber.connect()
+            connection, policy = subscriber.connection, subscriber.connection.retry
+            await connection.disconnect()
+            sender = subscriber.execute_command if opener == "connect" else connection.send_command
+            sending = asyncio.create_task(sender("SUBSCRIBE", "news"))
+            while not connection._unread:
+                await asyncio.sleep(0)
+            assert connection.retry is policy
+            assert connection.is_connected, "taking the policy has broken the login"
+            assert (await subscriber.get_message(timeout=None))["type"] == "subscribe"
+            await sending
+            assert not any(connection.hosts.failures.values())
+            assert len(node.open) == 2
+
+    with closing(FakeNode(SUBSCRIBED)) as node:
+        asyncio.run(main(quoit.connect_async(f"redis://{node.address}")))

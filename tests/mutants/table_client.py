@@ -1034,6 +1034,17 @@ CLIENT_MUTANTS = [
         test="tests/client/test_server_command.py::test_the_terminal_cannot_stop_the_launcher",
     ),
     Mutant(
+        id="xCsharedlogin",
+        what="a listener reads while another task logs in for its command",
+        module="quoit.client.careful_async",
+        function="AsyncCareful._connect_once",
+        old="has_subscriber(self)",
+        new="False",
+        checks="test",
+        test="tests/client/test_subscriber_logins.py::"
+        "test_a_listener_waits_for_the_login_of_another_task",
+    ),
+    Mutant(
         id="xCauthority",
         what="a command trusts the system's authorities besides the given one",
         module="quoit.cli.clients",

@@ -73,9 +73,11 @@ class _Opening:
 
     ended  is set when they are over
     error  why they have failed, if they have
+    policy  the connection's retry policy. Before redis-py 6.3, one without retries replaces it for the login
     """
 
-    def __init__(self) -> None:
+    def __init__(self, policy: AsyncRetry) -> None:
+        self.policy = policy
         self.task = asyncio.current_task()
         self.loop = asyncio.get_running_loop()
         self.ended = asyncio.Event()
@@ -83,7 +85,7 @@ class _Opening:
 
     def is_of_another_task(self) -> bool:
         """Whether the caller has to wait. The tasks of another event loop may never run again."""
-        return self.loop is asyncio.get_running_loop() and self.task is not asyncio.current_task()
+        return self.loop is asyncio._get_running_loop() and self.task is not asyncio.current_task()
 
 
 class AsyncCareful(Rule, AsyncConnectionBase):
@@ -106,10 +108,14 @@ class AsyncCareful(Rule, AsyncConnectionBase):
 
     @property
     def retry(self) -> AsyncRetry:
-        if self._is_interrupted() or self._is_foreign() or (self._age_ms and self._is_behind()):
+        policy = self._retry
+        if self._opening is not None and self._opening.is_of_another_task():
+            # The missing replies belong to that task's login, not to an interrupted command.
+            policy = self._opening.policy
+        elif self._is_interrupted() or self._is_foreign() or (self._age_ms and self._is_behind()):
             self._start_anew()
         self.numbers.is_shared = self.numbers.busy and has_subscriber(self)
-        return self._retry
+        return policy
 
     @retry.setter
     def retry(self, policy: redis.asyncio.retry.Retry) -> None:
@@ -206,7 +212,7 @@ class AsyncCareful(Rule, AsyncConnectionBase):
             self._bound = self._multi = False
         if not self.is_connected:
             since_s = real_s()
-            self._opening = opening = _Opening()
+            self._opening = opening = _Opening(self._retry)
             try:
                 await super().connect()
                 if self.is_spent:
@@ -216,12 +222,26 @@ class AsyncCareful(Rule, AsyncConnectionBase):
                 opening.error = error
                 raise
             finally:
-                if self._opening is opening:
-                    self._opening = None
-                # The garbage collector ends the tasks of a closed loop, which can wake nobody.
-                with contextlib.suppress(RuntimeError):
-                    opening.ended.set()
+                self._end_opening(opening)
             self._opened(since_s)
+
+    async def _connect_once(self) -> None:
+        """Open the connection for one attempt at a command. The other tasks of a subscriber wait meanwhile.
+        They do not get its error, because the next attempt may succeed."""
+        opening = _Opening(self._retry)
+        try:
+            if has_subscriber(self):
+                self._opening = opening
+            await self.connect_check_health(check_health=False, retry_socket_connect=False)
+        finally:
+            self._end_opening(opening)
+
+    def _end_opening(self, opening: _Opening) -> None:
+        if self._opening is opening:
+            self._opening = None
+        # The garbage collector ends the tasks of a closed loop, which can wake nobody.
+        with contextlib.suppress(RuntimeError):
+            opening.ended.set()
 
     async def connect_check_health(self, *args: Any, **options: Any) -> None:
         if self.is_open():
@@ -304,7 +324,7 @@ class AsyncCareful(Rule, AsyncConnectionBase):
         if self._opening is not None:
             await self._await_opening()
         if self._must_connect():
-            await self.connect_check_health(check_health=False, retry_socket_connect=False)
+            await self._connect_once()
         if check_health and self._may_check_health(sending):
             await self.check_health()
             self.numbers.sends = 0
