@@ -110,4 +110,24 @@ OBSERVER_MUTANTS = [
         test="tests/unit/cli/test_joining_as_observer.py"
         "::test_a_node_that_has_joined_as_a_voter_does_not_start_as_an_observer",
     ),
+    Mutant(
+        id="xOheld1",
+        what="an observer is ready although its leader cannot commit",
+        module="quoit.cluster.member",
+        function="Member._is_held_up",
+        old="own in members.observers",
+        new="False",
+        checks="test",
+        test=_UNIT + "test_an_observer_names_no_leader_that_cannot_commit_its_first_entry",
+    ),
+    Mutant(
+        id="xOheld2",
+        what="an observer that is behind says that its shard has no leader",
+        module="quoit.node.services.announcements",
+        function="Announcements._has_served",
+        old="self.links.own in replica.core.members.observers",
+        new="False",
+        checks="test",
+        test=_UNIT + "test_an_observer_that_is_behind_names_a_new_leader_that_serves",
+    ),
 ]  # fmt: skip

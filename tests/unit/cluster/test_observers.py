@@ -14,6 +14,7 @@ from quoit.cluster.observed import fingerprint
 from quoit.cluster.observers import wanted_observers
 from quoit.cluster.splits import growth
 from quoit.cluster.state import NodeRecord, Settings
+from quoit.gateways.admin.health import leaderless
 from quoit.gateways.admin.preview import Action, _Planner
 from quoit.node.services.history import LOG, Question
 from quoit.node.services.snapshot_sending import TRANSFERS_MAX
@@ -22,7 +23,7 @@ from quoit.wire.handshake import PROTOCOL
 from tests.unit.cluster.site import NotYet, Refused, Site
 from tests.unit.cluster.test_decide import after, look, record
 from tests.unit.node.harness import Client, Cluster
-from tests.unit.node.test_old_reads import ONE, at_once, isolate, reader
+from tests.unit.node.test_old_reads import ONE, at_once, isolate, reader, without_entries_for
 
 replace = msgspec.structs.replace
 FAR = NodeRecord(id=4, name="n4", zone="us", observer=True)
@@ -355,3 +356,42 @@ def test_a_full_observer_fails_only_its_own_check():
     cluster.disks[3].free_bytes = lambda: 1000
     site.until(lambda: "No room for writes on n3, n4" in said(site)[1])
     assert not said(site)[0]
+
+
+_KINDS = [("raft", "majority"), ("paxos", "majority"), ("paxos", "all")]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("consensus", "quorum"), _KINDS)
+def test_an_observer_names_no_leader_that_cannot_commit_its_first_entry(consensus, quorum):
+    cluster = observed_site(consensus=consensus, quorum=quorum, shards=1).cluster
+    cluster.edit = lambda source, target, frame: without_entries_for(target)(source, target, frame)
+    former = cluster.nodes[cluster.leader()]
+    former.shards.hand_over(cluster.clock.us)
+    cluster.pass_s(6)
+    assert cluster.nodes[4].replicas[0].core.leader
+    assert Client(cluster, 4).ask("GET", "k") is None
+    assert 0 in leaderless(cluster.members[4].status())
+    cluster.edit = None
+    cluster.pass_s(3)
+    assert not leaderless(cluster.members[4].status())
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("consensus", "quorum"), _KINDS)
+def test_an_observer_that_is_behind_names_a_new_leader_that_serves(consensus, quorum):
+    cluster = observed_site(consensus=consensus, quorum=quorum, shards=1).cluster
+    cluster.edit = without_entries_for(4)
+    cluster.move_leader()
+    cluster.pass_s(6)
+    assert not leaderless(cluster.members[4].status())
+
+
+@pytest.mark.slow
+def test_with_write_all_an_observer_that_reads_stays_ready_without_the_leader_of_the_record():
+    cluster = observed_site(consensus="paxos", quorum="all", shards=1).cluster
+    assert cluster.leader(META_SHARD) != cluster.leader()
+    cluster.stop(cluster.leader(META_SHARD))
+    cluster.pass_s(6)
+    assert Client(cluster, 4).ask("EXISTS", "k") == b":0\r\n"
+    assert not leaderless(cluster.members[4].status())

@@ -167,16 +167,21 @@ class Announcements(Service):
 
     def _has_served(self, replica: Replica) -> bool:
         """Whether an announcement proves that the replica's leader has committed an entry. Only write-all
-        leaders and those of new shards announce themselves before that."""
+        leaders and those of new shards announce themselves before that. An observer accepts any
+        announcement, because nobody tells it when it is behind, and write-all leaders tell only voters."""
         known = self.known.get(replica.id)
-        if known is None or known.term != replica.core.term or self.shards.config.quorum == "all":
+        if known is None or known.term != replica.core.term:
             return False
-        return bool(known.config_index or not known.epoch)
+        if self.links.own in replica.core.members.observers:
+            return True
+        return self.shards.config.quorum != "all" and bool(known.config_index or not known.epoch)
 
     def _is_opening(self, replica: Replica) -> bool:
-        """Whether this voter knows a leader, but no committed entry of that leader's term."""
-        core = replica.core
-        if replica.was_serving or not core.leader or self.links.own not in core.members.voters:
+        """Whether this voter or observer knows a leader, but no committed entry of that leader's term."""
+        core, own = replica.core, self.links.own
+        if replica.was_serving or not core.leader:
+            return False
+        if own not in core.members.voters and own not in core.members.observers:
             return False
         return core.term_at(core.commit_index) not in (core.term, None)
 
