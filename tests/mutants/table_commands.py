@@ -30,10 +30,10 @@ COMMAND_MUTANTS = [
     Mutant(
         id="xOldClock1",
         what="a leader that returns goes on with a wrong time that is not in the log",
-        module="quoit.shard.replica",
-        function="Replica.stop_serving",
-        old="self.clock.stop_leading(self.state.stamp_ms)",
-        new="pass",
+        module="quoit.shard.clock",
+        function="ShardClock.now_ms",
+        old="if term != self._term:",
+        new="if False:",
         checks="test",
         test="tests/unit/node/test_clock_errors.py"
         "::test_a_leader_that_returns_has_forgotten_a_wrong_time_that_is_not_in_the_log",

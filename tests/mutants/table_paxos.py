@@ -339,6 +339,17 @@ PAXOS_MUTANTS = [
         "::test_a_write_all_follower_forgets_the_wrong_time_at_which_it_has_read",
     ),
     Mutant(
+        id="xWaClock2",
+        what="a write-all follower keeps a time that is ahead of its new leader's, and leads with it",
+        module="quoit.shard.clock",
+        function="ShardClock.now_ms",
+        old="elif leads:",
+        new="else:",
+        checks="test",
+        test="tests/unit/node/test_clock_errors.py"
+        "::test_a_write_all_follower_forgets_its_time_if_a_new_leader_goes_on_from_the_last_write",
+    ),
+    Mutant(
         id="xWaEmpty1",
         what="a write-all replica in an emptied directory says that no key exists",
         module="quoit.paxos.paxos",

@@ -20,36 +20,36 @@ class ShardClock:
     millisecond after the last stamp in the log, or with its own time if that is later. The previous leader
     may have given all microseconds of that stamp to scripts, which use them as names.
 
+    A node forgets its time when it finds a new stamp in a later term. That term's leader did not know this
+    time, and may have gone on from an earlier one. The keys that it has written would expire early here.
+
     _time_us   the latest time that was taken from a stamp or from Unix time
     _since_us  when it was taken, on this node's monotonic clock
-    _left_ms   the last applied stamp when this node stopped leading; None once it leads or sees another
+    _stamp_ms  the last stamp that this clock was given
+    _term      the term in which it was first given that stamp, or a later one in which this node has led
     """
 
-    __slots__ = ("_clock", "_left_ms", "_since_us", "_time_us")
+    __slots__ = ("_clock", "_since_us", "_stamp_ms", "_term", "_time_us")
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
         self._time_us = 0
         self._since_us = clock.now_us()
-        self._left_ms: int | None = None
+        self._stamp_ms = self._term = 0
 
-    def stop_leading(self, stamp_ms: int) -> None:
-        """Forget this node's time if the log gets another stamp before it leads again. That time may be from
-        a wrong clock of which the next leader does not know, and would let its keys expire early."""
-        self._left_ms = stamp_ms
-
-    def now_ms(self, stamp_ms: int, *, leads: bool = True) -> int:
+    def now_ms(self, stamp_ms: int, term: int = 0, *, leads: bool = True) -> int:
         """The shard's time in ms. It is never below an earlier result in one leadership or `stamp_ms`, the
-        last applied stamp, and above the stamp of another leader.
+        last applied stamp, and above the stamp of another leader. `term` is that of the last applied entry.
 
         With write-all, followers read, too. They do not keep their Unix time, because a time that was wrong
         for a moment would let keys expire early when they lead."""
         now_us = self._clock.now_us()
-        if self._left_ms is not None:
-            if stamp_ms != self._left_ms:
-                self._time_us, self._since_us, self._left_ms = 0, now_us, None
-            elif leads:
-                self._left_ms = None
+        if stamp_ms != self._stamp_ms:
+            if term != self._term:
+                self._time_us, self._since_us = 0, now_us
+            self._stamp_ms, self._term = stamp_ms, term
+        elif leads:
+            self._term = term
         time_us = self._time_us + (now_us - self._since_us) * _SPEED_PERCENT // 100
         wall_us = self._clock.wall_ms() * 1000
         seen_us = wall_us if leads else 0

@@ -69,6 +69,12 @@ def scene(request):
     )  # fmt: skip
 
 
+def hand_over(cluster, node):
+    cluster.nodes[cluster.leader()].replicas[0].core.transfer(node, cluster.clock.us)
+    cluster.pass_ms(400)
+    assert cluster.leader() == node
+
+
 def seconds(client, key, command="TTL"):
     return int(client.ask(command, key)[1:])
 
@@ -308,3 +314,41 @@ def test_a_leader_that_returns_has_forgotten_a_wrong_time_that_is_not_in_the_log
     cluster.pass_ms(400)
     assert cluster.leader() == first
     assert seconds(client, "new") > 1790
+
+
+@pytest.mark.slow
+@pytest.mark.only("paxos")
+@pytest.mark.parametrize("takes_over", [False, True])
+def test_a_write_all_follower_forgets_its_time_if_a_new_leader_goes_on_from_the_last_write(
+    takes_over,
+):
+    cluster = Cluster(quorum="all")
+    cluster.err(0)
+    second, reader = cluster.followers()
+    client = Client(cluster, reader)
+    assert client.ask("SET", "old", "1", "EX", "100") == OK
+    cluster.pass_ms(200)
+    assert seconds(client, "old") == 100
+    cluster.pass_s(10)
+    hand_over(cluster, second)
+    assert seconds(client, "old") > 80
+    assert client.ask("SET", "new", "1", "EX", "8") == OK
+    assert client.ask("SET", "long", "1", "EX", "100") == OK
+    cluster.pass_ms(200)
+    if takes_over:
+        hand_over(cluster, reader)
+    assert client.ask("EXISTS", "new") == b":1\r\n"
+    assert seconds(client, "long") >= 99
+
+
+@pytest.mark.slow
+def test_a_leader_that_returns_keeps_its_time_if_nobody_has_written_meanwhile():
+    cluster = Cluster()
+    cluster.err(0)
+    first = cluster.leader()
+    client = Client(cluster, first)
+    assert client.ask("SET", "k", "1", "EX", "100") == OK
+    cluster.pass_s(5)
+    cluster.move_leader()
+    hand_over(cluster, first)
+    assert seconds(client, "k") <= 95
