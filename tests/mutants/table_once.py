@@ -502,6 +502,17 @@ ONCE_MUTANTS = [
         "test_a_repetition_stops_behind_a_read_if_its_original_could_not_learn_of_it",
     ),
     Mutant(
+        id="xLPport",
+        what="a pipeline on a port needs no proof, like one on the directory's socket",
+        module="quoit.gateways.resp.commands.client",
+        function="_once",
+        old="not connection.trusted",
+        new="False",
+        checks="test",
+        test="tests/client/test_pipelines_over_time.py::"
+        "test_after_a_sleep_only_a_pipeline_on_the_directorys_open_socket_goes_on",
+    ),
+    Mutant(
         id="xST2empty",
         what="a void receipt that never had an element is forgotten, so a merge prefers its copy",
         module="quoit.shard.receipts",

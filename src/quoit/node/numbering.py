@@ -143,13 +143,17 @@ class Claim(msgspec.Struct, frozen=True):
 
 
 class Counted(Numbering):
-    """The numbers of a client that counts its commands."""
+    """The numbers of a client that counts its commands.
 
-    __slots__ = ("_claim", "_deadline_us", "_first_place", "_proof", "_shift")
+    needs_proof  whether a repetition could run and be forgotten while this connection seems open (see Proof)
+    """
 
-    def __init__(self, claim: Claim, ticket: int) -> None:
+    __slots__ = ("_claim", "_deadline_us", "_first_place", "_proof", "_shift", "needs_proof")
+
+    def __init__(self, claim: Claim, ticket: int, *, needs_proof: bool = True) -> None:
         """`ticket` is that of the next command."""
         super().__init__()
+        self.needs_proof = needs_proof
         self._claim = claim
         self._shift = claim.number - ticket
         self._first_place = claim.name + FIRST_PLACE

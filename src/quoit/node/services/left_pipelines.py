@@ -79,6 +79,8 @@ class LeftPipelines:
         if waiting.commands.level < HOLDERS_LEVEL:
             return
         if not once.is_again:
+            if not numbering.needs_proof:
+                return
             self._proofs[wait] = numbering.proof(waiting.clock.now_us())
             if not wait.takes:
                 self._markers[wait] = once

@@ -238,7 +238,9 @@ def _once(connection: "RespConnection", args: list[bytes], ticket: int) -> bytes
     if claim.again and claim.age_ms > AGAIN_MS_MAX and not claim.quiet:
         # A quiet claim follows another one, which was accepted.
         return TOO_OLD
-    numbering = Counted(claim, ticket + 1)
+    # On the directory's socket, the node notices when a client leaves, even if the machine has slept.
+    needs_proof = connection.gateway.forgets_receipts and not connection.trusted
+    numbering = Counted(claim, ticket + 1, needs_proof=needs_proof)
     if claim.again and connection.gateway.forgets_receipts:
         numbering.set_deadline(
             connection.host.commands.clock.now_us(), connection.session.numbering
