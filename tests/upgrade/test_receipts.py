@@ -230,3 +230,24 @@ def test_an_older_leader_takes_back_what_the_copy_of_an_abandoned_pop_has_taken(
     cluster.release()
     cluster.pass_ms(1000)
     assert cluster.client(1).ask("LLEN", "queue") == b":1\r\n"
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("is_repeated", [False, True])
+def test_an_older_leader_tells_a_waiting_read_whether_its_pipeline_was_repeated(
+    releases, monkeypatch, is_repeated
+):
+    numbering = releases[NEW].part("node.numbering")
+    monkeypatch.setattr(numbering, "FORGET_MS", 1000)
+    cluster = cluster_of(releases)
+    cluster.pass_ms(2000)
+    cluster.lead(1)
+    attempts = [cluster.client(NEW) for _ in range(1 + is_repeated)]
+    for place, client in enumerate(attempts):
+        claim = numbering.Claim(b"a-client", 1, depth=2, again=2 * place)
+        client.session.numbering = numbering.Counted(claim, 1)
+        client.send("XREAD", "BLOCK", "1500", "STREAMS", "news", "$")
+        client.ask("INCR", "done")
+    cluster.pass_ms(1600)
+    assert attempts[0].replies[2].startswith(b"-CLUSTERDOWN") == is_repeated
+    assert attempts[-1].replies == {1: b"*-1\r\n", 2: b":1\r\n"}
