@@ -275,3 +275,16 @@ def test_a_check_that_comes_after_the_receipts_may_be_gone_proves_nothing():
     cluster.clock.us += 1_100_000
     Client(cluster, 1).ask("RPUSH", "b", "job")
     assert worker.replies[2].startswith(b"-CLUSTERDOWN")
+
+
+@pytest.mark.parametrize("command", ["BLPOP b 0", "XREAD BLOCK 0 STREAMS b $"])
+def test_a_busy_node_checks_all_pipelines_in_time_although_its_ticks_are_rare(monkeypatch, command):
+    monkeypatch.setattr(waiting, "_RECEIPTS_MAX", 1)
+    cluster = Cluster(1)
+    workers = [Client(cluster, 1) for _ in range(30)]
+    for place, worker in enumerate(workers):
+        worker.session.numbering = numbering.Counted(numbering.Claim(b"%8d" % place, 1, depth=2), 1)
+        worker.send(*command.split())
+    cluster.run()
+    cluster.pass_ms(110_000, tick_ms=3000)
+    assert not any(worker.replies for worker in workers)

@@ -100,6 +100,7 @@ class Waiting(Service):
     _awake  the lines whose next commands have to look
     _gone   the sessions that are not closed yet, but whose clients will read no more replies
     _repeated  the waits that may need probes, in the order in which their latest attempts have ended
+    _look_us   when to look at the lines and to probe again; _looked_us: when that was last done
     """
 
     number = 17
@@ -120,7 +121,7 @@ class Waiting(Service):
         self._count = 0
         self._next_pipeline = FIRST_WAITING
         self._idle: list[Pipeline] = []
-        self._look_us = 0
+        self._look_us = self._looked_us = 0
         commands.block = self.begin
         commands.blocking = self.of
         commands.woken = self.wanted.woken
@@ -602,10 +603,13 @@ class Waiting(Service):
             return
         self._look_us = now_us + _LOOK_US
         self.returns.resume()
-        self._left.look(now_us, self._probes_max)
+        # A busy node looks less often, but must still reach all commands before their proofs expire.
+        probes_max = max(_RECEIPTS_MAX, len(self.of) * (now_us - self._looked_us) // _RECEIPT_US)
+        self._looked_us = now_us
+        self._left.look(now_us, probes_max)
         if self.lines:
             self._look_at_lines(now_us)
-            self._look_for_receipts(now_us)
+            self._look_for_receipts(now_us, probes_max)
         self.wanted.forget(now_us)
 
     def _time_out(self, wait: Wait, now_us: int) -> None:
@@ -623,11 +627,7 @@ class Waiting(Service):
         else:
             self.end(wait.item.origin, is_due=True)
 
-    @property
-    def _probes_max(self) -> int:
-        return max(_RECEIPTS_MAX, len(self.of) * _LOOK_US // _RECEIPT_US)
-
-    def _look_for_receipts(self, now_us: int) -> None:
+    def _look_for_receipts(self, now_us: int, probes_max: int) -> None:
         """Probe for the commands that have not looked for long. An earlier attempt may have taken
         something for a broken connection, and its receipt could be forgotten before their turn comes."""
         if self.commands.level < HOLDERS_LEVEL:
@@ -638,7 +638,7 @@ class Waiting(Service):
             for wait in takewhile(lambda one: one.tried_us + _RECEIPT_US <= now_us, self._repeated)
             if leaders.first_unreachable(self._shards_of(wait)) is None
         )
-        for wait in list(islice(due, self._probes_max)):
+        for wait in list(islice(due, probes_max)):
             # An attempt that is refused at once can wake or end the others.
             if not wait.trying and self.of.get(wait.item.origin) is wait:
                 self._try(wait, probes=True)
