@@ -1248,12 +1248,34 @@ DISK_MUTANTS = [
         id="xSTALE2",
         what="an earlier manifest behind the last record hides all later writes",
         module="quoit.runtime.manifest",
-        function="_valid_end",
+        function="_is_stale",
         old="_begins_manifest(data, at)",
         new="False",
         checks="test",
         test="tests/unit/runtime/test_stale_manifests.py::"
         "test_an_earlier_manifest_that_rocksdb_would_accept_does_not_hide_keys",
+    ),
+    Mutant(
+        id="xSTALE3",
+        what="the later records of an earlier manifest hide newer writes",
+        module="quoit.runtime.manifest",
+        function="_is_stale",
+        old="0 < _next_file(data, at) < reached",
+        new="False",
+        checks="test",
+        test="tests/unit/runtime/test_stale_manifests.py::"
+        "test_the_later_records_of_an_earlier_manifest_cost_nothing",
+    ),
+    Mutant(
+        id="xSTALE4",
+        what="RocksDB opens an earlier manifest and deletes the newer tables",
+        module="quoit.runtime.manifest",
+        function="check_manifest",
+        old="_is_replaced(path, data)",
+        new="False",
+        checks="test",
+        test="tests/unit/runtime/test_stale_manifests.py::"
+        "test_an_earlier_manifest_in_place_of_the_newest_deletes_no_table",
     ),
     Mutant(
         id="xLONG1",

@@ -11,6 +11,9 @@ can return zeros for a sector, and spares.py writes them in place of one that ca
 then open the data without some of the tables, and return what older tables have. If an earlier manifest
 follows the last record, RocksDB may go back to its sequence number, which hides all later writes.
 
+Each change in a manifest states the number of RocksDB's next file. That number never falls, and it exceeds
+the manifest's own by the time CURRENT names it. This gives the records of earlier manifests away.
+
     block    32 KiB; no record crosses its end, so up to 6 bytes there may be unused
     record   crc u32 (masked CRC32C) | length u16 | type u8 | payload; little-endian
     type     1 full, 2 first, 3 middle, 4 last; 5 to 8, 10 and 11 mean the same in recycled logs
@@ -19,7 +22,9 @@ Source: RocksDB wiki, "Write Ahead Log File Format"; db/log_format.h.
 """
 
 import os
+import re
 import struct
+from collections.abc import Iterator
 from pathlib import Path
 
 from quoit.base.checksum import crc32c
@@ -41,13 +46,18 @@ _SHORT_BYTES = 32
 _DELETED_FILE = 6
 _DB_ID = b"\x81\x40\x24"
 """The tag and the length in front of the engine's identity (db/version_edit.cc)."""
+_NEXT_FILE = re.compile(rb"(?:\x02[\x80-\xff]*[\0-\x7f])?\x09\0\x03([\x80-\xff]*[\0-\x7f])")
+"""How a change begins: tags and varints for RocksDB's log, its previous log, and the next file."""
 _MASK_DELTA = 0xA282EAD8
 _head = struct.Struct("<IHB")
 
 
-def check_manifest(directory: Path) -> None:
+def check_manifest(directory: Path, *, will_write: bool = False) -> None:
     """Raise EngineDamaged if RocksDB would hang when it opens `directory`, or would miss records in silence.
-    Ignores a torn tail, a missing manifest and all other damage."""
+    Ignores a torn tail, a missing manifest and all other damage.
+
+    With `will_write`, also refuse an earlier manifest in place of the newest one, because RocksDB would
+    delete the newer tables. Reading the older data does no harm: the node's log shows what they lack."""
     if not _has_current(directory) and matching(directory, "*.sst"):
         raise EngineDamaged(f"the data in {directory} cannot be opened: CURRENT is missing")
     try:
@@ -64,6 +74,17 @@ def check_manifest(directory: Path) -> None:
         raise EngineDamaged(
             f"the data in {directory} cannot be opened: {path.name} is damaged at byte {at}"
         )
+    if will_write and _is_replaced(path, data):
+        raise EngineDamaged(
+            f"the data in {directory} cannot be opened: {path.name} has the content of an earlier manifest"
+        )
+
+
+def _is_replaced(path: Path, data: bytes) -> bool:
+    """Whether the last record was written before this manifest began."""
+    number = path.name.removeprefix("MANIFEST-")
+    last = max((start for start, _, _ in _records(data)), default=0)
+    return number.isdecimal() and 0 < _next_file(data, last) <= int(number)
 
 
 def _has_current(directory: Path) -> bool:
@@ -96,15 +117,30 @@ def cut_torn_tail(directory: Path) -> None:
 
 
 def _without_stale_end(data: bytes, copy: bytes) -> bytes:
-    """A manifest without the beginning of another one in its last page. Each start deletes a manifest, and a
+    """A manifest without the records of an earlier one in its last page. Each start deletes a manifest, and a
     file system that does not clear new blocks can show its records again after a power cut.
 
     Such records stay if there is no copy, or if more pages follow, because they may have replaced others."""
     if copy:
-        for at in range(max(len(copy), len(data) - _PAGE_BYTES), len(data)):
-            if _begins_manifest(data, at):
+        reached = max((_next_file(copy, start) for start, _, _ in _records(copy)), default=0)
+        for at in range(max(len(copy), _valid_end(data), len(data) - _PAGE_BYTES), len(data)):
+            if _is_stale(data, at, reached):
                 return data[:at]
     return data
+
+
+def _is_stale(data: bytes, at: int, reached: int) -> bool:
+    """Whether a record of an earlier manifest is at this offset, behind records with the file number
+    `reached`."""
+    return _begins_manifest(data, at) or 0 < _next_file(data, at) < reached
+
+
+def _next_file(data: bytes, at: int) -> int:
+    """The number of RocksDB's next file according to the record at this offset, or 0 if it has none."""
+    found = _NEXT_FILE.match(data, at + _head.size)
+    if not (found and data[at + _head.size - 1] == _FULL and _has_record(data, at)):
+        return 0
+    return sum((byte & 0x7F) << 7 * place for place, byte in enumerate(found[1]))
 
 
 def _begins_manifest(data: bytes, at: int) -> bool:
@@ -192,18 +228,23 @@ def _read(directory: Path) -> tuple[Path, bytes]:
 
 
 def _valid_end(data: bytes, kinds: tuple[int, ...] = _ORDINARY) -> int:
-    """The offset behind the last record of these types that comes before the first one that is incomplete,
-    damaged, of an unusual type, or the beginning of another manifest."""
-    at = end = 0
-    while _has_record(data, at) and not (at and _begins_manifest(data, at)):
+    """The offset behind the last of the `_records` that has one of these types."""
+    return max((end for _, end, kind in _records(data) if kind in kinds), default=0)
+
+
+def _records(data: bytes) -> Iterator[tuple[int, int, int]]:
+    """(start, end, type) of each record before the first one that is incomplete, damaged, of an unusual type,
+    or from an earlier manifest."""
+    at = reached = 0
+    while _has_record(data, at) and not (at and _is_stale(data, at, reached)):
+        reached = max(reached, _next_file(data, at))
         _, size, kind = _head.unpack_from(data, at)
-        at += _head.size + size
-        left = _BLOCK_BYTES - at % _BLOCK_BYTES
+        end = at + _head.size + size
+        left = _BLOCK_BYTES - end % _BLOCK_BYTES
         if left < _head.size:
-            at += left
-        if kind in kinds:
-            end = at
-    return end
+            end += left
+        yield at, end, kind
+        at = end
 
 
 def _has_any_record(data: bytes, start: int) -> bool:

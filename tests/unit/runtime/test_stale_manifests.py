@@ -7,9 +7,15 @@ from pathlib import Path
 import pytest
 
 from quoit.base.errors import EngineDamaged
+from quoit.cli.repair import main as repair
 from quoit.runtime.damaged_engine import open_damaged
+from quoit.runtime.directory import DirectoryLock
 from quoit.runtime.manifest import check_manifest
+from quoit.runtime.opening import DataDirectory
+from quoit.runtime.seams import RealClock
 from quoit.runtime.spares import SparedEngine
+from quoit.storage import rocks
+from tests.unit.runtime.test_driver import options
 
 BLOCK = 4096
 
@@ -65,3 +71,69 @@ def test_an_earlier_manifest_that_rocksdb_would_accept_does_not_hide_keys(tmp_pa
         check_manifest(tmp_path)
     with closing(open_damaged(tmp_path)) as engine:
         assert engine.get(b"key") == b"new"
+
+
+@pytest.mark.parametrize("garbage", [b"", b"the rest of a record"])
+def test_the_later_records_of_an_earlier_manifest_cost_nothing(
+    tmp_path: Path, garbage: bytes
+) -> None:
+    manifest, earlier = two_lives(tmp_path)
+    starts = [0]
+    while (at := starts[-1]) < len(earlier):
+        starts.append(at + 7 + int.from_bytes(earlier[at + 4 : at + 6], "little"))
+    manifest.write_bytes(manifest.read_bytes() + garbage + earlier[starts[-2] :])
+    with pytest.raises(EngineDamaged):
+        check_manifest(tmp_path)
+    with closing(open_damaged(tmp_path)) as engine:
+        assert engine.get(b"key") == b"new"
+
+
+def start_node(tmp_path: Path) -> bytes | None:
+    """Open the directory of a lone node, and return the key's value."""
+    settings = options(tmp_path, engine="rocks", replication_factor=1, meta_shard=False)
+    directory = DataDirectory(settings, DirectoryLock(tmp_path / "n1"), RealClock())
+    try:
+        directory.open()
+        with closing(directory.log), closing(directory.engine):
+            return directory.engine.get(b"key")
+    except EngineDamaged as error:
+        directory.quarantine.found(error, 0)
+        raise
+    finally:
+        directory.lock.release()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("has_copy", [False, True])
+def test_an_earlier_manifest_in_place_of_the_newest_deletes_no_table(
+    tmp_path: Path, has_copy: bool
+) -> None:
+    """Without a copy, the salvage keeps the older data, which the log may complete."""
+    start_node(tmp_path)
+    data = tmp_path / "n1" / "data"
+    manifest, earlier = two_lives(data)
+    manifest.write_bytes(earlier)
+    newest = max(data.glob("*.sst"))
+    if not has_copy:
+        shutil.rmtree(data / "spare")
+    assert repair([str(shutil.copytree(data.parent, tmp_path / "copy"))]) != 0
+    with pytest.raises(EngineDamaged, match="earlier"):
+        start_node(tmp_path)
+    assert start_node(tmp_path) == (b"new" if has_copy else b"old")
+    assert (data.with_name("data.damaged-1") / newest.name).exists()
+
+
+@pytest.mark.slow
+def test_healthy_manifests_pass_while_rocksdb_begins_new_ones(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A manifest contains keys, which can look like its records."""
+    monkeypatch.setattr(rocks, "_MANIFEST_BYTES", 2 * BLOCK)
+    _, earlier = two_lives(tmp_path)
+    for flushes in range(8):
+        with closing(SparedEngine(str(tmp_path))) as engine:
+            for _ in range(flushes):
+                engine.write([([], {b"m" + earlier: b"value"})])
+                engine.flush()
+                engine.erase()
+        check_manifest(tmp_path, will_write=True)
