@@ -1,6 +1,7 @@
 """`quoit copy` copies keys between Redis and quoit, or between two stores of quoit."""
 
 import os
+import re
 import select
 import signal
 import sqlite3
@@ -36,6 +37,8 @@ app = new_app()
 _LINE_S = 10.0
 _AGAIN = "the same command continues the copy"
 _IN_USE = "if clients write to the source, use --follow, and if they write to the target, stop them"
+_HUNG_UP = re.compile(r"redis://.*Connection (closed by server|reset by peer)")
+"""How a port that needs TLS looks without a password: redis-py ignores the error for its CLIENT SETINFO."""
 _NOT_READ = ("QUOIT_PASSWORD_FILE", "QUOIT_PASSWORD")
 _LOST = (
     "warning: the source has lost keys to damage on its disk (`quoit status` says more). They were neither "
@@ -270,6 +273,9 @@ def _errors(as_json: bool, *, only_check: bool = False) -> Iterator[None]:
     except Unreachable as error:
         hint = trust if "CERTIFICATE" in str(error) else again
         hint = certificate_advice(error, hint) or hint
+        if _HUNG_UP.match(str(error)):
+            hint = "if that store needs TLS, write rediss:// and give --ca FILE"
+            hint += f"; otherwise {again}" if again else ""
         fail(shared.CONNECT, "CANNOT_CONNECT", str(error), hint, as_json=as_json)
     except (QuoitError, sqlite3.Error) as error:
         hint = trust if "this port needs TLS" in str(error) else again

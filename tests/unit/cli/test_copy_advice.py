@@ -34,3 +34,11 @@ def test_only_a_copy_is_said_to_continue_and_a_check_is_not(end_with, error):
 def test_a_port_that_needs_tls_is_not_worth_the_same_command(end_with):
     code, text = end_with(Refused(NEEDS_TLS.decode().removeprefix("-ERR ").strip()))
     assert code == 1 and "--ca FILE" in text and "same command" not in text
+
+
+@pytest.mark.parametrize("scheme", ["redis", "rediss"])
+@pytest.mark.parametrize("reason", ["Connection closed by server.", "Connection reset by peer"])
+def test_a_store_that_hangs_up_on_a_plain_connection_may_need_tls(end_with, scheme, reason):
+    code, text = end_with(Unreachable(f"{scheme}://127.0.0.1:2: {reason}"))
+    assert code == 3 and "same command" in text
+    assert ("needs TLS" in text) == (scheme == "redis")
