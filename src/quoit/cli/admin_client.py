@@ -22,8 +22,8 @@ from quoit.cli.password import HOW_TO_GIVE, password_from_environment, user_from
 from quoit.gateways.admin.keys import KEY_HEADER
 
 __all__ = [
-    "AdminError", "Unanswered", "ask", "download", "fetch_authorities", "fetch_status", "is_here",
-    "look_here",
+    "AdminError", "Unanswered", "WrongPort", "ask", "download", "fetch_authorities", "fetch_status",
+    "is_here", "look_here",
 ]  # fmt: skip
 
 _ASKS_FOR_MORE = (HTTPStatus.UNAUTHORIZED, HTTPStatus.UPGRADE_REQUIRED)
@@ -53,6 +53,10 @@ class Unanswered(OSError):
     """A POST was sent but got no response, so the node may have carried it out."""
 
 
+class WrongPort(OSError):
+    """Something other than the admin API has answered."""
+
+
 def ask(admin: str, path: str, body: Any = None, timeout_s: float = 2.0) -> Any:
     """The JSON response of the node at `admin` (`host:port`) to a GET of `path`, or to a POST if there is a
     body. Raises OSError if no node answers, PermissionError if the password or the certificate is wrong,
@@ -61,7 +65,7 @@ def ask(admin: str, path: str, body: Any = None, timeout_s: float = 2.0) -> Any:
     try:
         return json.loads(data)
     except json.JSONDecodeError as error:
-        raise OSError(f"{admin} does not speak the admin API: {error!r}") from error
+        raise WrongPort(f"{admin} does not speak the admin API: {error!r}") from error
 
 
 def download(admin: str, path: str, body: Any = None, timeout_s: float = 2.0) -> bytes:
@@ -128,7 +132,7 @@ def fetch_authorities(admin: str, timeout_s: float = 10.0) -> dict[str, Any]:
         raise AdminError(status, _error_of(data))
     found = json.loads(data)
     if not isinstance(found, dict) or not isinstance(found.get("pem"), str):
-        raise OSError(f"{admin} does not speak the admin API")
+        raise WrongPort(f"{admin} does not speak the admin API")
     return found
 
 
@@ -206,7 +210,7 @@ def _exchange(
             raise Unanswered(str(error)) from error
         if not isinstance(error, http.client.HTTPException):
             raise
-        raise OSError(f"{admin} does not speak the admin API: {error!r}") from error
+        raise WrongPort(f"{admin} does not speak the admin API: {error!r}") from error
     finally:
         connection.close()
 

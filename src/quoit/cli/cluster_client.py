@@ -19,11 +19,11 @@ from quoit.cli.shared import (
     CONFLICT,
     CONNECT,
     FAILED,
-    HOW_TO_REACH,
     NOT_FOUND,
     UNAVAILABLE,
     USAGE,
     fail,
+    how_to_reach,
 )
 
 __all__ = [
@@ -117,7 +117,7 @@ def ask_cluster(
                 continue
             fail(
                 CONNECT, "CANNOT_CONNECT", f"no node answers at {without_password(at)}: {error}",
-                HOW_TO_REACH if at == admin else HOW_TO_REACH_LEADER, as_json=as_json,
+                how_to_reach(error) if at == admin else HOW_TO_REACH_LEADER, as_json=as_json,
             )  # fmt: skip
 
 

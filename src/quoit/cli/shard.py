@@ -16,11 +16,11 @@ from quoit.cli.shared import (
     AUTH,
     CONFLICT,
     CONNECT,
-    HOW_TO_REACH,
     NOT_FOUND,
     UNAVAILABLE,
     fail,
     fetch_status,
+    how_to_reach,
     new_app,
     print_json,
     run_app,
@@ -284,7 +284,7 @@ def _no_answer(admin: str, error: Exception, as_json: bool) -> NoReturn:
     if isinstance(error, PermissionError):
         fail(AUTH, "UNAUTHENTICATED", str(error), as_json=as_json)
     fail(CONNECT, "CANNOT_CONNECT", f"no node answers at {without_password(admin)}: {error}",
-         HOW_TO_REACH, as_json=as_json)  # fmt: skip
+         how_to_reach(error), as_json=as_json)  # fmt: skip
 
 
 def _ask_member(admin: str, peer: dict[str, Any], shard: int) -> dict[str, Any] | None:

@@ -7,13 +7,13 @@ from typing import Any, NoReturn
 
 import typer
 
-from quoit.cli.admin_client import fetch_status
+from quoit.cli.admin_client import WrongPort, fetch_status
 from quoit.cli.password import without_password
 
 __all__ = [
-    "AUTH", "CONFLICT", "CONNECT", "FAILED", "HOW_TO_REACH", "NOT_FOUND", "OK", "UNAVAILABLE",
-    "UNHEALTHY", "USAGE", "fail", "fetch_status", "finite", "new_app", "print_json", "run_app",
-    "warn_if_address",
+    "AUTH", "CONFLICT", "CONNECT", "FAILED", "NOT_FOUND", "OK", "UNAVAILABLE",
+    "UNHEALTHY", "USAGE", "fail", "fetch_status", "finite", "how_to_reach", "new_app", "print_json",
+    "run_app", "warn_if_address",
 ]  # fmt: skip
 
 # docs/reference/cli.md publishes these numbers, so their meaning must not change.
@@ -29,11 +29,6 @@ UNAVAILABLE = 8
 INTERRUPTED = 130
 
 API_VERSION = "quoit/v1"
-HOW_TO_REACH = (
-    "ask another node with --admin HOST:PORT or QUOIT_ADMIN; "
-    "if you have no cluster yet, start a node with `quoit serve`; a `file:` store has no admin port"
-)
-"""The hint for commands that got no answer from the admin API. The rest of the cluster may be well."""
 _RETRYABLE = (CONNECT, UNAVAILABLE)
 _ADDRESS = re.compile(r"\b\w+:\S*(@|password=)[^\s')]*")
 _AS_PATH = re.compile(r"\b(rediss?):/(?!/)((?:.*@)?\S*[^\s:'])")
@@ -88,6 +83,19 @@ def _show_usage_error(error: Any, as_json: bool) -> None:
     # The message repeats a word that is in the wrong place.
     message = _ADDRESS.sub(lambda found: without_password(found[0]), error.format_message())
     _print_error(USAGE, "USAGE", message, f"{path} --help", as_json)
+
+
+def how_to_reach(error: Exception) -> str:
+    """The hint for a command that got no answer from the admin API. The rest of the cluster may be well."""
+    if isinstance(error, ValueError | WrongPort):
+        return "--admin and QUOIT_ADMIN take HOST:PORT, with a node's admin port (7400 by default)"
+    other = "ask another node with --admin HOST:PORT or QUOIT_ADMIN"
+    if isinstance(error, TimeoutError):
+        return f"the node may be frozen, overloaded or cut off; {other}"
+    return (
+        f"{other}; if you have no cluster yet, start a node with `quoit serve`; "
+        "a `file:` store has no admin port"
+    )
 
 
 def fail(code: int, kind: str, message: str, hint: str = "", *, as_json: bool = False) -> NoReturn:

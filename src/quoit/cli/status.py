@@ -26,10 +26,10 @@ from quoit.cli.security_status import security_lines
 from quoit.cli.shared import (
     AUTH,
     CONNECT,
-    HOW_TO_REACH,
     UNHEALTHY,
     fail,
     fetch_status,
+    how_to_reach,
     new_app,
     print_json,
     run_app,
@@ -78,7 +78,7 @@ def status(
         fail(AUTH, "UNAUTHENTICATED", str(error), as_json=json)
     except (OSError, ValueError) as error:
         fail(CONNECT, "CANNOT_CONNECT", f"no node answers at {without_password(admin)}: {error}",
-             HOW_TO_REACH, as_json=json)  # fmt: skip
+             how_to_reach(error), as_json=json)  # fmt: skip
     good, text = sentence(found)
     if (tls := found.get("tls")) and tls["certificate_file"] and 0 < tls["expires_s"] < time.time():
         good, text = False, f"{text} The certificate of this node has expired."

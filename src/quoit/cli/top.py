@@ -18,10 +18,10 @@ from quoit.cli.password import without_password
 from quoit.cli.shared import (
     AUTH,
     CONNECT,
-    HOW_TO_REACH,
     fail,
     fetch_status,
     finite,
+    how_to_reach,
     new_app,
     print_json,
     run_app,
@@ -88,7 +88,7 @@ def _fetch_all(admin: str, as_json: bool) -> dict[int, Sample]:
         fail(AUTH, "UNAUTHENTICATED", str(error), as_json=as_json)
     except (OSError, ValueError) as error:
         fail(CONNECT, "CANNOT_CONNECT", f"no node answers at {without_password(admin)}: {error}",
-             HOW_TO_REACH, as_json=as_json)  # fmt: skip
+             how_to_reach(error), as_json=as_json)  # fmt: skip
     found = {first["node_id"]: (time.monotonic(), first)}
     for peer in first["peers"]:
         if peer["id"] == first["node_id"] or not peer["connected"]:
