@@ -120,7 +120,7 @@ function Door() {
   const submit = (e) => { e.preventDefault(); logIn(Object.fromEntries(new FormData(e.target))); };
   const say = (text, rest) => Head({ timeless: true, say: text, rest });
   return html`<main class="door">${Brand()}${ui.session && html`<p class="note" role="status">${ui.note}</p>`}
-    ${ui.session === null ? html`${say('Log in.', 'Use the name and the password of a user of this cluster.')}<form onsubmit=${submit}>
+    ${ui.session === null ? html`${say('Log in.', 'Use the name and the password of a user of this cluster. A node that made its own password has it in its data directory.')}<form onsubmit=${submit}>
       <label class="field">User<input name="user" value="default" autocomplete="username" required /></label>
       <label class="field">Password<input name="password" type="password" autocomplete="current-password" /></label>
       ${Problem(ui.form.error)}<button class="tape-now">Log in</button></form>`
