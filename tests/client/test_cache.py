@@ -945,3 +945,20 @@ def test_before_redis_py_6_2_a_change_costs_a_time_out() -> None:
         shorten_time_out(db.connection._conn)
         with pytest.raises(redis.TimeoutError):
             db.connection.send_command("GET", "a", keys=["a"])
+
+
+def test_lose_reply_does_not_take_news_for_the_reply() -> None:
+    """The connection would break while the pop waits, so the pop would never be applied."""
+    cluster = SimulatedCluster(nodes=1)
+    other = cluster.client(single_connection_client=True)
+    db = cluster.client(protocol=3, cache_config=cache.CacheConfig())
+    db.set("a", 1, px=100)
+    assert db.get("a") == b"1"
+    commands = [("BLPOP", "pause", 1), ("RPUSH", "jobs", "job")]
+    connection: Any = other.connection
+    connection.send_packed_command(connection.pack_commands(commands))
+    cluster.lose_reply()
+    with pytest.raises(quoit.OutcomeUnknown):
+        db.blmove("jobs", "taken", 5)
+    cluster.run(1)
+    assert db.lrange("taken", 0, -1) == [b"job"]

@@ -4,10 +4,8 @@ They choose nodes and retry like those in nodes.py and careful.py, but they wait
 """
 
 import asyncio
-import contextlib
 import math
 import sys
-from collections.abc import Iterator
 from typing import TYPE_CHECKING, Any
 
 import redis
@@ -17,6 +15,7 @@ from redis.connection import Connection
 
 from quoit.client.careful import AsyncRetry, Retry
 from quoit.client.kinds import Sent
+from quoit.client.news import NEWS
 from quoit.client.nodes import AsyncNodeConnection, NodeConnection, arguments
 from quoit.client.place import NODES, PORT, Place
 from quoit.client.pool import AsyncPool, Pool, without_unset
@@ -125,27 +124,19 @@ class _Channel:
         self.pipe.close()
 
 
-def _lose(connection: Any) -> None:
-    """Break the connection if `lose_reply` was called and this was the reply to a write. The replies before
-    the last one of a pipeline, and those before EXEC, come while the write is not applied yet."""
+def _lose(connection: Any, reply: object) -> None:
+    """Break the connection if `lose_reply` was called and `reply` answers a write. News for the cache, the
+    replies before the last one of a pipeline, and those before EXEC come while the write is not applied yet.
+    Of the error replies, only that of a pipeline counts."""
+    is_error = isinstance(reply, redis.ResponseError)
+    if reply is NEWS or (is_error and connection._sent is not Sent.PIPELINE):
+        return
     is_last = connection._unread == 1 and not connection._multi
     if connection.cluster.losing and connection.may_have_written and is_last:
         connection.cluster.losing = False
         # Otherwise the client would send the write again and learn its outcome.
         connection.numbers.known = False
         raise redis.ConnectionError("the reply got lost")
-
-
-@contextlib.contextmanager
-def _losing(connection: Any) -> Iterator[None]:
-    """Call `_lose` after a reply is read. Of the error replies, only that of a pipeline counts."""
-    try:
-        yield
-    except redis.ResponseError:
-        if connection._sent is Sent.PIPELINE:
-            _lose(connection)
-        raise
-    _lose(connection)
 
 
 class _Simulated(Connection):
@@ -178,8 +169,13 @@ class _Simulated(Connection):
         # A login takes no time, so that a fault from `after` hits the command.
         if not self._logs_in and (channel := self._sock) is not None:
             channel.take_time()
-        with _losing(self):
-            return super().read_response(*args, **options)
+        try:
+            reply = super().read_response(*args, **options)
+        except redis.ResponseError as error:
+            _lose(self, error)
+            raise
+        _lose(self, reply)
+        return reply
 
 
 class SimulatedConnection(NodeConnection, _Simulated):
@@ -272,10 +268,14 @@ class _AsyncSimulated(AsyncConnection):
         self.socket_timeout = None
         try:
             real_s = None if timeout is None else _FOREVER_S
-            with _losing(self):
-                return await super().read_response(disable_decoding, real_s, **options)
+            reply = await super().read_response(disable_decoding, real_s, **options)
+        except redis.ResponseError as error:
+            _lose(self, error)
+            raise
         finally:
             self.socket_timeout = usual_s
+        _lose(self, reply)
+        return reply
 
 
 class AsyncSimulatedConnection(AsyncNodeConnection, _AsyncSimulated):
