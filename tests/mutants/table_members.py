@@ -477,4 +477,15 @@ MEMBER_MUTANTS = [
         test="tests/unit/cluster/test_closed_port.py"
         "::test_a_new_node_is_not_removed_while_its_operator_repairs_the_port",
     ),
+    Mutant(
+        id="xCLOSEDOBS",
+        what="a node stays live although only an observer reaches it",
+        module="quoit.cluster.rebalancer",
+        function="Rebalancer._is_lost",
+        old=" - self.cluster.state.observers",
+        new="",
+        checks="test",
+        test="tests/unit/cluster/test_closed_port.py"
+        "::test_it_is_dead_although_an_observer_reaches_it",
+    ),
 ]

@@ -207,10 +207,12 @@ class Rebalancer(Service):
             return False
         if node.id not in self.lost and self.liveness.state_of(node.id) is PeerState.SUSPECT:
             return False  # The time of a node that has stopped begins with the detector's verdict.
+        # An observer never leads, so its connection brings the node no writes.
+        witnesses = self.links.connected.keys() - self.cluster.state.observers
         return not any(
             report.connected is None or node.id in report.connected
             for peer, (report, at_us) in self.nodes.items()
-            if peer in self.links.connected and now_us - at_us < _GRACE_US
+            if peer in witnesses and now_us - at_us < _GRACE_US
         )
 
     def _send(self, node: int, message: Message) -> None:

@@ -7,6 +7,7 @@ from quoit.base.slots import META_SHARD
 from quoit.cluster.reports import Reports
 from quoit.cluster.state import DEAD, JOINING, LIVE
 from tests.unit.cluster.site import Site
+from tests.unit.cluster.test_observers import observed_site
 
 pytestmark = pytest.mark.slow
 
@@ -70,3 +71,17 @@ def test_a_new_node_is_not_removed_while_its_operator_repairs_the_port():
     site.join(5)
     _close(site, 5, site.cluster.nodes)
     _stays(site, 5, JOINING)
+
+
+def test_it_is_dead_although_an_observer_reaches_it():
+    site = observed_site(shards=1)
+    site.settings(dead_after_s=DEAD_AFTER_S, split=False)
+    site.wait(3)
+    node = max({1, 2, 3} - {site.cluster.leader(META_SHARD)})
+    _close(site, node, (1, 2, 3))
+    site.until(lambda: site.state.node(node).state == DEAD, 2 * DEAD_AFTER_S)
+    _stays(site, node, DEAD)
+
+    for peer in {1, 2, 3} - {node}:
+        site.cluster.connect(peer, node)
+    site.until(lambda: site.state.node(node).state == LIVE)
