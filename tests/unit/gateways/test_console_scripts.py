@@ -1358,3 +1358,17 @@ def test_the_advice_for_a_silent_node_covers_a_frozen_process_and_a_lost_disk(ta
 def test_a_node_without_its_disk_is_to_stay_stopped_while_shards_have_no_quorum(tab):
     (text,) = tab(PAGE_OF, [large_frame(4, 1, down=(1, 2)), "NodeView", "n1"])
     assert "If its data are lostLeave it stopped" in text and "decommission" not in text
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("down", [(), (2, 3)])
+def test_a_node_that_was_declared_dead_does_not_say_that_it_is_silent(tab, down):
+    frame = large_frame(4, 1, down=down)
+    frame.asked, frame.nodes[0].state = 1, "dead"
+    page, truth = tab(PAGE_OF + "say(ui.live.truth);", [frame, "NodeView", "n1"])
+    assert "n1 is dead." in page and "Start it" not in page
+    assert truth["level"] != "ok" and "Start n1" not in truth["advice"]
+    if down:
+        assert truth["rest"].startswith("n2 and n3 do not answer.")
+    else:
+        assert truth["say"] == "n1 was declared dead." and "not answer" not in truth["rest"]

@@ -46,7 +46,7 @@ export function prepare(f) {
     n.rejected = f.rejected?.includes(n.name);
     // Founders can share a name, but links, commands and actions must mean one node.
     if (taken.indexOf(n.name) !== taken.lastIndexOf(n.name)) n.name = String(n.id);
-    n.up = n.seen === 'live' && n.state !== 'dead';
+    n.up = n.seen === 'live' && (n.state !== 'dead' || n.id === f.asked);
     n.word = n.state === 'dead' || n.state === 'joining' || n.up ? n.state : n.seen;
     n.full = f.full?.includes(n.id);
     n.shards = [];
@@ -176,6 +176,10 @@ function truth(f) {
   if (noRoom) {
     return { level: 'bad', say: `${some(noRoom, f, 'is', 'are')} running out of disk space.`,
       rest: `${away}Writes are failing, or about to fail.${tight}`, advice: `Free some disk space on ${names(f.nodes.filter((n) => n.full))}.` };
+  }
+  if (f.node(f.asked).state === 'dead') {
+    return { level: 'warn', say: `${me} was declared dead.`, rest: away + say + record + tight,
+      advice: 'The others take it back when they reach it. If they do not, check its peer port and the network.' };
   }
   const safe = voters.filter((n) => n.may_stop);
   const live = away || (up.length === 1 ? `${me} is the only node. ` : `${up.length} of ${up.length} nodes are live. `);
