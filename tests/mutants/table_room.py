@@ -435,4 +435,26 @@ ROOM_MUTANTS = [
         test="tests/unit/node/test_voters_behind.py::"
         "test_with_write_all_nodes_are_not_ready_if_a_frozen_leader_has_left_a_write_open",
     ),
+    Mutant(
+        id="xGself1",
+        what="a write-all voter that nobody hears names itself as the leader",
+        module="quoit.node.services.announcements",
+        function="Announcements.is_self_elected",
+        old=" or replica.core.is_unconfirmed",
+        new="",
+        checks="test",
+        test="tests/unit/node/test_self_elected.py"
+        "::test_a_voter_whose_own_messages_are_lost_does_not_name_itself",
+    ),
+    Mutant(
+        id="xGself2",
+        what="an observer names a write-all leader with which it is cut off",
+        module="quoit.node.services.announcements",
+        function="Announcements.is_self_elected",
+        old="is_minority or ",
+        new="",
+        checks="test",
+        test="tests/unit/node/test_self_elected.py"
+        "::test_an_observer_does_not_name_the_voter_with_which_it_is_cut_off",
+    ),
 ]

@@ -134,7 +134,7 @@ def sentence(status: dict[str, Any]) -> tuple[bool, str]:
     if spare < 0:
         lose = "some shards have no quorum and accept no writes"
         if any(_spare_voters(status, shard) < 0 for shard in headless):
-            lose += " or reads"
+            lose += ", and reads can fail" if needs_all(status) else " or reads"
     elif needs_all(status):
         lose = "each write needs all replicas of its shard"
     else:

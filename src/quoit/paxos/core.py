@@ -52,12 +52,13 @@ class Core(SharedCore):
     leaving         0, or the round that the remaining voters must answer before this removed leader leaves
     contact         the rounds that a majority answered; the same as `rounds` if a majority can confirm a
                     lease
+    cut_off_at      with write-all, the commit index when it last stepped down for lack of a majority, or -1
     """
 
     __slots__ = (
-        "after_removal", "asked", "asked_us", "backlogs", "config_pending", "contact", "electors", "groups",
-        "harmless", "keeps_promises", "leaving", "looked_at", "members_promise", "now_us", "prepare",
-        "promised_us", "refused", "removal_us", "round_seen", "votes", "willing",
+        "after_removal", "asked", "asked_us", "backlogs", "config_pending", "contact", "cut_off_at",
+        "electors", "groups", "harmless", "keeps_promises", "leaving", "looked_at", "members_promise",
+        "now_us", "prepare", "promised_us", "refused", "removal_us", "round_seen", "votes", "willing",
     )  # fmt: skip
 
     def begin(self, entries: list[Entry], now_us: int) -> None:
@@ -79,6 +80,7 @@ class Core(SharedCore):
         self.after_removal: Index = 0
         self.removal_us = self.leaving = 0
         self.contact: Rounds = self.rounds
+        self.cut_off_at: Index = -1
         self.set_members(self.members)
         is_settled = not any(
             one.kind == CONFIG and one.index > self.applied_index for one in entries
@@ -178,6 +180,12 @@ class Core(SharedCore):
     def answered_us(self) -> int:
         """When the newest round began that a majority has answered."""
         return self.contact.contact_us
+
+    @property
+    def is_unconfirmed(self) -> bool:
+        """See Agreement."""
+        is_repeated = self.is_leader and self.commit_index == self.cut_off_at
+        return is_repeated and not self.contact.acknowledged
 
     @property
     def is_steady(self) -> bool:

@@ -321,6 +321,12 @@ class Agreement(Protocol):
         ...
 
     @property
+    def is_unconfirmed(self) -> bool:
+        """Whether this replica leads again after it lost its majority, and none has answered it since.
+        Only write-all allows that."""
+        ...
+
+    @property
     def has_applied(self) -> bool:
         """Whether the node has applied all entries that it was given."""
         ...

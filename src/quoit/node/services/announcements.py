@@ -17,6 +17,7 @@ from quoit.node.service import Service, reader
 from quoit.node.shards import Shards
 from quoit.placement.shard_map import ShardRange
 from quoit.quorum.agreement import Agreement
+from quoit.quorum.majority import quorum_size
 from quoit.quorum.members import Members
 from quoit.shard.replica import Replica
 
@@ -165,6 +166,17 @@ class Announcements(Service):
         replica = self.shards.replicas.get(shard)
         return replica is not None and self._is_opening(replica) and not self._has_served(replica)
 
+    def is_self_elected(self, shard: int) -> bool:
+        """Whether the shard's leader has committed nothing, and seems to be cut off with this node. With
+        write-all, such a one steps down and elects itself again, long before it would count as stuck."""
+        replica, links = self.shards.replicas.get(shard), self.links
+        if self.shards.config.quorum != "all" or replica is None or not self._is_opening(replica):
+            return False
+        voters = replica.core.members.voters
+        heard = {links.own, *links.connected} - links.silent
+        is_minority = len(heard.intersection(voters)) < quorum_size(len(voters))
+        return is_minority or replica.core.is_unconfirmed
+
     def _has_served(self, replica: Replica) -> bool:
         """Whether an announcement proves that the replica's leader has committed an entry. Only write-all
         leaders and those of new shards announce themselves before that. An observer accepts any
@@ -286,6 +298,10 @@ class Announcements(Service):
         if pace.is_calm and replica.core.silent is not None:
             return pace
         patience = max(2, _BEHIND_US // self._every_us)
+        if replica.core.is_unconfirmed:
+            patience = (
+                0  # It has waited in vain before, and will step down too soon to name anybody.
+            )
         pace.look(replica.core, self.links.connected, patience, now_us)
         self.behind[replica.id] = pace.behind
         return pace
