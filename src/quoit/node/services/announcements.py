@@ -299,9 +299,8 @@ class Announcements(Service):
             return pace
         patience = max(2, _BEHIND_US // self._every_us)
         if replica.core.is_unconfirmed:
-            patience = (
-                0  # It has waited in vain before, and will step down too soon to name anybody.
-            )
+            # It has waited in vain before, and will step down too soon to name anybody.
+            patience = 0
         pace.look(replica.core, self.links.connected, patience, now_us)
         self.behind[replica.id] = pace.behind
         return pace
