@@ -3,6 +3,7 @@
 import asyncio
 import gzip
 import re
+from importlib import resources
 
 from aiohttp import web
 from aiohttp.test_utils import TestClient, TestServer
@@ -61,3 +62,9 @@ def test_the_files_name_only_each_other():
 
 def test_the_renderer_is_small():
     assert TEXTS["render.js"].count("\n") < 200
+
+
+def test_the_style_sheet_is_sent_with_its_quoted_texts_unchanged():
+    source = (resources.files("quoit.gateways.admin") / "console" / "console.css").read_text()
+    quoted = re.compile(r"'[^'\n]*'|\"[^\"\n]*\"")
+    assert quoted.findall(TEXTS["console.css"]) == quoted.findall(source)

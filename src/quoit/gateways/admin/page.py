@@ -22,6 +22,8 @@ POLICY = (
 turn a string into markup, and cannot be shown inside another page."""
 
 _UNNEEDED = re.compile(rb"(?m)^ *(// .*|/\*\* [^*\n]*\*/$)?")
+_CSS_SPACE = re.compile(rb"(?<=[{};:,])\s+|\s+(?=[{}])")
+"""The space around punctuation. This would also change quoted text, so a test looks at that."""
 _TYPES = {
     ".html": "text/html",
     ".css": "text/css",
@@ -35,10 +37,15 @@ def compressed_files() -> dict[str, bytes]:
     """The name of each file -> its content in gzip's format, without indentation and whole-line comments."""
     folder = resources.files("quoit.gateways.admin") / "console"
     return {
-        file.name: gzip.compress(_UNNEEDED.sub(b"", file.read_bytes()), mtime=0)
+        file.name: gzip.compress(_shortened(file.name, file.read_bytes()), mtime=0)
         for file in folder.iterdir()
         if PurePath(file.name).suffix in _TYPES
     }
+
+
+def _shortened(name: str, text: bytes) -> bytes:
+    text = _UNNEEDED.sub(b"", text)
+    return _CSS_SPACE.sub(b"", text) if name.endswith(".css") else text
 
 
 def add_page(app: web.Application) -> None:
