@@ -202,6 +202,31 @@ def test_the_deadline_ends_the_matching_of_many_keys_with_many_patterns():
     assert client.ask("DBSIZE") == b":2\r\n"
 
 
+@pytest.mark.parametrize("write", ["SET", "MSET", "RPUSH"])
+def test_the_deadline_ends_the_matching_of_one_long_key(monkeypatch, write):
+    client = Client(Cluster(1), 1)
+    load(client, MANY)
+    key, matched = "k" * limits.KEY_BYTES_MAX, []
+    with monkeypatch.context() as patch:
+        # Each pattern takes a tenth of a second.
+        patch.setattr(Glob, "matches", lambda *args: matched.append(1))
+        patch.setattr(client.node.commands.scripts, "now_us", lambda: len(matched) * 100_000)
+        assert b"ran for too long" in client.ask(write, key, "1")
+    assert len(matched) < 64
+    assert client.ask("DBSIZE") == b":0\r\n"
+    assert client.ask(write, key, "1") in (OK, b":1\r\n")
+
+
+def test_the_deadline_does_not_end_the_matching_for_a_removal_that_may_work_in_parts():
+    """The error would say that nothing was changed."""
+    client = Client(Cluster(1), 1)
+    load(client, MANY)
+    key = "k" * limits.KEY_BYTES_MAX
+    client.ask("ZADD", key, "1", "a")
+    client.node.commands.scripts.now_us = itertools.count(step=100_000).__next__
+    assert client.ask("ZREMRANGEBYSCORE", key, "0", "1") == b":1\r\n"
+
+
 def test_a_function_forgets_its_variables_if_the_deadline_ends_the_matching():
     cluster = Cluster(1)
     client = Client(cluster, 1)

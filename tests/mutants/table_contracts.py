@@ -81,4 +81,9 @@ CONTRACT_MUTANTS = [
         "scripts.spent_us",
         "test_turns.py::test_the_work_for_contracts_ends_a_batch",
     ),
+    _mutant(
+        13, "matching ends a removal of which parts may be kept", "shard.batch:Runner._run_with_contracts",
+        "spec.name in _IN_PARTS", "False",
+        "test_batches.py::test_the_deadline_does_not_end_the_matching_for_a_removal_that_may_work_in_parts",
+    ),
 ]  # fmt: skip

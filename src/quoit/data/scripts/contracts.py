@@ -31,6 +31,8 @@ CONTRACTS_MAX = 256
 
 _COVER_WORK_MAX = 500_000
 """How much matching `cover` may do, because it runs without a deadline."""
+_QUICK_WORK_MAX = 2048
+"""The same if a needless True only makes a command a little slower."""
 _SPECIAL = re.compile(rb"[*?\[\\]")
 _TOO_LONG = (
     "REFUSED the contracts of this command ran for too long (at most {} ms together), nothing was changed; "
@@ -87,20 +89,28 @@ class Contracts:
             self.may_apply = bool(found)
         return self._rules
 
-    def cover(self, view: View, keys: list[bytes]) -> bool:
+    def cover(self, view: View, keys: list[bytes], *, quickly: bool = False) -> bool:
         """Whether one of these keys has a contract. Also True if finding that out would take long."""
         rules = self._read(view)
         candidates = [key for key in keys if key.startswith(self._prefixes)]
         work = len(rules) * sum(map(_work, candidates))
-        return work > _COVER_WORK_MAX or any(
+        return work > (_QUICK_WORK_MAX if quickly else _COVER_WORK_MAX) or any(
             glob.matches(key) for key in candidates for glob, _ in rules
         )
 
     def _matching(self, view: View, key: bytes) -> list[Contract]:
         """The contracts of a key. Raises Overdue."""
-        rules = self._read(view)
-        view.spend(len(rules) * _work(key))
-        return [one for glob, one in rules if glob.matches(key)]
+        rules, work = self._read(view), _work(key)
+        if work == 1:
+            view.spend(len(rules))
+            return [one for glob, one in rules if glob.matches(key)]
+        found = []
+        for glob, one in rules:
+            # One pattern can take tens of milliseconds on a long key.
+            view.spend(work)
+            if glob.matches(key):
+                found.append(one)
+        return found
 
     def due(self, view: View) -> list[bytes]:
         """The engine keys that the running command has written and that have contracts. Raises Overdue."""
