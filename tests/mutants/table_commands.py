@@ -25,14 +25,15 @@ COMMAND_MUTANTS = [
         old="(stamp_ms + 1) * 1000",
         new="stamp_ms * 1000",
         checks="test",
-        test=_TEST_SCRIPTS + "test_a_new_leader_gives_scripts_no_time_of_the_previous_one_again",
+        test="tests/unit/shard/test_clock.py"
+        "::test_a_new_leader_goes_on_from_the_last_stamp_until_unix_time_has_caught_up",
     ),
     Mutant(
         id="xOldClock1",
         what="a leader that returns goes on with a wrong time that is not in the log",
         module="quoit.shard.clock",
         function="ShardClock.now_ms",
-        old="if term != self._term:",
+        old="if not leads and stamp_ms != self._stamp_ms:",
         new="if False:",
         checks="test",
         test="tests/unit/node/test_clock_errors.py"

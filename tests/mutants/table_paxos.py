@@ -339,15 +339,15 @@ PAXOS_MUTANTS = [
         "::test_a_write_all_follower_forgets_the_wrong_time_at_which_it_has_read",
     ),
     Mutant(
-        id="xWaClock2",
-        what="a write-all follower keeps a time that is ahead of its new leader's, and leads with it",
-        module="quoit.shard.clock",
-        function="ShardClock.now_ms",
-        old="elif leads:",
-        new="else:",
+        id="xOldClock2",
+        what="a follower does not count the time since the last write",
+        module="quoit.shard.replica",
+        function="Replica.complete",
+        old="self.now_ms()",
+        new="pass",
         checks="test",
         test="tests/unit/node/test_clock_errors.py"
-        "::test_a_write_all_follower_forgets_its_time_if_a_new_leader_goes_on_from_the_last_write",
+        "::test_a_new_leader_whose_clock_is_behind_counts_the_time_since_the_last_write",
     ),
     Mutant(
         id="xWaEmpty1",

@@ -16,40 +16,36 @@ clock that was a minute ahead in 100 minutes."""
 
 
 class ShardClock:
-    """The shard's time as one node sees it. Only the leader's lets keys expire. A new leader begins a
-    millisecond after the last stamp in the log, or with its own time if that is later. The previous leader
-    may have given all microseconds of that stamp to scripts, which use them as names.
+    """The shard's time as one node sees it. Only the leader's lets keys expire.
 
-    A node forgets its time when it finds a new stamp in a later term. That term's leader did not know this
-    time, and may have gone on from an earlier one. The keys that it has written would expire early here.
+    A follower counts anew from each stamp that it applies, so that it can take over with a clock that is
+    behind. It keeps no other time, because the leader's keys would expire early under a time that the leader
+    did not know. It begins a millisecond after the stamp: the leader may have given all microseconds of
+    that stamp to scripts, which use them as names.
 
     _time_us   the latest time that was taken from a stamp or from Unix time
     _since_us  when it was taken, on this node's monotonic clock
     _stamp_ms  the last stamp that this clock was given
-    _term      the term in which it was first given that stamp, or a later one in which this node has led
     """
 
-    __slots__ = ("_clock", "_since_us", "_stamp_ms", "_term", "_time_us")
+    __slots__ = ("_clock", "_since_us", "_stamp_ms", "_time_us")
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
         self._time_us = 0
         self._since_us = clock.now_us()
-        self._stamp_ms = self._term = 0
+        self._stamp_ms = 0
 
-    def now_ms(self, stamp_ms: int, term: int = 0, *, leads: bool = True) -> int:
+    def now_ms(self, stamp_ms: int, *, leads: bool = True) -> int:
         """The shard's time in ms. It is never below an earlier result in one leadership or `stamp_ms`, the
-        last applied stamp, and above the stamp of another leader. `term` is that of the last applied entry.
+        last applied stamp, and above the stamp of another leader.
 
         With write-all, followers read, too. They do not keep their Unix time, because a time that was wrong
         for a moment would let keys expire early when they lead."""
         now_us = self._clock.now_us()
-        if stamp_ms != self._stamp_ms:
-            if term != self._term:
-                self._time_us, self._since_us = 0, now_us
-            self._stamp_ms, self._term = stamp_ms, term
-        elif leads:
-            self._term = term
+        if not leads and stamp_ms != self._stamp_ms:
+            self._time_us, self._since_us = 0, now_us
+        self._stamp_ms = stamp_ms
         time_us = self._time_us + (now_us - self._since_us) * _SPEED_PERCENT // 100
         wall_us = self._clock.wall_ms() * 1000
         seen_us = wall_us if leads else 0

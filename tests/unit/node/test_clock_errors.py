@@ -231,8 +231,10 @@ def test_erasure_after_a_jump_of_the_clock_drops_a_new_reply_but_the_write_runs_
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("change", [merge, lambda one: one.move_leader(1)], ids=["merge", "leader"])
-def test_a_shard_that_is_ahead_forgets_the_time_since_its_last_write(change):
+@pytest.mark.parametrize(
+    ("change", "left"), [(merge, 60), (lambda one: one.move_leader(1), 55)], ids=["merge", "leader"]
+)
+def test_only_a_merge_lets_a_shard_that_is_ahead_forget_the_time_since_its_last_write(change, left):
     cluster = Cluster()
     split(cluster)
     cluster.err(1)
@@ -241,7 +243,7 @@ def test_a_shard_that_is_ahead_forgets_the_time_since_its_last_write(change):
     cluster.pass_s(5)
     assert seconds(client, key) == 55
     change(cluster)
-    assert seconds(client, key) == 60
+    assert seconds(client, key) == left
 
 
 def test_a_leader_stays_ahead_although_nothing_was_written_under_the_wrong_clock():
@@ -330,6 +332,9 @@ def test_a_write_all_follower_forgets_its_time_if_a_new_leader_goes_on_from_the_
     cluster.pass_ms(200)
     assert seconds(client, "old") == 100
     cluster.pass_s(10)
+    cluster.stop(second)
+    cluster.start(second)
+    cluster.pass_s(1)
     hand_over(cluster, second)
     assert seconds(client, "old") > 80
     assert client.ask("SET", "new", "1", "EX", "8") == OK
@@ -352,3 +357,20 @@ def test_a_leader_that_returns_keeps_its_time_if_nobody_has_written_meanwhile():
     cluster.move_leader()
     hand_over(cluster, first)
     assert seconds(client, "k") <= 95
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("has_led", [True, False])
+def test_a_new_leader_whose_clock_is_behind_counts_the_time_since_the_last_write(has_led):
+    cluster = Cluster()
+    first, (second, third) = cluster.leader(), cluster.followers()
+    client, behind = Client(cluster, first), first if has_led else third
+    assert client.ask("SET", "x", "1") == OK
+    hand_over(cluster, second)
+    assert client.ask("SET", "x", "2") == OK
+    cluster.clocks[behind].ahead_ms = -HOUR_MS
+    cluster.pass_s(20)
+    hand_over(cluster, behind)
+    assert client.ask("SET", "k", "1", "EX", "15") == OK
+    hand_over(cluster, second)
+    assert seconds(client, "k") >= 13

@@ -43,3 +43,13 @@ def test_it_follows_a_clock_that_a_test_has_set_to_1970():
     world.us += 3_600_000_000
     world.wall_shift_ms = 1_000 - world.wall_ms()
     assert ShardClock(world).now_ms(0) == 1_000
+
+
+def test_a_follower_whose_clock_runs_fast_does_not_get_ahead_of_its_leader():
+    world = Clock()
+    clock = ShardClock(world)
+    stamp = world.wall_ms() + 3_600_000
+    for _ in range(100):
+        world.us += 1_010_000
+        stamp += 990
+        assert clock.now_ms(stamp, leads=False) == stamp + 1
