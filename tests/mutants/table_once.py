@@ -890,4 +890,15 @@ ONCE_MUTANTS = [
         test="tests/unit/gateways/test_read_only_scripts.py"
         "::test_a_node_repeats_a_pipeline_with_scripts_at_the_next_leader",
     ),
+    Mutant(
+        id="xHELDTCP1",
+        what="a paused node notices a broken connection only after the repetition's receipt is forgotten",
+        module="quoit.gateways.resp.pause",
+        function="Pause.watch",
+        old="FORGET_MS // 2000",
+        new="0",
+        checks="test",
+        test="tests/unit/gateways/test_pause_on_broken_connections.py"
+        "::test_a_held_connection_cannot_be_silent_for_as_long_as_receipts_live",
+    ),
 ]

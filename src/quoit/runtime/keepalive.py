@@ -13,6 +13,8 @@ __all__ = ["SECONDS_MAX", "Keepalive"]
 SECONDS_MAX = 32_767
 """The longest time that Linux accepts."""
 _PROBES = 3
+_HURRIED_PROBES = 5
+"""With a time limit, the probes begin early, so that a connection survives an outage of most of that time."""
 
 
 class Keepalive:
@@ -38,8 +40,9 @@ class Keepalive:
         for one in (*self._ports, *connections):
             self.apply(one)
 
-    def apply(self, sock: Any) -> None:
-        """Apply the setting to a socket. Does nothing if it is None or not a TCP socket."""
+    def apply(self, sock: Any, *, within_s: int = 0) -> None:
+        """Apply the setting to a socket. Does nothing if it is None or not a TCP socket. With `within_s`,
+        the connection ends after at most that much silence, unless the setting is 0."""
         if (
             sock is None
             or sock.family not in (socket.AF_INET, socket.AF_INET6)
@@ -48,7 +51,10 @@ class Keepalive:
             return
         sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, int(self.seconds > 0))
         if self.seconds > 0:
-            pause = max(1, self.seconds // _PROBES)
-            sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, self.seconds)
+            idle, pause, probes = self.seconds, max(1, self.seconds // _PROBES), _PROBES
+            if 0 < within_s < idle + pause * probes:
+                probes = _HURRIED_PROBES
+                idle = pause = max(1, within_s // (probes + 1))
+            sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, idle)
             sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPINTVL, pause)
-            sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPCNT, _PROBES)
+            sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPCNT, probes)

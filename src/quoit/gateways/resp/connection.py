@@ -415,6 +415,7 @@ class RespConnection(Outlet):
                 spec = find(args[0]) or find(args[0].upper())
                 if special and spec is not None and self._is_held(spec):
                     self._is_paused = True
+                    self.gateway.pause.watch(self)
                     commands.appendleft(args)
                     self._backlog = commands
                     break
@@ -900,6 +901,8 @@ class RespConnection(Outlet):
         """Go on with the command that was held back."""
         if self._is_paused:
             self._is_paused = False
+            if self._sends_again and self._phase == OPEN:
+                self.gateway.keepalive.apply(self.socket())  # This undoes `Pause.watch`.
             self._continue()
 
     def welcome(self, user: str, rights: Rights | None, *, guest: bool = False) -> None:

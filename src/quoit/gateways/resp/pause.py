@@ -5,8 +5,11 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from quoit.data.table import Spec
+from quoit.node.numbering import Counted
+from quoit.shard.receipts import FORGET_MS
 
 if TYPE_CHECKING:
+    from quoit.gateways.resp.connection import RespConnection
     from quoit.gateways.resp.gateway import RespGateway
     from quoit.gateways.resp.transaction import Transaction
 
@@ -54,6 +57,12 @@ class Pause:
         is_exec = spec.name == "EXEC"
         specs = [one for one, _ in multi.commands()] if is_exec and multi else [spec]
         return any(one.write or one.name in _WRITES for one in specs)
+
+    def watch(self, client: "RespConnection") -> None:
+        """If the client is held, let TCP notice a broken connection while receipts still live. The client may
+        repeat its write through another node, and its hanging up may never arrive here."""
+        if self.until_s and client.is_paused and isinstance(client.session.numbering, Counted):
+            self._gateway.keepalive.apply(client.socket(), within_s=FORGET_MS // 2000)
 
     def _look(self, due_s: float) -> None:
         # Do not ask the clock. A timer may fire a little early, and no other one would end the pause.

@@ -240,4 +240,6 @@ def _set(connection: "RespConnection", pairs: list[bytes]) -> bytes:
     if "tcp-keepalive" in changes:
         sockets = (client.socket() for client in gateway.clients.values())
         gateway.keepalive.change(changes["tcp-keepalive"], sockets)
+        for client in gateway.clients.values():
+            gateway.pause.watch(client)
     return resp.OK
