@@ -206,6 +206,8 @@ class _Supervisor:
         for number in (signal.SIGTERM, signal.SIGINT):
             loop.add_signal_handler(number, self._on_signal)
         loop.add_signal_handler(signal.SIGQUIT, self._pass_on, signal.SIGQUIT)
+        # The parent may have ignored this signal. The kernel would then discard the workers' exit codes.
+        signal.signal(signal.SIGCHLD, signal.SIG_DFL)
         remove_ready_file(self.settings.ready_file)  # A killed supervisor leaves it behind.
         keeping = asyncio.gather(*(self._keep(process) for process in self.processes))
         greeting = loop.create_task(self._greet())

@@ -416,3 +416,28 @@ def test_workers_do_not_found_an_empty_store_where_theirs_was(
     monkeypatch.setattr(workers._Process, "run", runs)
     asyncio.run(supervisor._keep(supervisor.processes[0]))
     assert (supervisor.code, len(began)) == (code, starts)
+
+
+def supervise_script(script: str, monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> int:
+    """The exit code of a supervisor whose worker is this shell script. It stops once that prints a line."""
+    create = asyncio.create_subprocess_exec
+    config = ServeConfig(data_dir=str(tmp_path), ready_file=str(tmp_path / "ready"))
+    machine = [Worker(config=config, words=[])]
+    supervisor = workers._Supervisor(machine, config, Output(io.StringIO()))
+    supervisor.stop = supervisor.processes[0].up
+
+    async def starts(*words: str, **options: Any) -> Any:
+        return await create("sh", "-c", script, **options)
+
+    monkeypatch.setattr(asyncio, "create_subprocess_exec", starts)
+    return asyncio.run(supervisor.run())
+
+
+def test_the_supervisor_gets_exit_codes_although_its_parent_ignores_sigchld(
+    monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    before = signal.signal(signal.SIGCHLD, signal.SIG_IGN)
+    try:
+        assert supervise_script(f"exit {USAGE}", monkeypatch, tmp_path) == USAGE
+    finally:
+        signal.signal(signal.SIGCHLD, before)
