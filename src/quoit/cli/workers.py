@@ -81,6 +81,7 @@ class _Process:
 
     up        set as soon as the worker has started once
     begins    whether the process has not started to serve clients so far
+    has_started  whether the latest process began to serve clients before it was asked to stop
     wait_s    the delay before the restart after the next crash
     shut_out  whether the cluster had removed or refused the worker when it last ended, or it could not be
               added; the machine does without it then
@@ -98,6 +99,7 @@ class _Process:
         self.process: Process | None = None
         self.up = asyncio.Event()
         self.begins = False
+        self.has_started = False
         self.wait_s = BACKOFF_FIRST_S
         self.shut_out = False
         self.is_kept = True
@@ -108,6 +110,7 @@ class _Process:
     async def run(self, log_format: str) -> int:
         """Start the worker, wait until it ends, and return its exit code, which is negative after a
         signal."""
+        self.has_started = False
         # A killed worker leaves its file behind, and the new one is not ready yet.
         self.ready_file.unlink(missing_ok=True)
         environment = {key: value for key, value in os.environ.items() if key != NOTIFY}
@@ -130,6 +133,7 @@ class _Process:
             self.process = None
 
     def _started(self, line: bytes) -> None:
+        self.has_started = self.has_started or self.begins
         self.begins = False
         self.has_served = True
         if self.is_late:
@@ -287,6 +291,10 @@ class _Supervisor:
                 if not process.up.is_set():
                     logger.error("worker_not_started", worker=process.name, reason=str(error))
             if self.stop.is_set():
+                # systemd sends SIGTERM to the workers, too. One that has almost ended does not catch it.
+                if self.code == OK and process.has_started and code not in (OK, -signal.SIGTERM):
+                    logger.error("worker_crashed", worker=process.name, how=how)
+                    self.code = FAILED
                 break
             process.shut_out = self._is_shut_out(process)
             has_others = any(other is not process for other in self._needed)

@@ -441,3 +441,13 @@ def test_the_supervisor_gets_exit_codes_although_its_parent_ignores_sigchld(
         assert supervise_script(f"exit {USAGE}", monkeypatch, tmp_path) == USAGE
     finally:
         signal.signal(signal.SIGCHLD, before)
+
+
+@pytest.mark.parametrize(
+    ("end", "code"),
+    [("exit 0", 0), ("exit 1", FAILED), ("kill -KILL $$", FAILED), ("kill -TERM $$", 0)],
+)
+def test_the_supervisor_fails_if_a_worker_crashes_while_it_stops(
+    end: str, code: int, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    assert supervise_script(f"echo banner; cat; {end}", monkeypatch, tmp_path) == code
