@@ -1260,7 +1260,7 @@ DISK_MUTANTS = [
         what="the later records of an earlier manifest hide newer writes",
         module="quoit.runtime.manifest",
         function="_is_stale",
-        old="0 < _next_file(data, at) < reached",
+        old="0 < next_file < reached",
         new="False",
         checks="test",
         test="tests/unit/runtime/test_stale_manifests.py::"
@@ -1271,11 +1271,22 @@ DISK_MUTANTS = [
         what="RocksDB opens an earlier manifest and deletes the newer tables",
         module="quoit.runtime.manifest",
         function="check_manifest",
-        old="_is_replaced(path, data)",
+        old="_is_replaced(path, records)",
         new="False",
         checks="test",
         test="tests/unit/runtime/test_stale_manifests.py::"
         "test_an_earlier_manifest_in_place_of_the_newest_deletes_no_table",
+    ),
+    Mutant(
+        id="xSTALE5",
+        what="an earlier manifest passes if its last change spans two blocks",
+        module="quoit.runtime.manifest",
+        function="_next_file",
+        old="_has_record(data, end)",
+        new="False",
+        checks="test",
+        test="tests/unit/runtime/test_stale_manifests.py::"
+        "test_a_change_that_spans_two_blocks_shows_its_age",
     ),
     Mutant(
         id="xLONG1",

@@ -26,6 +26,7 @@ import re
 import struct
 from collections.abc import Iterator
 from pathlib import Path
+from typing import NamedTuple
 
 from quoit.base.checksum import crc32c
 from quoit.base.errors import EngineDamaged
@@ -46,10 +47,21 @@ _SHORT_BYTES = 32
 _DELETED_FILE = 6
 _DB_ID = b"\x81\x40\x24"
 """The tag and the length in front of the engine's identity (db/version_edit.cc)."""
-_NEXT_FILE = re.compile(rb"(?:\x02[\x80-\xff]*[\0-\x7f])?\x09\0\x03([\x80-\xff]*[\0-\x7f])")
-"""How a change begins: tags and varints for RocksDB's log, its previous log, and the next file."""
+_NEXT_FILE = re.compile(
+    rb"(?s:\x81\x40\x24.{36})?(?:\x02[\x80-\xff]*[\0-\x7f])?(?:\x09\0)?\x03([\x80-\xff]*[\0-\x7f])"
+)
+"""How a change begins: the engine's identity, then tags and varints for RocksDB's log, its previous log, and
+the next file. All but the last are optional."""
 _MASK_DELTA = 0xA282EAD8
 _head = struct.Struct("<IHB")
+
+
+class _Record(NamedTuple):
+    """`end` is the offset of the next record. All parts of a long change have the same `next_file`."""
+
+    end: int
+    kind: int
+    next_file: int
 
 
 def check_manifest(directory: Path, *, will_write: bool = False) -> None:
@@ -57,7 +69,7 @@ def check_manifest(directory: Path, *, will_write: bool = False) -> None:
     Ignores a torn tail, a missing manifest and all other damage.
 
     With `will_write`, also refuse an earlier manifest in place of the newest one, because RocksDB would
-    delete the newer tables. Reading the older data does no harm: the node's log shows what they lack."""
+    delete the newer tables. A reader needs that only if the node's log cannot show what is missing."""
     if not _has_current(directory) and matching(directory, "*.sst"):
         raise EngineDamaged(f"the data in {directory} cannot be opened: CURRENT is missing")
     try:
@@ -67,24 +79,25 @@ def check_manifest(directory: Path, *, will_write: bool = False) -> None:
         raise EngineDamaged(
             f"the data in {directory} cannot be opened: reading the manifest: {error.strerror}"
         ) from error
-    at = _valid_end(data)
+    records = list(_records(data))
+    at = records[-1].end if records else 0
     head, rest = data[at : at + _head.size], data[at + _head.size :]
     hangs = len(head) == _head.size and head[-1] in _RECYCLED
     if hangs or (not any(head) and any(rest)) or _hides_records(path, data, at):
         raise EngineDamaged(
             f"the data in {directory} cannot be opened: {path.name} is damaged at byte {at}"
         )
-    if will_write and _is_replaced(path, data):
+    if will_write and _is_replaced(path, records):
         raise EngineDamaged(
             f"the data in {directory} cannot be opened: {path.name} has the content of an earlier manifest"
         )
 
 
-def _is_replaced(path: Path, data: bytes) -> bool:
-    """Whether the last record was written before this manifest began."""
+def _is_replaced(path: Path, records: list[_Record]) -> bool:
+    """Whether the last complete change was written before this manifest began."""
     number = path.name.removeprefix("MANIFEST-")
-    last = max((start for start, _, _ in _records(data)), default=0)
-    return number.isdecimal() and 0 < _next_file(data, last) <= int(number)
+    last = next((one.next_file for one in reversed(records) if one.kind in (_FULL, _LAST)), 0)
+    return number.isdecimal() and 0 < last <= int(number)
 
 
 def _has_current(directory: Path) -> bool:
@@ -122,23 +135,29 @@ def _without_stale_end(data: bytes, copy: bytes) -> bytes:
 
     Such records stay if there is no copy, or if more pages follow, because they may have replaced others."""
     if copy:
-        reached = max((_next_file(copy, start) for start, _, _ in _records(copy)), default=0)
+        reached = max((one.next_file for one in _records(copy)), default=0)
         for at in range(max(len(copy), _valid_end(data), len(data) - _PAGE_BYTES), len(data)):
-            if _is_stale(data, at, reached):
+            if _has_record(data, at) and _is_stale(data, at, _next_file(data, at), reached):
                 return data[:at]
     return data
 
 
-def _is_stale(data: bytes, at: int, reached: int) -> bool:
-    """Whether a record of an earlier manifest is at this offset, behind records with the file number
-    `reached`."""
-    return _begins_manifest(data, at) or 0 < _next_file(data, at) < reached
+def _is_stale(data: bytes, at: int, next_file: int, reached: int) -> bool:
+    """Whether the record at this offset, which states `next_file`, is from an earlier manifest than the
+    records with the file number `reached`."""
+    return _begins_manifest(data, at) or 0 < next_file < reached
 
 
 def _next_file(data: bytes, at: int) -> int:
-    """The number of RocksDB's next file according to the record at this offset, or 0 if it has none."""
-    found = _NEXT_FILE.match(data, at + _head.size)
-    if not (found and data[at + _head.size - 1] == _FULL and _has_record(data, at)):
+    """The number of RocksDB's next file according to the change that begins with the valid record at this
+    offset, or 0 if there is none."""
+    _, size, kind = _head.unpack_from(data, at)
+    end = at + _head.size + size
+    payload = data[at + _head.size : end]
+    if kind == _FIRST and _has_record(data, end):
+        payload += data[end + _head.size : end + _BLOCK_BYTES]
+    found = _NEXT_FILE.match(payload)
+    if not (found and kind in (_FULL, _FIRST)):
         return 0
     return sum((byte & 0x7F) << 7 * place for place, byte in enumerate(found[1]))
 
@@ -229,22 +248,25 @@ def _read(directory: Path) -> tuple[Path, bytes]:
 
 def _valid_end(data: bytes, kinds: tuple[int, ...] = _ORDINARY) -> int:
     """The offset behind the last of the `_records` that has one of these types."""
-    return max((end for _, end, kind in _records(data) if kind in kinds), default=0)
+    return max((one.end for one in _records(data) if one.kind in kinds), default=0)
 
 
-def _records(data: bytes) -> Iterator[tuple[int, int, int]]:
-    """(start, end, type) of each record before the first one that is incomplete, damaged, of an unusual type,
-    or from an earlier manifest."""
-    at = reached = 0
-    while _has_record(data, at) and not (at and _is_stale(data, at, reached)):
-        reached = max(reached, _next_file(data, at))
+def _records(data: bytes) -> Iterator[_Record]:
+    """The records before the first one that is incomplete, damaged, of an unusual type, or from an earlier
+    manifest."""
+    at = reached = next_file = 0
+    while _has_record(data, at):
         _, size, kind = _head.unpack_from(data, at)
-        end = at + _head.size + size
-        left = _BLOCK_BYTES - end % _BLOCK_BYTES
+        if kind in (_FULL, _FIRST):
+            next_file = _next_file(data, at)
+        if at and _is_stale(data, at, next_file, reached):
+            return
+        reached = max(reached, next_file)
+        at += _head.size + size
+        left = _BLOCK_BYTES - at % _BLOCK_BYTES
         if left < _head.size:
-            end += left
-        yield at, end, kind
-        at = end
+            at += left
+        yield _Record(at, kind, next_file)
 
 
 def _has_any_record(data: bytes, start: int) -> bool:

@@ -10,7 +10,7 @@ from quoit.base.errors import EngineDamaged
 from quoit.cli.repair import main as repair
 from quoit.runtime.damaged_engine import open_damaged
 from quoit.runtime.directory import DirectoryLock
-from quoit.runtime.manifest import check_manifest
+from quoit.runtime.manifest import _FIRST, _FULL, _LAST, _record, check_manifest
 from quoit.runtime.opening import DataDirectory
 from quoit.runtime.seams import RealClock
 from quoit.runtime.spares import SparedEngine
@@ -86,6 +86,46 @@ def test_the_later_records_of_an_earlier_manifest_cost_nothing(
         check_manifest(tmp_path)
     with closing(open_damaged(tmp_path)) as engine:
         assert engine.get(b"key") == b"new"
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("replaces", [False, True])
+def test_the_first_manifest_of_an_engine_does_not_pass_for_the_newest(
+    tmp_path: Path, replaces: bool
+) -> None:
+    """Its only record has the identity and the file numbers. RocksDB would hide or delete all keys."""
+    manifest, _ = two_lives(tmp_path)
+    first = b"\x81\x40\x24" + (tmp_path / "IDENTITY").read_bytes() + b"\x02\0\x03\x02\x04\0"
+    manifest.write_bytes((b"" if replaces else manifest.read_bytes()) + _record(_FULL, first))
+    with pytest.raises(EngineDamaged):
+        check_manifest(tmp_path, will_write=True)
+    with closing(open_damaged(tmp_path)) as engine:
+        assert engine.get(b"key") == b"new"
+
+
+def change(next_file: int) -> bytes:
+    """The payload of a record with a file number of two bytes."""
+    return b"\x09\0\x03" + bytes((next_file & 0x7F | 0x80, next_file >> 7)) + b"\x04\0"
+
+
+def write_two_blocks(data: Path, numbers: tuple[int, int], split: int, torn: int = 0) -> None:
+    """Write manifest 300 with two changes. The second has `split` bytes in the first block."""
+    one, other = map(change, numbers)
+    content = _record(_FULL, one.ljust(8 * BLOCK - 2 * 7 - split, b"x"))
+    content += _record(_FIRST, other[:split]) + _record(_LAST, other[split:])
+    (data / "MANIFEST-000300").write_bytes(content[: len(content) - torn])
+    (data / "CURRENT").write_text("MANIFEST-000300\n")
+
+
+@pytest.mark.parametrize("split", range(7))
+def test_a_change_that_spans_two_blocks_shows_its_age(tmp_path: Path, split: int) -> None:
+    for numbers, torn in (((300, 301), 0), ((301, 302), 1)):
+        write_two_blocks(tmp_path, numbers, split, torn)
+        check_manifest(tmp_path, will_write=True)
+    for numbers, torn in (((299, 300), 0), ((299, 300), 1), ((301, 299), 0)):
+        write_two_blocks(tmp_path, numbers, split, torn)
+        with pytest.raises(EngineDamaged):
+            check_manifest(tmp_path, will_write=True)
 
 
 def start_node(tmp_path: Path) -> bytes | None:
