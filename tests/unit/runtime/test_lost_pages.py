@@ -93,6 +93,17 @@ def test_later_damage_to_the_manifest_of_the_kept_files_hides_no_loss(
 
 
 @pytest.mark.slow
+def test_an_earlier_manifest_among_the_kept_files_hides_no_loss(tmp_path: Path) -> None:
+    with opened(tmp_path):
+        earlier = max((tmp_path / "data").glob("MANIFEST-*")).read_bytes()
+    lose_first_block(tmp_path, add_table(tmp_path, 0, ShardState(seq=11, slot_high=16383), PAGES))
+    (manifest,) = kept_at(tmp_path, 1).glob("MANIFEST-*")
+    manifest.write_bytes(earlier)
+    with opened(tmp_path) as engine, pytest.raises(CommandError, match="LOST"):
+        engine.read(PAGES[0])
+
+
+@pytest.mark.slow
 def test_a_loss_stays_when_the_bad_block_can_be_read_again(tmp_path: Path) -> None:
     """Only the kernel's cached copy may have been damaged."""
     table = add_table(tmp_path, 0, ShardState(seq=11, slot_high=16383), [KEY, *PAGES])
