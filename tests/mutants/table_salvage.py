@@ -173,7 +173,7 @@ SALVAGE_MUTANTS = [
     ),
     _mutant(
         97, "damage to the kept manifest hides a loss", "runtime.lost:find_losses",
-        "check_manifest(kept, will_write=True)", "pass",
+        "check_manifest(kept, must_be_newest=True)", "pass",
         "runtime/test_lost_pages.py", "test_later_damage_to_the_manifest_of_the_kept_files_hides_no_loss",
     ),
     _mutant(

@@ -177,7 +177,7 @@ def _repair(
         config = config_of(view, view.nodes[0])
         has_log = any(directory.glob("log/[0-9]*.log"))
         data = directory / "data"
-        check_manifest(data, will_write=True)
+        check_manifest(data, must_be_newest=True)
         versions = _read_all(data) if read_data and exists(data / "CURRENT") else None
         missing = _search_index(data) if read_data or accept_loss else {}
         kept = _keep(directory) if accept_loss else None

@@ -300,9 +300,9 @@ def find_losses(directory: Path) -> tuple[list[Loss], str]:
         reason, gaps = note
         old = None
         with contextlib.suppress(Corruption, DiskFault):
-            # These files stay on a disk that has damaged them once already. Be as strict as before a write,
-            # because an earlier manifest may lack the table with the bad block.
-            check_manifest(kept, will_write=True)
+            # These files stay on a disk that has damaged them once already. An earlier manifest may lack
+            # the table with the bad block.
+            check_manifest(kept, must_be_newest=True)
             old = RocksEngine(str(kept), read_only=True)
         losses.append(Loss(number, gaps, old))
         texts.append(f"{_places(gaps)} ({reason}; the damaged files are in {kept})")

@@ -64,12 +64,12 @@ class _Record(NamedTuple):
     next_file: int
 
 
-def check_manifest(directory: Path, *, will_write: bool = False) -> None:
+def check_manifest(directory: Path, *, must_be_newest: bool = False) -> None:
     """Raise EngineDamaged if RocksDB would hang when it opens `directory`, or would miss records in silence.
     Ignores a torn tail, a missing manifest and all other damage.
 
-    With `will_write`, also refuse an earlier manifest in place of the newest one, because RocksDB would
-    delete the newer tables. A reader needs that only if the node's log cannot show what is missing."""
+    With `must_be_newest`, also refuse an earlier manifest in place of the newest one, because RocksDB
+    would delete the newer tables. A reader needs that only if the node's log cannot show what is missing."""
     if not _has_current(directory) and matching(directory, "*.sst"):
         raise EngineDamaged(f"the data in {directory} cannot be opened: CURRENT is missing")
     try:
@@ -87,7 +87,7 @@ def check_manifest(directory: Path, *, will_write: bool = False) -> None:
         raise EngineDamaged(
             f"the data in {directory} cannot be opened: {path.name} is damaged at byte {at}"
         )
-    if will_write and _is_replaced(path, records):
+    if must_be_newest and _is_replaced(path, records):
         raise EngineDamaged(
             f"the data in {directory} cannot be opened: {path.name} has the content of an earlier manifest"
         )

@@ -174,7 +174,7 @@ class DataDirectory:
         path = str(self.lock.place / "data")
         # RocksDB would create the directory without syncing its parent, and a power cut could remove it.
         disk = RealDisk(path)
-        check_manifest(Path(path), will_write=True)
+        check_manifest(Path(path), must_be_newest=True)
         engine, self.keep_spares, lost = open_engine(
             path, self._options.cache_bytes, _BUFFER_BYTES, disk.free_bytes
         )

@@ -98,7 +98,7 @@ def test_the_first_manifest_of_an_engine_does_not_pass_for_the_newest(
     first = b"\x81\x40\x24" + (tmp_path / "IDENTITY").read_bytes() + b"\x02\0\x03\x02\x04\0"
     manifest.write_bytes((b"" if replaces else manifest.read_bytes()) + _record(_FULL, first))
     with pytest.raises(EngineDamaged):
-        check_manifest(tmp_path, will_write=True)
+        check_manifest(tmp_path, must_be_newest=True)
     with closing(open_damaged(tmp_path)) as engine:
         assert engine.get(b"key") == b"new"
 
@@ -121,11 +121,11 @@ def write_two_blocks(data: Path, numbers: tuple[int, int], split: int, torn: int
 def test_a_change_that_spans_two_blocks_shows_its_age(tmp_path: Path, split: int) -> None:
     for numbers, torn in (((300, 301), 0), ((301, 302), 1)):
         write_two_blocks(tmp_path, numbers, split, torn)
-        check_manifest(tmp_path, will_write=True)
+        check_manifest(tmp_path, must_be_newest=True)
     for numbers, torn in (((299, 300), 0), ((299, 300), 1), ((301, 299), 0)):
         write_two_blocks(tmp_path, numbers, split, torn)
         with pytest.raises(EngineDamaged):
-            check_manifest(tmp_path, will_write=True)
+            check_manifest(tmp_path, must_be_newest=True)
 
 
 def start_node(tmp_path: Path) -> bytes | None:
@@ -176,4 +176,4 @@ def test_healthy_manifests_pass_while_rocksdb_begins_new_ones(
                 engine.write([([], {b"m" + earlier: b"value"})])
                 engine.flush()
                 engine.erase()
-        check_manifest(tmp_path, will_write=True)
+        check_manifest(tmp_path, must_be_newest=True)
