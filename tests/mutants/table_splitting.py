@@ -77,6 +77,17 @@ SPLITTING_MUTANTS = [
         options=_BUSY,
     ),
     Mutant(
+        id="xSplitRead1",
+        what="a forwarded read sees older data than the one before it, which a split has put into a batch",
+        module=_REPLICA,
+        function="Replica.take_foreign",
+        old="item.origin.owner.hold()",
+        new="pass",
+        checks="test",
+        test="tests/unit/node/test_splitting.py"
+        "::test_forwarded_reads_do_not_go_back_in_time_across_a_split",
+    ),
+    Mutant(
         id="xG1f",
         what="a copy replaces slots that another replica on the node still has",
         module="quoit.node.services.snapshot_receiving",

@@ -707,3 +707,41 @@ def test_randomkey_finds_the_only_key_through_a_node_that_has_missed_the_split(c
     cluster.pass_s(1)
     assert client.replies[client.ticket] == b"$1\r\na\r\n"
     assert cluster.idle()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("leases", [False, True])
+def test_forwarded_reads_do_not_go_back_in_time_across_a_split(leases):
+    cluster = Cluster(lease_enabled=leases)
+    split(cluster)
+    leader, follower = cluster.leader(), cluster.follower()
+    assert cluster.leader(1) == leader and slot_of(b"b") < HALF // 2 < HALF <= slot_of(b"a")
+    writer, reader = Client(cluster, leader), Client(cluster, follower)
+    replica = cluster.nodes[leader].replicas[0]
+    writer.ask("SET", "b", "1")
+    cluster.held = set(cluster.followers())
+    assert cluster.members[leader].splitting.begin(0, HALF // 2, 2, 1) == ""
+    for _ in range(10):
+        cluster.clock.us += 10_000
+        cluster.nodes[leader].tick()
+        if replica.queue:
+            writer.send("SET", "b", "2")  # It comes just behind the split's request for the lock.
+        cluster.run()
+    assert replica.splitting and replica.locks.waiting
+    if leases:
+        reader.send("SET", "a", "1")  # The reads behind it wait for the end of the leader's turn.
+    # The first read arrives together with the acknowledgement that commits the split.
+    cluster.persist(follower)
+    tickets = []
+    for _ in range(2):
+        tickets.append(reader.send("GET", "b"))
+        cluster.turn(follower)
+        for frame in [frame for frame in cluster.frames if frame[0] == follower]:
+            cluster.frames.remove(frame)
+            cluster.deliver(*frame)
+        cluster.turn(leader)
+        assert replica.state.epoch == 2
+    cluster.held.clear()
+    cluster.pass_ms(100)
+    first, second = (int(reader.replies[ticket].split()[1]) for ticket in tickets)
+    assert first <= second
