@@ -587,6 +587,17 @@ MUTANTS = [
         options=_BUSY,
     ),
     Mutant(
+        id="xParkedRead1",
+        what="a read sees older data than a parked one that has joined a batch for a write that was refused",
+        module="quoit.node.parking",
+        function="_join_writes",
+        old="owner.joins_batch(shard, item.ticket)",
+        new="pass",
+        checks="test",
+        test="tests/unit/node/test_order_of_reads.py"
+        "::test_reads_keep_their_order_if_the_write_between_them_is_refused",
+    ),
+    Mutant(
         id="xG3b",
         what="a read whose answer was lost is asked again after later ones were answered",
         module="quoit.node.forwarding",

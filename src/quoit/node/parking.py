@@ -63,6 +63,19 @@ def _deadline_us(owner: Pipeline, once: Once) -> int | None:
     return None
 
 
+def _join_writes(owner: Pipeline, shard: int, item: Item) -> bool:
+    """Return whether the item has to join a batch even if it only reads. If so, the client's later reads will
+    do the same, because the write that is the reason may get its reply first."""
+    if not isinstance(owner, Session):
+        return True
+    if shard not in owner.unanswered:
+        return False
+    spec = item.spec
+    if not spec.write and spec.first_key and spec is not FOLLOW and item.origin.direct:
+        owner.joins_batch(shard, item.ticket)
+    return True
+
+
 def _refusal_behind(owner: Pipeline) -> bytes:
     """The reply to a command that must not run because of an earlier one."""
     is_full = owner.numbering is not None and owner.numbering.found_disk_full
@@ -216,7 +229,7 @@ class Parking:
                     owner.sent()
                     commands.answer(shard, item, reply)
                     continue
-                after = not isinstance(owner, Session) or shard in owner.unanswered
+                after = _join_writes(owner, shard, item)
                 if commands.run_or_forward(owner, shard, item, after, until):
                     count += 1
                     is_after_aside = item.spec is ASIDE

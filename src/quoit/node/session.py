@@ -204,6 +204,12 @@ class Session(Pipeline):
         """See Origin."""
         return ticket
 
+    def joins_batch(self, shard: int, ticket: int) -> None:
+        """Count a read in `unanswered`, unless it counts already."""
+        if ticket not in self.joined:
+            self.joined.add(ticket)
+            self.unanswered[shard] = self.unanswered.get(shard, 0) + 1
+
     def becomes_write(self, shard: int, ticket: int) -> None:
         """Count a read as a write, because it has to run as a transaction over several shards."""
         if ticket in self.joined:

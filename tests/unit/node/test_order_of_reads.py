@@ -6,6 +6,7 @@ from quoit.data.scripts.cache import digest
 from quoit.node.dispatcher import UNKNOWN
 from tests.unit.node.harness import Client, Cluster
 from tests.unit.node.held_letters import key_in
+from tests.unit.node.test_full_disk import fill
 from tests.unit.node.test_receipts import count
 from tests.unit.node.test_splitting import HALF, merge, split, split_before_arrival
 
@@ -351,4 +352,25 @@ def test_a_function_can_be_called_right_behind_its_load_although_a_leader_is_old
     cluster.run()
     cluster.pass_ms(100)
     assert client.replies[ticket] == b":7\r\n"
+    assert cluster.idle()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("forwarded", [False, True])
+def test_reads_keep_their_order_if_the_write_between_them_is_refused(forwarded):
+    cluster = Cluster()
+    deleter = Client(cluster, cluster.leader())
+    deleter.ask("SET", "k", "v")
+    fill(cluster)
+    reader = Client(cluster, cluster.follower() if forwarded else cluster.leader())
+    cluster.held = set(cluster.nodes)
+    deleter.ask("DEL", "k")
+    reader.send_watch("other")  # The next two commands are parked until it has its reply.
+    first = reader.send("EXISTS", "k")
+    assert reader.ask("SET", "other", "v").startswith(b"-DISKFULL")
+    second = reader.send("EXISTS", "k")
+    cluster.run()
+    cluster.held.clear()
+    cluster.run()
+    assert int(reader.replies[first][1:]) >= int(reader.replies[second][1:])
     assert cluster.idle()
