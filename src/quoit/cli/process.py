@@ -26,7 +26,7 @@ from quoit.cli.securing import Protection, has_weak_password
 from quoit.cli.shared import FAILED, OK
 from quoit.cli.stop_wait import wait_while_needed
 from quoit.cluster.record import WAS_REMOVED
-from quoit.gateways.admin.health import RECORD_CHECK, readiness
+from quoit.gateways.admin.health import LEADERS_CHECK, RECORD_CHECK, readiness
 from quoit.gateways.admin.log_in import setting_is_ignored
 from quoit.gateways.admin.server import serve_admin
 from quoit.gateways.resp.gateway import RespGateway, settings_of_process
@@ -304,8 +304,15 @@ class _Process:
             )
 
     def _serves_data(self) -> bool:
-        checks = readiness(self.driver.member.status(), False)
+        member = self.driver.member
+        status = member.status()
+        checks = readiness(status, False)
         # systemd stops a node that does not become ready in time. A node that restarts while the cluster's
         # record has no leader can still serve clients, so it must not wait for that leader.
         checks.pop(RECORD_CHECK)
+        # Nor must a write-all voter wait for a majority. It names no leader without one, but answers reads.
+        checks[LEADERS_CHECK] = all(
+            shard.leader or member.announcements.is_self_elected(shard.id)
+            for shard in status.shards
+        )
         return all(checks.values())

@@ -13,6 +13,7 @@ from quoit.quorum.members import quorums
 
 __all__ = [
     "CATCHING_UP",
+    "LEADERS_CHECK",
     "RECORD_CHECK",
     "divided",
     "find_node",
@@ -24,6 +25,7 @@ __all__ = [
 ]
 
 CATCHING_UP = "still catching up"
+LEADERS_CHECK = "every-shard-has-a-leader"
 RECORD_CHECK = "cluster-record-has-a-leader"
 """The readiness check of the meta shard. All other checks concern clients' data."""
 
@@ -37,7 +39,7 @@ def readiness(status: NodeStatus, stopping: bool) -> dict[str, bool]:
     """The checks of /readyz: name -> whether it passes."""
     return {
         "not-stopping": not stopping,
-        "every-shard-has-a-leader": all(shard.leader for shard in status.shards),
+        LEADERS_CHECK: all(shard.leader for shard in status.shards),
         RECORD_CHECK: status.record is None or bool(status.record.leader),
         "data-are-not-being-rebuilt": not status.rebuilding,
         "no-replica-is-damaged": all(shard.role != "damaged" for shard in status.shards),
