@@ -92,12 +92,15 @@ def test_a_signal_to_the_group_of_the_program_reaches_the_launcher(
 
 @pytest.mark.slow
 @pytest.mark.parametrize("name", ["SIGTSTP", "SIGTTIN", "SIGTTOU"])
+@pytest.mark.parametrize("module", ["subprocess", "gevent.subprocess"])
 def test_the_terminal_cannot_stop_the_launcher(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, name: str
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, name: str, module: str
 ) -> None:
     """A program that handles Ctrl-Z goes on, so no shell would continue its launcher."""
 
     class Signalled(subprocess.Popen):
+        __module__ = module
+
         def __init__(self, words: Any, **options: Any) -> None:
             # The system discards these signals in an orphaned group, which that of the tests may be.
             super().__init__(words, process_group=0, **options)
@@ -116,3 +119,25 @@ def test_the_terminal_cannot_stop_the_launcher(
             assert db.incr("n") == 1
     finally:
         signal.signal(number, before)
+
+
+def test_other_greenlets_keep_their_signal_mask_during_a_start(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """They run inside gevent's Popen, and Ctrl-Z would never stop the children that they start then."""
+
+    class Cooperative(subprocess.Popen):
+        __module__ = "gevent.subprocess"
+
+        def __init__(self, words: Any, **options: Any) -> None:
+            masks.append(signal.pthread_sigmask(signal.SIG_BLOCK, ()))
+            raise OSError("no process")
+
+    class Instrumented(Cooperative):
+        """Another library may replace the class once more."""
+
+    masks: list[set[int]] = []
+    monkeypatch.setattr(subprocess, "Popen", Instrumented)
+    with pytest.raises(DirectoryUnusable, match="no process"):
+        quoit.connect(f"file:{tmp_path}/data").ping()
+    assert masks == [signal.pthread_sigmask(signal.SIG_BLOCK, ())]

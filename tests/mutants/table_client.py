@@ -1028,8 +1028,8 @@ CLIENT_MUTANTS = [
         what="a Ctrl-Z that the program handles stops the launcher of a directory's server for ever",
         module="quoit.client.directory",
         function="_Start._spawn",
-        old="_signal.SIG_BLOCK, stops",
-        new="_signal.SIG_BLOCK, ()",
+        old="sigmask(_signal.SIG_BLOCK, stops",
+        new="sigmask(_signal.SIG_BLOCK, ()",
         checks="test",
         test="tests/client/test_server_command.py::test_the_terminal_cannot_stop_the_launcher",
     ),
@@ -1043,6 +1043,17 @@ CLIENT_MUTANTS = [
         checks="test",
         test="tests/client/test_subscriber_logins.py::"
         "test_a_listener_waits_for_the_login_of_another_task",
+    ),
+    Mutant(
+        id="xCgreenmask",
+        what="the children of other greenlets inherit blocked signals while a directory's server starts",
+        module="quoit.client.directory",
+        function="_Start._spawn",
+        old="if _is_popen_of_gevent():",
+        new="if False:",
+        checks="test",
+        test="tests/client/test_server_command.py::"
+        "test_other_greenlets_keep_their_signal_mask_during_a_start",
     ),
     Mutant(
         id="xCauthority",

@@ -16,6 +16,7 @@ import sys
 import sysconfig
 import time
 from collections.abc import Generator
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -230,6 +231,12 @@ class _Start:
         would continue that process. It inherits this thread's signal mask, which the server clears."""
         stops = {_signal.SIGTSTP, _signal.SIGTTIN, _signal.SIGTTOU}
         stops -= _signal.pthread_sigmask(_signal.SIG_BLOCK, ())
+        if _is_popen_of_gevent():
+            # Other greenlets run meanwhile, and their children would inherit the mask. This Popen always runs
+            # Python after its fork, so `preexec_fn` adds no risk.
+            block = partial(_signal.pthread_sigmask, _signal.SIG_BLOCK, stops)
+            self.process = subprocess.Popen(words, preexec_fn=block, **options)
+            return
         try:
             _signal.pthread_sigmask(_signal.SIG_BLOCK, stops)
             self.process = subprocess.Popen(words, **options)
@@ -277,6 +284,11 @@ def _command(python: str, owner: Owner | None) -> tuple[list[str], dict[str, Any
         "group": owner.group,
         "extra_groups": owner.groups,
     }
+
+
+def _is_popen_of_gevent() -> bool:
+    classes = getattr(subprocess.Popen, "__mro__", ())  # A test may have put a function there.
+    return "gevent.subprocess" in [one.__module__ for one in classes]
 
 
 def _has_only_backups(directory: Path) -> bool:
