@@ -681,6 +681,20 @@ def test_root_starts_the_server_as_the_owner_and_else_as_itself(directory, monke
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root can give files away")
+def test_an_owner_without_an_account_gets_a_list_of_groups(tmp_path, monkeypatch) -> None:
+    """gevent's Popen ignores an empty list, so the server would keep root's groups."""
+    for name in ("log", "data"):
+        (tmp_path / name).mkdir()
+    (tmp_path / "node.json").touch()
+    os.chown(tmp_path / "node.json", 1234, 5678)
+    monkeypatch.setattr(pwd, "getpwuid", Mock(side_effect=KeyError))
+    monkeypatch.setattr(subprocess, "Popen", start := Mock(side_effect=PermissionError))
+    with pytest.raises(DirectoryUnusable):
+        _client(tmp_path).ping()
+    assert start.call_args_list[0].kwargs["extra_groups"] == (5678,)
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="only root can give files away")
 def test_the_owners_server_has_the_owners_groups_and_not_roots(tmp_path, monkeypatch) -> None:
     for name in ("log", "data"):
         (tmp_path / name).mkdir()

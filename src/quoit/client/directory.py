@@ -282,7 +282,7 @@ def _command(python: str, owner: Owner | None) -> tuple[list[str], dict[str, Any
         "env": environment,  # Another user must not see root's variables.
         "user": owner.user,
         "group": owner.group,
-        "extra_groups": owner.groups,
+        "extra_groups": owner.groups or (owner.group,),  # gevent ignores an empty list.
     }
 
 
