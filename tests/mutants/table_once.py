@@ -122,6 +122,17 @@ ONCE_MUTANTS = [
         test=_MORE + "test_a_jump_of_the_clock_forgets_no_receipt",
     ),
     Mutant(
+        id="xI8s",
+        what="the receipt of a skipped command is ahead of the log, and keeps all later receipts",
+        module="quoit.shard.repeats",
+        function="_skip",
+        old="kept, now_ms, items",
+        new="kept, replica.state.stamp_ms, items",
+        checks="test",
+        test="tests/unit/node/test_stamps_of_receipts.py"
+        "::test_a_command_that_is_skipped_under_a_wrong_clock_keeps_no_later_receipt",
+    ),
+    Mutant(
         id="xI9",
         what="the deletion of an old receipt also deletes the new one, which is on its way into the log",
         module=_RECEIPTS,

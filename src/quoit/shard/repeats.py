@@ -36,9 +36,9 @@ _NOTHING_BYTES_MAX = 900
 _DISK_FULL = resp.error(DISK_FULL)
 
 
-def answer_repeated(replica: "Replica", items: list[Item], now_us: int) -> list[Item]:
+def answer_repeated(replica: "Replica", items: list[Item], now_ms: int, now_us: int) -> list[Item]:
     """Answer the commands that have run before, and refuse writes if the log has no room for their
-    receipts. Returns the commands that have to run."""
+    receipts. Returns the commands that have to run. `now_ms` is the shard's time in their batch."""
     on_disk = replica.host.entry_bytes_max(ends=False)
     is_full = on_disk < HEAD_BYTES_MAX
     most = _RECEIPTS_MAX if is_full else min(_RECEIPTS_MAX, on_disk // _RECEIPT_BYTES)
@@ -86,7 +86,7 @@ def answer_repeated(replica: "Replica", items: list[Item], now_us: int) -> list[
             newest[once.session] = max(once.number, newest.get(once.session, -1))
         fresh.append(item)
     if skipped:
-        _skip(replica, skipped)
+        _skip(replica, skipped, now_ms)
     if later:
         replica.put_back(later, now_us)
     if refused:
@@ -128,14 +128,14 @@ def _keeps(replica: "Replica", item: Item) -> bool:
 def answer_again(replica: "Replica", item: Item, reply: bytes, place: int) -> None:
     """Answer a command that has run before. See Receipts.answer."""
     if _is_skipped(item, reply) and _keeps(replica, item):
-        _skip(replica, [item])
+        _skip(replica, [item], replica.now_ms())
         return
     below = [batch.effects.receipts for batch in replica.inflight]
     # A batch that is being formed has its time already, and may come after this entry.
     stamp_ms = replica.inflight[-1].effects.stamp_ms if below else replica.state.stamp_ms
     amended = item.once and replica.receipts.amended(item.once, reply, below, stamp_ms)
     if amended:
-        _answer_with(replica, amended, [item], reply)
+        _answer_with(replica, amended, stamp_ms, [item], reply)
         return
     replica.host.counters["writes_recognized"] += 1
     if place < 0:
@@ -147,19 +147,21 @@ def answer_again(replica: "Replica", item: Item, reply: bytes, place: int) -> No
         replica.inflight[place].replies.append(reply)
 
 
-def _skip(replica: "Replica", items: list[Item]) -> None:
+def _skip(replica: "Replica", items: list[Item], now_ms: int) -> None:
     """Answer UNCHANGED once that is in the commands' receipts, because their originals may still come."""
     below = [batch.effects.receipts for batch in replica.inflight]
     kept: Kept = {}
     for item in items:
         if item.once is not None:
-            kept |= replica.receipts.skipped(item.once, replica.now_ms(), below)
-    _answer_with(replica, kept, items, UNCHANGED)
+            kept |= replica.receipts.skipped(item.once, now_ms, below)
+    _answer_with(replica, kept, now_ms, items, UNCHANGED)
 
 
-def _answer_with(replica: "Replica", receipts: Kept, items: list[Item], reply: bytes) -> None:
-    """Give these commands the reply once the receipts are committed."""
-    stamp_ms = replica.inflight[-1].effects.stamp_ms if replica.inflight else replica.state.stamp_ms
+def _answer_with(
+    replica: "Replica", receipts: Kept, stamp_ms: int, items: list[Item], reply: bytes
+) -> None:
+    """Give these commands the reply once the receipts are committed. The entry gets their stamp, `stamp_ms`.
+    If the next leader's time were before it, they and all later receipts would stay."""
     if replica.splitting or not replica.core.takes_proposals():
         for item in items:
             replica.host.redispatch(replica.id, item)
