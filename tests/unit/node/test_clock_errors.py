@@ -374,3 +374,15 @@ def test_a_new_leader_whose_clock_is_behind_counts_the_time_since_the_last_write
     assert client.ask("SET", "k", "1", "EX", "15") == OK
     hand_over(cluster, second)
     assert seconds(client, "k") >= 13
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("percent", "ahead_ms"), [(101, 0), (105, 400)])
+def test_a_new_leader_is_ahead_only_by_what_its_clock_gained_beyond_one_per_cent(percent, ahead_ms):
+    cluster = Cluster()
+    fast, began_us = cluster.follower(), cluster.clock.us
+    cluster.clocks[fast].now_us = lambda: began_us + (cluster.clock.us - began_us) * percent // 100
+    assert Client(cluster, fast).ask("SET", "x", "1") == OK
+    cluster.pass_s(10)
+    hand_over(cluster, fast)
+    assert cluster.ahead_ms(0) == pytest.approx(ahead_ms, rel=0.25, abs=1)
