@@ -67,7 +67,7 @@ class Guard:
         """The response if the request may not run. Otherwise `request[USER]` is its user, if it has one."""
         refused = await self._refusal(request)
         if refused is None and request.method not in _READS and not request.content.is_eof():
-            # A caller can hold its body back for days, until its user has lost the right.
+            # A caller can hold its body back until its user has lost the right.
             await request.read()
             return await self._refusal(request)
         return refused

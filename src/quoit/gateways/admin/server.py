@@ -3,10 +3,11 @@ shards.py have the routes that change the cluster. Only new join tokens and the 
 trust.py contain secrets."""
 
 import asyncio
+import contextlib
 import logging
 import socket
 import zlib
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Sequence
 from functools import partial
 from typing import Any, Protocol, cast
 
@@ -65,6 +66,12 @@ _REQUEST_BYTES_MAX = 64 * 1024
 _IDLE_S = 75.0
 """How long a connection stays open after a request. aiohttp's default is an hour. Clients that open a new one
 for each request would then use up all that are possible, and health checks would fail."""
+_BODY_S = 75.0
+"""How long the body of a request may take to arrive, for the same reason."""
+
+
+class _LateBody(web.RequestPayloadError):
+    """The body of a request has not arrived within _BODY_S."""
 
 
 class Host(Protocol):
@@ -244,8 +251,12 @@ def _guard(guard: Guard) -> Any:
     async def check(request: web.Request, handler: Handler) -> web.StreamResponse:
         request[REFUSAL] = guard.refusal
         try:
-            refusal = await guard.refusal(request)
-            response = await handler(request) if refusal is None else refusal
+            with _limited_wait_for_body(request):
+                refusal = await guard.refusal(request)
+                response = await handler(request) if refusal is None else refusal
+        except _LateBody:
+            text = f"the request body has not arrived within {_BODY_S:g} s; nothing was changed"
+            return _error(408, "TOO_SLOW", text)
         except web.RequestPayloadError:
             return _error(400, "BAD_REQUEST", "the request body does not fit its headers")
         except web.HTTPRequestEntityTooLarge:
@@ -267,6 +278,21 @@ def _guard(guard: Guard) -> Any:
         return response
 
     return check
+
+
+@contextlib.contextmanager
+def _limited_wait_for_body(request: web.Request) -> Iterator[None]:
+    """Reading the body raises _LateBody if it is incomplete after _BODY_S. aiohttp would wait for ever."""
+
+    def give_up() -> None:
+        if not request.content.is_eof():
+            request.content.set_exception(_LateBody())
+
+    timer = asyncio.get_running_loop().call_later(_BODY_S, give_up)
+    try:
+        yield
+    finally:
+        timer.cancel()
 
 
 def _error(status: int, code: str, message: str) -> web.Response:
