@@ -598,6 +598,17 @@ MUTANTS = [
         "::test_reads_keep_their_order_if_the_write_between_them_is_refused",
     ),
     Mutant(
+        id="xPostponedRead1",
+        what="a read sees older data than one that a full turn has put into a batch before a refused write",
+        module="quoit.shard.replica",
+        function="Replica._join_queue",
+        old="item.origin.owner.batch_reads(self.id)",
+        new="pass",
+        checks="test",
+        test="tests/unit/node/test_order_of_reads.py"
+        "::test_a_postponed_read_keeps_its_order_if_the_write_behind_it_is_refused",
+    ),
+    Mutant(
         id="xG3b",
         what="a read whose answer was lost is asked again after later ones were answered",
         module="quoit.node.forwarding",

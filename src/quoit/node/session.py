@@ -110,6 +110,7 @@ class Pipeline(Account):
         """Start the next burst. Call this only when no command is under way."""
         self.may_run = True
         self._used = 0
+        self.batched = ()
         self.burst = (self.burst + 1) & 0xFFFF
         if self.sent_to:
             self.sent_to = {}

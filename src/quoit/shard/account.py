@@ -21,13 +21,15 @@ class Account:
     under_way  how many of its commands were sent to a replica or to another node and have not come back, as a
                reply or refused
     may_run    whether this burst may go on. Only the methods below change it
+    batched    the shards in whose batches all further reads of this burst have to run (see `batch_reads`)
     _used      size of the large replies in this burst. Long commands count as large replies
     """
 
-    __slots__ = ("_used", "may_run", "under_way")
+    __slots__ = ("_used", "batched", "may_run", "under_way")
 
     def __init__(self) -> None:
         self.under_way = 0
+        self.batched: tuple[int, ...] = ()
         self.may_run = True
         self._used = 0
 
@@ -35,6 +37,13 @@ class Account:
         """Allow commands to run again."""
         self.may_run = True
         self._used = 0
+        self.batched = ()
+
+    def batch_reads(self, shard: int) -> None:
+        """The shard's leader has moved a read into a batch, so the next reads must not see an older state.
+        A write between them does not ensure that, because it may be refused before they arrive."""
+        if shard not in self.batched:
+            self.batched += (shard,)
 
     def sent(self) -> None:
         """A command is on its way."""

@@ -2,10 +2,12 @@
 
 import pytest
 
-from quoit.data.scripts.cache import digest
+from quoit.base import limits
+from quoit.data.scripts.cache import TURN_US, digest
 from quoit.node.dispatcher import UNKNOWN
+from quoit.node.services.participant import End
 from tests.unit.node.harness import Client, Cluster
-from tests.unit.node.held_letters import key_in
+from tests.unit.node.held_letters import HeldLetters, key_in
 from tests.unit.node.test_full_disk import fill
 from tests.unit.node.test_receipts import count
 from tests.unit.node.test_splitting import HALF, merge, split, split_before_arrival
@@ -373,4 +375,39 @@ def test_reads_keep_their_order_if_the_write_between_them_is_refused(forwarded):
     cluster.held.clear()
     cluster.run()
     assert int(reader.replies[first][1:]) >= int(reader.replies[second][1:])
+    assert cluster.idle()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("forwarded", [False, True])
+def test_a_postponed_read_keeps_its_order_if_the_write_behind_it_is_refused(forwarded):
+    cluster = Cluster(shards=2)
+    leader = cluster.leader()
+    key, locked, large = (key_in(cluster, 0, name) for name in ("key", "locked", "large"))
+    writer = Client(cluster, leader)
+    writer.ask("SET", key, "1")
+    writer.ask("SET", large, "v" * limits.REPLIES_BYTES_MAX)
+    letters = HeldLetters(cluster, End)
+    Client(cluster, cluster.leader(1)).ask("MSET", key_in(cluster, 1), "v", locked, "v")
+    assert cluster.nodes[leader].replicas[0].locks.intents
+    reader = Client(cluster, cluster.follower() if forwarded else leader)
+    cluster.held = set(cluster.nodes)
+    writer.send("SET", key, "2")
+    # After a long command, reads wait for the end of the turn. The large one fills it.
+    cluster.nodes[leader].commands.scripts.spent_us = TURN_US + 1
+    Client(cluster, leader).send("GET", large)
+    first, write = reader.send("GET", key), reader.send("SET", locked, "w")
+    if forwarded:
+        cluster.turn(reader.number)
+        while cluster.frames:
+            cluster.deliver(*cluster.frames.pop(0))
+    cluster.run()
+    cluster.pass_ms(3200, tick_ms=50)
+    assert reader.replies[write].startswith(b"-BUSY")
+    second = reader.send("GET", key)
+    cluster.run()
+    cluster.held.clear()
+    letters.release()
+    cluster.pass_s(2)
+    assert int(reader.replies[first].split()[1]) <= int(reader.replies[second].split()[1])
     assert cluster.idle()
