@@ -19,7 +19,6 @@ from typing import Any
 from quoit.base.errors import BadRequest, QuoitError
 from quoit.cli.admin_client import AdminError, ask
 from quoit.cli.credentials import known
-from quoit.cli.health import needs_all
 from quoit.cli.interpreter import python
 from quoit.cli.local_description import DIRECTORY, LocalDescription, NoSuchNode
 from quoit.cli.ports import in_use
@@ -357,10 +356,8 @@ class LocalCluster(LocalDescription):
         up = {peer["id"] for peer in status["peers"] if peer["connected"]}
         record = status.get("record") if with_record else None
         shards = [*status["shards"], record] if record else status["shards"]
-        if needs_all(status) and not with_record:
-            # A voter without a majority does not name itself as the leader, but answers reads.
-            shards = [shard for shard in shards if shard["role"] != "leader"]
-        return all(shard["leader"] in up for shard in shards)
+        # Write-all voters without a majority name no leader, but answer reads.
+        return all((shard["leader"] or shard.get("self_elected")) in up for shard in shards)
 
     def _last_words(self, node: dict[str, Any]) -> str:
         try:

@@ -304,15 +304,11 @@ class _Process:
             )
 
     def _serves_data(self) -> bool:
-        member = self.driver.member
-        status = member.status()
+        status = self.driver.member.status()
         checks = readiness(status, False)
         # systemd stops a node that does not become ready in time. A node that restarts while the cluster's
         # record has no leader can still serve clients, so it must not wait for that leader.
         checks.pop(RECORD_CHECK)
         # Nor must a write-all voter wait for a majority. It names no leader without one, but answers reads.
-        checks[LEADERS_CHECK] = all(
-            shard.leader or member.announcements.is_self_elected(shard.id)
-            for shard in status.shards
-        )
+        checks[LEADERS_CHECK] = all(shard.leader or shard.self_elected for shard in status.shards)
         return all(checks.values())

@@ -72,6 +72,9 @@ class ShardStatus(msgspec.Struct):
     they may be those that the previous one named."""
     observers: list[int] = []
     """Nodes that receive the log and will never vote."""
+    self_elected: int = 0
+    """With write-all, the voter that leads without reaching a majority, or 0. `leader` does not name it,
+    because it commits nothing, but it may answer reads."""
 
 
 class UpgradeStatus(msgspec.Struct):
