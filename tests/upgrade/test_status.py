@@ -1,8 +1,8 @@
-"""What an upgraded node reports about a shard that an older release leads."""
+"""What a node reports about a shard that another release leads."""
 
 import pytest
 
-from tests.upgrade.releases import cluster_of
+from tests.upgrade.releases import cluster_of, next_release, released
 
 
 @pytest.mark.slow
@@ -29,3 +29,28 @@ def test_a_node_that_catches_up_slowly_names_the_leader(old, new):
     cluster.deliver = deliver
     cluster.pass_ms(2000)
     assert cluster.members[3].status().shards[0].leader == 1
+
+
+@pytest.mark.slow
+def test_a_write_all_follower_of_86ac28cd_is_ready_although_its_reads_wait():
+    """This is a limit that the manual states. The follower trusts a leader that names the frozen voter."""
+    old = released("86ac28cd")
+    releases = {1: old, 2: next_release(old.protocol), 3: old}
+    cluster = cluster_of(releases, way_back_us=1 << 50, quorum="all", consensus="paxos")
+    cluster.pass_ms(1000)
+    cluster.lead(1)
+    cluster.slow = {(2, 1), (3, 1)}
+    assert cluster.client(1).ask("SET", "key", "value") is None
+    cluster.slow |= {(1, 2), (1, 3)}
+    cluster.pass_ms(7000)
+    assert cluster.nodes[2].replicas[0].core.is_leader
+    for number, is_ready in ((2, False), (3, True)):
+        releases[number].load("gateways.admin.health")
+        health = releases[number].part("gateways.admin.health")
+        status = cluster.members[number].status()
+        assert cluster.client(number).ask("GET", "key") is None
+        assert all(health.readiness(status, False).values()) == is_ready
+        assert "still catching up: n1" in health.losses(status)[0]
+    cluster.release()
+    cluster.pass_ms(3000)
+    assert cluster.client(3).ask("GET", "key") == b"$5\r\nvalue\r\n"
