@@ -756,7 +756,7 @@ MUTANTS = [
         what="keys expire by the leader's own Unix time",
         module="quoit.shard.replica",
         function="Replica.now_ms",
-        old="return self.clock.now_ms(self.state.stamp_ms, leads=leads)",
+        old="return self.clock.now_ms(self.state.stamp_ms, self.state.seq, leads=leads)",
         new="return self.host.clock.wall_ms()",
         checks="TTL, APPLY",
         options=_JUMPS,

@@ -33,11 +33,22 @@ COMMAND_MUTANTS = [
         what="a leader that returns goes on with a wrong time that is not in the log",
         module="quoit.shard.clock",
         function="ShardClock.now_ms",
-        old="if not leads and stamp_ms != self._stamp_ms:",
+        old="if not leads and (stamp_ms != self._stamp_ms or seq != self._seq):",
         new="if False:",
         checks="test",
         test="tests/unit/node/test_clock_errors.py"
         "::test_a_leader_that_returns_has_forgotten_a_wrong_time_that_is_not_in_the_log",
+    ),
+    Mutant(
+        id="xOldClock3",
+        what="a follower keeps its time although its leader has written with the same stamp again",
+        module="quoit.shard.clock",
+        function="ShardClock.now_ms",
+        old=" or seq != self._seq",
+        new="",
+        checks="test",
+        test="tests/unit/shard/test_clock.py"
+        "::test_a_follower_counts_anew_from_a_write_with_the_same_stamp",
     ),
     Mutant(
         id="xU2",

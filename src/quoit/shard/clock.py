@@ -26,26 +26,28 @@ class ShardClock:
     _time_us   the latest time that was taken from a stamp or from Unix time
     _since_us  when it was taken, on this node's monotonic clock
     _stamp_ms  the last stamp that this clock was given
+    _seq       the shard's write counter then. It shows a write with the same stamp: a new leader of a build
+               up to 7a255f2 begins with the last one, however old that is
     """
 
-    __slots__ = ("_clock", "_since_us", "_stamp_ms", "_time_us")
+    __slots__ = ("_clock", "_seq", "_since_us", "_stamp_ms", "_time_us")
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
         self._time_us = 0
         self._since_us = clock.now_us()
-        self._stamp_ms = 0
+        self._stamp_ms = self._seq = 0
 
-    def now_ms(self, stamp_ms: int, *, leads: bool = True) -> int:
+    def now_ms(self, stamp_ms: int, seq: int = 0, *, leads: bool = True) -> int:
         """The shard's time in ms. It is never below an earlier result in one leadership or `stamp_ms`, the
         last applied stamp, and above the stamp of another leader.
 
         With write-all, followers read, too. They do not keep their Unix time, because a time that was wrong
         for a moment would let keys expire early when they lead."""
         now_us = self._clock.now_us()
-        if not leads and stamp_ms != self._stamp_ms:
+        if not leads and (stamp_ms != self._stamp_ms or seq != self._seq):
             self._time_us, self._since_us = 0, now_us
-        self._stamp_ms = stamp_ms
+        self._stamp_ms, self._seq = stamp_ms, seq
         time_us = self._time_us + (now_us - self._since_us) * _SPEED_PERCENT // 100
         wall_us = self._clock.wall_ms() * 1000
         seen_us = wall_us if leads else 0

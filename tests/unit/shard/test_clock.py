@@ -53,3 +53,13 @@ def test_a_follower_whose_clock_runs_fast_does_not_get_ahead_of_its_leader():
         world.us += 1_010_000
         stamp += 990
         assert clock.now_ms(stamp, leads=False) == stamp + 1
+
+
+def test_a_follower_counts_anew_from_a_write_with_the_same_stamp():
+    world = Clock()
+    clock = ShardClock(world)
+    stamp = world.wall_ms() + 3_600_000
+    clock.now_ms(stamp, 1, leads=False)
+    world.us += 1_000_000
+    assert clock.now_ms(stamp, 1, leads=False) == stamp + 991
+    assert clock.now_ms(stamp, 2, leads=False) == stamp + 1
