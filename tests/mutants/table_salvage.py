@@ -246,4 +246,9 @@ SALVAGE_MUTANTS = [
         "after, -1", "0, -1",
         _LOGGED, "test_a_key_whose_loss_was_accepted_does_not_return",
     ),
+    _mutant(
+        108, "a briefly full disk makes a salvage lose keys", "runtime.newest_tables:leave_out_newest",
+        "isinstance(failure, DiskFull)", "False",
+        "runtime/test_left_out_tables.py", "test_a_full_disk_does_not_pass_for_damage_to_the_older_tables",
+    ),
 ]  # fmt: skip

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import structlog
 
-from quoit.base.errors import EngineDamaged
+from quoit.base.errors import DiskFull, EngineDamaged
 from quoit.runtime.damaged_engine import (
     UNFINISHED,
     link_tables,
@@ -68,8 +68,12 @@ def leave_out_newest(data: Path, recovery: Recovery) -> Path | None:
                     pass
             return older
     except (EngineDamaged, OSError) as error:
-        if isinstance(error, OSError) and is_io_error(error):
-            raise fault(f"filling {older}", error) from error
+        if isinstance(error, OSError):
+            failure = fault(f"filling {older}", error)
+            # These faults may pass, and a salvage would then lose keys that the log has.
+            if is_io_error(error) or isinstance(failure, DiskFull):
+                shutil.rmtree(older, ignore_errors=True)
+                raise failure from error
         logger.warning("older_data_damaged", reason=str(error))
     shutil.rmtree(older, ignore_errors=True)
     return None

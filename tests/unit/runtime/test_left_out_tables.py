@@ -1,11 +1,14 @@
 """A salvage leaves out new tables only if the log has what is in them, or else it says so."""
 
+import errno
+import os
 import random
 from contextlib import closing
 from pathlib import Path
 
 import pytest
 
+from quoit.base.errors import DiskFull
 from quoit.runtime.newest_tables import leave_out_newest
 from quoit.shard.state import ShardState, encode_state, state_key
 from quoit.storage.api import Group
@@ -73,3 +76,26 @@ def test_small_writes_do_not_make_rocksdb_write_other_pages_again(
         flush_state(engine, 2, {key: b"1"})
         (new,) = engine.new_tables()
         assert {name: last for name, _, last in engine.tables()}[new] < page_in(8)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("number", [errno.ENOSPC, errno.EDQUOT])
+@pytest.mark.parametrize("operation", ["mkdir", "write_bytes"])
+def test_a_full_disk_does_not_pass_for_damage_to_the_older_tables(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, operation: str, number: int
+) -> None:
+    """If the room came back, the salvage would go on with the damaged table and lose its keys."""
+
+    def refuse(*_: object) -> None:
+        raise OSError(number, os.strerror(number))
+
+    with closing(RocksEngine(str(tmp_path))) as engine:
+        flush_state(engine, 1, {b"m1": b"1"})
+        flush_state(engine, 2, {b"m2": b"2"})
+        damaged = engine.new_tables()[0]
+    (tmp_path / damaged).write_bytes(bytes(1000))
+    with monkeypatch.context() as patch, pytest.raises(DiskFull):
+        patch.setattr(Path, operation, refuse)
+        leave_out_newest(tmp_path, log_between(1, 2))
+    assert not (tmp_path / "older").exists()
+    assert leave_out_newest(tmp_path, log_between(1, 2)) is not None
