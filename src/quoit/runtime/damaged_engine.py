@@ -10,8 +10,8 @@ from typing import TypeVar
 
 import structlog
 
-from quoit.base.errors import DiskFault, EngineDamaged
-from quoit.runtime.disk import is_io_error, patiently
+from quoit.base.errors import DiskFault, DiskFull, EngineDamaged
+from quoit.runtime.disk import fault, is_io_error, patiently
 from quoit.runtime.manifest import check_manifest, cut_torn_tail, without_tables
 from quoit.runtime.spares import forget_options, mend
 from quoit.runtime.table_end import find_sessions, renew_ends
@@ -76,7 +76,8 @@ def _insist(read: Callable[[], _T]) -> _T:
 
 
 def open_damaged(data: Path) -> RocksEngine:
-    """Open a damaged engine to read what is left. Raises EngineDamaged if not even that is possible."""
+    """Open a damaged engine to read what is left. Raises EngineDamaged if not even that is possible, and
+    DiskFault."""
     try:
         forget_options(data)
         sessions = find_sessions(data)
@@ -85,6 +86,9 @@ def open_damaged(data: Path) -> RocksEngine:
         check_manifest(data)
         mended += renew_ends(data, sessions)
     except OSError as error:
+        failure = fault(f"repairing the data in {data}", error)
+        if isinstance(failure, DiskFull):
+            raise failure from error
         raise EngineDamaged(f"the data in {data} cannot be repaired: {error}") from error
     if mended:
         logger.warning("engine_files_repaired", files=mended)

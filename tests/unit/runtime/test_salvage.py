@@ -13,7 +13,7 @@ import hiredis
 import pytest
 
 from quoit.base.checksum import crc32c
-from quoit.base.errors import EngineDamaged
+from quoit.base.errors import DiskFull, EngineDamaged
 from quoit.copying.copier import Copier, Options, Tally
 from quoit.copying.ledger import Ledger
 from quoit.data.commands.strings import mget
@@ -27,6 +27,7 @@ from quoit.data.tally import EXPIRING
 from quoit.data.view import View
 from quoit.quorum.agreement import EMPTY, Entry
 from quoit.quorum.members import Members
+from quoit.runtime.damaged_engine import open_damaged
 from quoit.runtime.disk import RealDisk
 from quoit.runtime.lost import Loss, LossyEngine, marks_of, next_kept, note_loss, open_engine
 from quoit.runtime.manifest import _BLOCK_BYTES, _head, _masked, check_manifest
@@ -1060,3 +1061,20 @@ def test_no_key_is_lost_with_the_first_block_of_a_shard_that_peers_have(tmp_path
         engine.flush()
     spoil(next(data.glob("*.sst")), 0)
     assert salvage(data, tmp_path / "data.new", 1, marks_of(1)) == ([], True)
+
+
+@pytest.mark.slow
+def test_a_full_disk_does_not_pass_for_an_unreadable_engine(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def refuse(_: int) -> None:
+        raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
+
+    with closing(SparedEngine(str(tmp_path))) as engine:
+        flush_state(engine, 1, {b"m1": b"1"})
+    max(tmp_path.glob("MANIFEST-*")).unlink()
+    with monkeypatch.context() as patch, pytest.raises(DiskFull, match="make room"):
+        patch.setattr(os, "fsync", refuse)
+        open_damaged(tmp_path)
+    with closing(open_damaged(tmp_path)) as mended:
+        assert mended.get(b"m1") == b"1"
