@@ -1374,7 +1374,7 @@ DISK_MUTANTS = [
         new="False",
         checks="test",
         test="tests/unit/runtime/test_each_failed_operation.py::"
-        "test_no_failed_operation_passes_for_damage_or_absence[dispensable_table-_opened_without]",
+        "test_no_failed_operation_passes_for_damage_or_absence[dispensable_table-opened_without]",
     ),
     Mutant(
         id="xOp4",
