@@ -5,6 +5,8 @@
 import builtins
 import dis
 import inspect
+import subprocess
+import sys
 
 import msgspec
 import pytest
@@ -72,3 +74,19 @@ def test_a_seed_that_fails_anyway_catches_no_mutant(monkeypatch: pytest.MonkeyPa
 def test_ids_are_unique() -> None:
     names = [mutant.id for mutant in MUTANTS]
     assert len(set(names)) == len(names)
+
+
+@pytest.mark.slow
+def test_the_tests_that_mutants_name_exist(pytestconfig: pytest.Config) -> None:
+    """A single wrong name ends `make sim-mutants`, which takes too long for CI."""
+    names = {mutant.test for mutant in MUTANTS if mutant.test}
+    files = sorted({name.partition("::")[0] for name in names})
+    command = [sys.executable, "-m", "pytest", "--collect-only", "--verbosity=-1", "-m", "", *files]
+    listed = subprocess.run(
+        command, cwd=pytestconfig.rootpath, capture_output=True, text=True, check=False
+    )
+    assert listed.returncode == 0, listed.stdout[-2000:] + listed.stderr
+    known = set()
+    for test in listed.stdout.splitlines():
+        known |= {test, test.partition("[")[0], test.partition("::")[0]}
+    assert sorted(names - known) == []
