@@ -48,6 +48,8 @@ def leave_out_newest(data: Path, recovery: Recovery) -> Path | None:
         return None
     older = data / "older"
     shutil.rmtree(older, ignore_errors=True)
+    if not new:
+        return None
     try:
         older.mkdir()
         link_tables(data, list(tables), older)

@@ -99,3 +99,21 @@ def test_a_full_disk_does_not_pass_for_damage_to_the_older_tables(
         leave_out_newest(tmp_path, log_between(1, 2))
     assert not (tmp_path / "older").exists()
     assert leave_out_newest(tmp_path, log_between(1, 2)) is not None
+
+
+@pytest.mark.slow
+def test_no_room_is_needed_if_no_table_can_be_left_out(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Without hard links, copies of all tables can need more room than the salvage itself."""
+
+    def refuse(*_: object) -> None:
+        raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
+
+    with closing(RocksEngine(str(tmp_path))) as engine:
+        flush_state(engine, 1, {b"m1": b"1"})
+        engine._compactor._merge_new()
+        assert engine.tables() and not engine.new_tables()
+    monkeypatch.setattr(Path, "hardlink_to", refuse)
+    monkeypatch.setattr("shutil.copyfile", refuse)
+    assert leave_out_newest(tmp_path, log_between(1, 1)) is None
