@@ -602,11 +602,22 @@ MUTANTS = [
         what="a read sees older data than one that a full turn has put into a batch before a refused write",
         module="quoit.shard.replica",
         function="Replica._join_queue",
-        old="item.origin.owner.batch_reads(self.id)",
+        old="item.origin.owner.batch_read(self.id, item)",
         new="pass",
         checks="test",
         test="tests/unit/node/test_order_of_reads.py"
         "::test_a_postponed_read_keeps_its_order_if_the_write_behind_it_is_refused",
+    ),
+    Mutant(
+        id="xPostponedRead2",
+        what="a read sees older data than one that has followed a postponed read into the batches",
+        module="quoit.shard.replica",
+        function="Replica.add_read",
+        old="owner.batch_read(self.id, item)",
+        new="pass",
+        checks="test",
+        test="tests/unit/node/test_order_of_reads.py"
+        "::test_reads_stay_in_the_batches_until_the_last_of_them_is_answered",
     ),
     Mutant(
         id="xG3b",

@@ -110,7 +110,8 @@ class Pipeline(Account):
         """Start the next burst. Call this only when no command is under way."""
         self.may_run = True
         self._used = 0
-        self.batched = ()
+        if self.batched:
+            self.batched.clear()
         self.burst = (self.burst + 1) & 0xFFFF
         if self.sent_to:
             self.sent_to = {}

@@ -21,7 +21,8 @@ class Account:
     under_way  how many of its commands were sent to a replica or to another node and have not come back, as a
                reply or refused
     may_run    whether this burst may go on. Only the methods below change it
-    batched    the shards in whose batches all further reads of this burst have to run (see `batch_reads`)
+    batched    shard -> the `id` of each unanswered read that its leader has moved into a batch. Further reads
+               join the batches while there are any. The items themselves would form a cycle of references
     _used      size of the large replies in this burst. Long commands count as large replies
     """
 
@@ -29,7 +30,7 @@ class Account:
 
     def __init__(self) -> None:
         self.under_way = 0
-        self.batched: tuple[int, ...] = ()
+        self.batched: dict[int, set[int]] = {}
         self.may_run = True
         self._used = 0
 
@@ -37,13 +38,19 @@ class Account:
         """Allow commands to run again."""
         self.may_run = True
         self._used = 0
-        self.batched = ()
+        self.batched.clear()
 
-    def batch_reads(self, shard: int) -> None:
+    def batch_read(self, shard: int, item: object) -> None:
         """The shard's leader has moved a read into a batch, so the next reads must not see an older state.
         A write between them does not ensure that, because it may be refused before they arrive."""
-        if shard not in self.batched:
-            self.batched += (shard,)
+        self.batched.setdefault(shard, set()).add(id(item))
+
+    def unbatch(self, shard: int, item: object) -> None:
+        """The command has its reply, so the shard has applied all that the reply shows."""
+        if reads := self.batched.get(shard):
+            reads.discard(id(item))
+            if not reads:
+                del self.batched[shard]
 
     def sent(self) -> None:
         """A command is on its way."""

@@ -411,3 +411,69 @@ def test_a_postponed_read_keeps_its_order_if_the_write_behind_it_is_refused(forw
     cluster.pass_s(2)
     assert int(reader.replies[first].split()[1]) <= int(reader.replies[second].split()[1])
     assert cluster.idle()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("forwarded", [False, True])
+def test_reads_leave_the_batches_although_their_connection_is_never_idle(forwarded):
+    cluster = Cluster(shards=2)
+    leader = cluster.leader()
+    key, large = key_in(cluster, 0, "key"), key_in(cluster, 0, "large")
+    writer = Client(cluster, leader)
+    writer.ask("SET", large, "v" * limits.REPLIES_BYTES_MAX)
+    reader = Client(cluster, cluster.follower() if forwarded else leader)
+    # A write to a locked key of the other shard keeps the connection busy.
+    letters = HeldLetters(cluster, End)
+    writer.ask("MSET", key, "0", key_in(cluster, 1), "v")
+    cluster.move_leader(1)
+    assert cluster.leader(1) == leader
+    busy = reader.send("SET", key_in(cluster, 1), "w")
+    cluster.run()
+    cluster.nodes[leader].commands.scripts.spent_us = TURN_US + 1
+    Client(cluster, leader).send("GET", large)
+    first, write = reader.send("GET", key), reader.send("SET", key, "1")
+    if forwarded:
+        cluster.turn(reader.number)
+        while cluster.frames:
+            cluster.deliver(*cluster.frames.pop(0))
+    cluster.run()
+    assert first in reader.replies and write in reader.replies and busy not in reader.replies
+    cluster.held = set(cluster.nodes)
+    writer.send("SET", key, "2")
+    cluster.run()
+    second = reader.send("GET", key)
+    cluster.run()
+    assert reader.replies.get(second) == b"$1\r\n1\r\n"
+    cluster.held.clear()
+    letters.release()
+    cluster.pass_s(2)
+    assert cluster.idle()
+
+
+@pytest.mark.slow
+def test_reads_stay_in_the_batches_until_the_last_of_them_is_answered():
+    cluster = Cluster(shards=2)
+    leader = cluster.leader()
+    key, locked, large = (key_in(cluster, 0, name) for name in ("key", "locked", "large"))
+    writer, reader = Client(cluster, leader), Client(cluster, leader)
+    writer.ask("SET", large, "v" * limits.REPLIES_BYTES_MAX)
+    letters = HeldLetters(cluster, End)
+    Client(cluster, cluster.leader(1)).ask("MSET", key_in(cluster, 1), "v", locked, "v")
+    cluster.held = set(cluster.nodes)
+    writer.send("INCR", key)
+    cluster.nodes[leader].commands.scripts.spent_us = TURN_US + 1
+    Client(cluster, leader).send("GET", large)
+    reads, write = [reader.send("GET", key)], reader.send("SET", locked, "w")
+    cluster.run()
+    cluster.pass_ms(3200, tick_ms=50)
+    assert reader.replies[write].startswith(b"-BUSY")
+    cluster.held.clear()
+    for _ in range(20):
+        writer.send("INCR", key)
+        reads.append(reader.send("GET", key))
+        cluster.step()
+    letters.release()
+    cluster.pass_s(2)
+    values = [int(reader.replies[ticket].split()[1]) for ticket in reads]
+    assert values == sorted(values)
+    assert cluster.idle()
