@@ -10,7 +10,7 @@ from quoit.cli.admin_client import AdminError
 from quoit.cli.banner import banner
 from quoit.cli.config import ServeConfig
 from quoit.cli.listening import known_cluster
-from quoit.gateways.admin.health import losses, readiness
+from quoit.gateways.admin.health import losses
 from quoit.node.config import NodeConfig, PeerAddress
 from quoit.runtime.nodes_file import view_of
 from tests.unit.node.harness import Cluster
@@ -101,6 +101,7 @@ def test_a_founder_keeps_a_number_that_another_cluster_has_removed(monkeypatch):
 
 
 def test_a_founder_keeps_its_number_although_the_last_write_all_node_elects_itself(monkeypatch):
+    """In builds up to 86ac28cd, that node passes /readyz while it leads."""
     cluster = Cluster(consensus="paxos", quorum="all", meta_shard=True)
     cluster.stop(2)
     cluster.stop(3)
@@ -108,9 +109,9 @@ def test_a_founder_keeps_its_number_although_the_last_write_all_node_elects_itse
     for _ in range(200):
         cluster.pass_ms(50)
         status = cluster.members[1].status()
-        if is_ready := all(readiness(status, stopping=False).values()):
+        if leads := all(shard.self_elected for shard in status.shards):
             break
-    assert is_ready
+    assert leads
     peers = [{"id": 2, "directory": "8"}]
     answers = {
         "/v1/nodes/2?number": {"record": {"state": "live"}},
