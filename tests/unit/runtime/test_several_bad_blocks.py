@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 from quoit.data.keys import generation_prefix, physical_key
+from quoit.runtime.gaps import readable_pairs
 from quoit.runtime.lost import Loss, marks_of
 from quoit.runtime.salvage import salvage
 from quoit.runtime.spares import SparedEngine
@@ -51,6 +52,9 @@ def test_the_blocks_between_two_bad_ones_are_copied(tmp_path: Path) -> None:
     with closing(SparedEngine(str(tmp_path / "data"))) as engine:
         store(engine, keys)
     check(tmp_path, keys, [keys[45], keys[90]])
+    # The scan itself has to find them, because it also decides which slots are reported as damaged.
+    with closing(RocksEngine(str(tmp_path / "data"), read_only=True)) as old:
+        assert keys[67] in dict(readable_pairs(old, []))
 
 
 @pytest.mark.slow
