@@ -65,7 +65,7 @@ def ask(admin: str, path: str, body: Any = None, timeout_s: float = 2.0) -> Any:
     try:
         return json.loads(data)
     except json.JSONDecodeError as error:
-        raise WrongPort(f"{admin} does not speak the admin API: {error!r}") from error
+        raise WrongPort(f"{admin} does not speak the admin API") from error
 
 
 def download(admin: str, path: str, body: Any = None, timeout_s: float = 2.0) -> bytes:
@@ -210,7 +210,7 @@ def _exchange(
             raise Unanswered(str(error)) from error
         if not isinstance(error, http.client.HTTPException):
             raise
-        raise WrongPort(f"{admin} does not speak the admin API: {error!r}") from error
+        raise WrongPort(f"{admin} does not speak the admin API") from error
     finally:
         connection.close()
 

@@ -27,4 +27,5 @@ def test_the_advice_fits_the_reason(command, words, admin, error, advice, monkey
     assert command.main([*words, "--admin", admin]) == 3
     said = capsys.readouterr().err
     assert advice in said
+    assert type(error).__name__ not in said
     assert ("quoit serve" in said) == isinstance(error, ConnectionRefusedError)
