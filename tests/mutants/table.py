@@ -587,6 +587,17 @@ MUTANTS = [
         options=_BUSY,
     ),
     Mutant(
+        id="xBusyRead1",
+        what="with write-all, a read sees older data than one that has followed a write into the batches",
+        module="quoit.node.dispatcher",
+        function="Dispatcher.submit",
+        old=" and session.must_park",
+        new="",
+        checks="test",
+        test="tests/unit/node/test_busy_connections.py"
+        "::test_write_all_reads_keep_their_order_when_the_write_before_them_is_answered",
+    ),
+    Mutant(
         id="xParkedRead1",
         what="a read sees older data than a parked one that has joined a batch for a write that was refused",
         module="quoit.node.parking",

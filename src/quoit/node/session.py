@@ -116,6 +116,11 @@ class Pipeline(Account):
         if self.sent_to:
             self.sent_to = {}
 
+    @property
+    def must_park(self) -> bool:
+        """Whether a new command has to wait for a later burst."""
+        return bool(self.waiting or (self.under_way and not self.may_run))
+
     def may_overtake(self, ticket: int) -> bool:
         """Whether this command, which is under way, may have earlier ones that have not run. Another shard
         can have sent them back."""
