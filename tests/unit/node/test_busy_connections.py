@@ -61,3 +61,26 @@ def test_write_all_reads_keep_their_order_when_the_write_before_them_is_answered
     cluster.run()
     values = [int(reader.replies[ticket].split()[1]) for ticket in tickets]
     assert values == sorted(values)
+
+
+@pytest.mark.xfail(strict=True, reason="a read follows an unanswered one to the leader")
+def test_old_reads_become_local_although_their_connection_never_pauses():
+    cluster = Cluster()
+    client = Client(cluster, cluster.follower())
+    client.node.commands.old_reads.accept(client.session, 1000)
+    keep_reading(client, 100)
+    forwards = client.node.counters["forwards"]
+    keep_reading(client, 20)
+    assert client.node.counters["forwards"] == forwards
+
+
+@pytest.mark.xfail(strict=True, reason="a read follows an unanswered one into the batches")
+def test_reads_leave_the_batches_after_a_write_although_they_overlap():
+    cluster = Cluster()
+    client = Client(cluster, cluster.follower())
+    counters = cluster.nodes[cluster.leader()].counters
+    client.send("SET", "k", "1")
+    keep_reading(client, 100)
+    batched = counters["batch_commands"]
+    keep_reading(client, 20)
+    assert counters["batch_commands"] == batched
