@@ -85,3 +85,12 @@ def test_it_is_dead_although_an_observer_reaches_it():
     for peer in {1, 2, 3} - {node}:
         site.cluster.connect(peer, node)
     site.until(lambda: site.state.node(node).state == LIVE)
+
+
+@pytest.mark.xfail(
+    strict=True, reason="A node stays live while a stalled proxy keeps the connections to it open."
+)
+def test_it_is_dead_although_a_stalled_proxy_keeps_its_connections_open():
+    site, node = _site()
+    site.cluster.cut.update((peer, node) for peer in site.cluster.nodes)
+    site.until(lambda: site.state.node(node).state == DEAD, 2 * DEAD_AFTER_S)
