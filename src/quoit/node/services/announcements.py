@@ -179,27 +179,25 @@ class Announcements(Service):
 
     def _has_served(self, replica: Replica) -> bool:
         """Whether an announcement proves that the replica's leader has committed an entry. Only write-all
-        leaders and those of new shards announce themselves before that. An observer accepts any
+        leaders and those of new shards announce themselves before that. A learner or observer accepts any
         announcement, because nobody tells it when it is behind, and write-all leaders tell only voters."""
         known = self.known.get(replica.id)
         if known is None or known.term != replica.core.term:
             return False
-        if self.links.own in replica.core.members.observers:
+        if self.links.own not in known.members.voters:
             return True
         return self.shards.config.quorum != "all" and bool(known.config_index or not known.epoch)
 
     def _is_opening(self, replica: Replica) -> bool:
-        """Whether this voter or observer knows a leader, but no committed entry of that leader's term."""
-        core, own = replica.core, self.links.own
-        if replica.was_serving or not core.leader:
-            return False
-        if own not in core.members.voters and own not in core.members.observers:
+        """Whether this member knows a leader, but no committed entry of that leader's term."""
+        core = replica.core
+        if replica.was_serving or not core.leader or self.links.own not in core.members.everyone:
             return False
         return core.term_at(core.commit_index) not in (core.term, None)
 
     def is_silent(self, shard: int) -> bool:
         """Whether no leader of the shard has announced itself lately. This is only meaningful on a node
-        without a replica, because voters normally get no announcements."""
+        that does not vote, because voters normally get no announcements."""
         heard = self.heard_us.get(shard)
         return heard is None or self.clock.now_us() - heard > _SILENT_TIMES * self._every_us
 
