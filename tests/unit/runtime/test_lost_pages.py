@@ -1,5 +1,6 @@
 """Which missing pages of large values count as lost after a salvage."""
 
+import shutil
 from contextlib import closing
 from pathlib import Path
 
@@ -152,3 +153,25 @@ def test_a_salvaged_key_in_a_gap_is_not_lost_after_its_deletion(tmp_path: Path) 
         engine.write([([], {KEY: None})])
         assert engine.read(KEY) is None
         assert not engine.losses[0].marks
+
+
+@pytest.mark.slow
+@pytest.mark.xfail(
+    strict=True,
+    raises=AssertionError,
+    reason="the names of deleted keys that only seemed to be lost stay after the loss is accepted",
+)
+def test_erasure_removes_the_names_of_keys_that_were_created_after_a_loss(tmp_path: Path) -> None:
+    """The filter of the damaged table mistakes one percent of these keys for its own."""
+    old = [physical_key(0, b"%d" % number) for number in range(100)]
+    new = [physical_key(0, b"session:%d" % number) for number in range(2000)]
+    lose_first_block(tmp_path, add_table(tmp_path, 0, ShardState(slot_high=16383), old))
+    with opened(tmp_path) as engine:
+        engine.write([([], dict.fromkeys(new, b"v"))])
+        engine.write([([], dict.fromkeys(new))])
+        engine.settle(10_000)
+        engine.flush()
+    shutil.rmtree(kept_at(tmp_path, 1))
+    with opened(tmp_path) as engine:
+        engine.erase()
+        assert not [key for key, _ in engine.scan(b"", b"z") if b"session:" in key]
