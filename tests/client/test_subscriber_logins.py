@@ -6,11 +6,12 @@ from contextlib import closing
 from typing import Any
 
 import pytest
+from redis.asyncio.client import PubSub
 
 import quoit
 from quoit.client import numbers
 from quoit.client.simulated import SimulatedCluster
-from tests.client.fake import FakeNode
+from tests.client.fake import HANG_UP, FakeNode
 from tests.client.plain import KINDS, Plain
 from tests.real.nodes import PATIENCE_S
 
@@ -102,3 +103,59 @@ def test_a_listener_waits_for_the_login_of_another_task(opener: str) -> None:
 
     with closing(FakeNode(SUBSCRIBED)) as node:
         asyncio.run(main(quoit.connect_async(f"redis://{node.address}")))
+
+
+def test_a_login_function_may_await_a_task_of_its_own() -> None:
+    """In Python 3.11, `asyncio.wait_for` creates such a task."""
+
+    async def log_in(connection: Any) -> None:
+        # The login of another client, as for a password, must not end this one.
+        async with quoit.connect_async(url) as other:
+            await other.set("a", 1)
+        await asyncio.create_task(connection.on_connect())
+
+    async def main() -> None:
+        db = quoit.connect_async(url, redis_connect_func=log_in)
+        async with db, asyncio.timeout(PATIENCE_S):
+            assert await db.set("b", 1)
+
+    with closing(FakeNode()) as node:
+        url = f"redis://{node.address}"
+        asyncio.run(main())
+
+
+def test_a_subscriber_may_subscribe_again_in_a_task_of_its_own() -> None:
+    class Subscriber(PubSub):
+        async def execute_command(self, *args: Any) -> None:
+            await asyncio.create_task(super().execute_command(*args))
+
+    async def main(db: Any) -> None:
+        async with db, Subscriber(db.connection_pool) as subscriber, asyncio.timeout(PATIENCE_S):
+            await subscriber.subscribe("news")
+            assert await subscriber.get_message(timeout=None)
+
+    with closing(FakeNode(HANG_UP, SUBSCRIBED)) as node:
+        asyncio.run(main(quoit.connect_async(f"redis://{node.address}")))
+
+
+def test_a_task_that_a_login_function_leaves_behind_waits_for_the_rest_of_the_login() -> None:
+    tasks = []
+
+    async def ask(connection: Any) -> Any:
+        await connection.send_command("GET", "a")
+        return await connection.read_response()
+
+    async def log_in(connection: Any) -> None:
+        await connection.on_connect()
+        tasks.append(asyncio.create_task(ask(connection)))
+
+    async def main(db: Any) -> None:
+        connection = db.connection_pool.make_connection()
+        async with asyncio.timeout(PATIENCE_S):
+            await connection.connect()
+            assert await asyncio.gather(*tasks) == [b"value"]
+        await connection.disconnect()
+
+    with closing(FakeNode(b"+value\r\n")) as node:
+        db = quoit.connect_async(f"redis://{node.address}", redis_connect_func=log_in, retry=None)
+        asyncio.run(main(db))

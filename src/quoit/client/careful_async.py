@@ -6,6 +6,8 @@ import copy
 import math
 import signal
 import socket
+from collections.abc import Awaitable
+from contextvars import ContextVar
 from typing import Any
 
 import redis
@@ -24,6 +26,8 @@ __all__ = ["AsyncCareful"]
 
 _TIMER_SLACK_S = 0.002
 """uvloop rounds to milliseconds, so its timers can end early."""
+_login: ContextVar[object] = ContextVar("quoit_login", default=None)
+"""Stands for the login that the present task runs, or that has created this task."""
 
 
 def _now_s() -> float:
@@ -74,6 +78,7 @@ class _Opening:
     ended  is set when they are over
     error  why they have failed, if they have
     policy  the connection's retry policy. Before redis-py 6.3, one without retries replaces it for the login
+    login  the value of `_login` while redis-py runs its part of an attempt; otherwise None
     """
 
     def __init__(self, policy: AsyncRetry) -> None:
@@ -82,9 +87,25 @@ class _Opening:
         self.loop = asyncio.get_running_loop()
         self.ended = asyncio.Event()
         self.error: redis.RedisError | None = None
+        self.login: object = None
+
+    async def share(self, steps: Awaitable[None]) -> None:
+        """Await redis-py's part of a login, and let the tasks that it creates use the connection meanwhile.
+        The program's callbacks may wait for such a task, as `asyncio.wait_for` does in Python 3.11."""
+        self.login = object()
+        token = _login.set(self.login)
+        try:
+            await steps
+        finally:
+            self.login = None
+            # The garbage collector ends the tasks of a closed loop in another context.
+            with contextlib.suppress(ValueError):
+                _login.reset(token)
 
     def is_of_another_task(self) -> bool:
         """Whether the caller has to wait. The tasks of another event loop may never run again."""
+        if self.login is not None and self.login is _login.get():
+            return False
         return self.loop is asyncio._get_running_loop() and self.task is not asyncio.current_task()
 
 
@@ -250,7 +271,8 @@ class AsyncCareful(Rule, AsyncConnectionBase):
         self._unread = 0
         self._logs_in = True
         try:
-            await super().connect_check_health(*args, **options)
+            steps = super().connect_check_health(*args, **options)
+            await (steps if self._opening is None else self._opening.share(steps))
             await self._introduce()
         except BaseException as error:
             await self.disconnect(nowait=True)
