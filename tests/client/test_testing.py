@@ -667,3 +667,21 @@ def test_a_pop_goes_on_if_minutes_pass_while_its_client_reconnects(turns):
             assert await pop == (b"jobs", b"job")
 
     asyncio.run(main())
+
+
+@pytest.mark.slow
+@pytest.mark.xfail(
+    strict=True, raises=AssertionError, reason="the pauses of several tasks add up in virtual time"
+)
+def test_a_lock_survives_the_death_of_a_node_under_many_commands() -> None:
+    cluster = SimulatedCluster()
+
+    async def main() -> Any:
+        async with cluster.async_client() as db:
+            await asyncio.gather(*[db.incr("n") for _ in range(60)])
+            await db.set("lock", "mine", ex=10)
+            cluster.after(0.0001, cluster.kill, 1)
+            await asyncio.gather(*[db.incr("n") for _ in range(60)])
+            return await db.get("lock")
+
+    assert asyncio.run(main()) == b"mine"
