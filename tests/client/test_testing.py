@@ -685,3 +685,21 @@ def test_a_lock_survives_the_death_of_a_node_under_many_commands() -> None:
             return await db.get("lock")
 
     assert asyncio.run(main()) == b"mine"
+
+
+@pytest.mark.slow
+def test_a_connection_keeps_its_time_out_if_a_task_logs_in_beside_a_listener() -> None:
+    cluster = SimulatedCluster()
+
+    async def main(db: Any) -> None:
+        async with db, db.pubsub() as subscriber:
+            await subscriber.subscribe("a")
+            assert await subscriber.get_message(timeout=60)
+            listener = asyncio.create_task(subscriber.get_message(timeout=60))
+            await asyncio.sleep(0)
+            cluster.kill(1)
+            await subscriber.subscribe("b")
+            assert await listener
+            assert subscriber.connection.socket_timeout == 7
+
+    asyncio.run(main(cluster.async_client(socket_timeout=7)))

@@ -265,7 +265,9 @@ class _AsyncSimulated(AsyncConnection):
         usual_s = self.socket_timeout
         self.read_s = usual_s if timeout is None else timeout
         # redis-py measures its time-outs in real time, so they would depend on the speed of the machine.
-        self.socket_timeout = None
+        # It ignores this one if there is a `timeout`, and the login of another task would put the None back.
+        if timeout is None:
+            self.socket_timeout = None
         try:
             real_s = None if timeout is None else _FOREVER_S
             reply = await super().read_response(disable_decoding, real_s, **options)
@@ -273,7 +275,8 @@ class _AsyncSimulated(AsyncConnection):
             _lose(self, error)
             raise
         finally:
-            self.socket_timeout = usual_s
+            if timeout is None:
+                self.socket_timeout = usual_s
         _lose(self, reply)
         return reply
 
