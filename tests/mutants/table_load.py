@@ -514,4 +514,15 @@ LOAD_MUTANTS = [
         checks="test",
         test="tests/unit/gateways/test_requests.py::test_inline_words",
     ),
+    Mutant(
+        id="xLONGSTALL",
+        what="a node that was busy for minutes runs a write that its client has repeated elsewhere",
+        module="quoit.runtime.driver",
+        function="Driver.wake",
+        old="lost_us > ABSENT_US",
+        new="False",
+        checks="test",
+        test="tests/unit/runtime/test_long_stalls.py"
+        "::test_a_write_does_not_outlast_its_receipt_at_a_busy_node",
+    ),
 ]

@@ -9,11 +9,16 @@ import threading
 import time
 from collections.abc import Callable
 
-__all__ = ["FROZEN_US", "Pulse"]
+from quoit.shard.receipts import FORGET_MS
+
+__all__ = ["ABSENT_US", "FROZEN_US", "Pulse"]
 
 FROZEN_US = 5_000_000
 """A process that has not run for this long was frozen. This is less than the 10 seconds for which clients
 wait by default, and far more than a busy machine keeps a process waiting."""
+ABSENT_US = FORGET_MS * 1000 * 5 // 6
+"""A node that has stood still for this long counts as frozen, even if it was busy. Clients may have repeated
+the writes that it holds, and the leaders are about to forget the receipts."""
 _BEAT_S = 0.05
 
 

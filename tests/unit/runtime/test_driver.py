@@ -29,6 +29,7 @@ from quoit.runtime.disk import RealDisk
 from quoit.runtime.driver import Driver
 from quoit.runtime.nodes_file import read_view
 from quoit.runtime.options import NodeOptions
+from quoit.runtime.pulse import FROZEN_US
 from quoit.runtime.record_file import write_record
 from quoit.runtime.seams import RealClock
 from quoit.runtime.upgraded_file import read_upgraded
@@ -698,7 +699,8 @@ async def old_commands(tmp_path, frozen):
     left.close()
     fresh = connected()
     fresh.send(b"INCR n\r\n")
-    driver._awake_us = driver.gateway.late_ns = 0
+    driver._awake_us -= 2 * FROZEN_US
+    driver.gateway.late_ns = 0
     replies = [await reply(waits), await reply(fresh)]
     while driver.gateway.refuses:
         await asyncio.sleep(0)
@@ -972,7 +974,8 @@ def test_a_busy_node_runs_no_command_of_clients_that_came_and_went_meanwhile(
         driver.pulse.was_frozen = lambda since_us: False
         # The event loop may accept some of them before anything notices how late it is.
         driver._timer.cancel()
-        driver._awake_us = driver.gateway.late_ns = 0
+        driver._awake_us -= 2 * FROZEN_US
+        driver.gateway.late_ns = 0
         for _ in range(passes):
             await asyncio.sleep(0)
         driver._tick()
