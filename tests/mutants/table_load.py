@@ -525,4 +525,15 @@ LOAD_MUTANTS = [
         test="tests/unit/runtime/test_long_stalls.py"
         "::test_a_write_does_not_outlast_its_receipt_at_a_busy_node",
     ),
+    Mutant(
+        id="xSILENTPEER",
+        what="a write runs again that a node was forwarding when it froze for minutes",
+        module="quoit.runtime.acceptor",
+        function="Acceptor.data_received",
+        old="self._end_silence()",
+        new="pass",
+        checks="test",
+        test="tests/unit/runtime/test_silent_peers.py"
+        "::test_a_frame_that_may_be_older_than_receipts_is_not_read",
+    ),
 ]

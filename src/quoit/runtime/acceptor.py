@@ -11,6 +11,8 @@ from quoit.base import limits
 from quoit.base.errors import PeerFault
 from quoit.cluster.fields import NODE_ID_MAX
 from quoit.runtime.descriptors import others_possible
+from quoit.runtime.pulse import ABSENT_US
+from quoit.runtime.seams import RealClock
 from quoit.runtime.transport import HANDSHAKE_S, TLS_START, PeerEvents, check_certificate, tune
 from quoit.wire import handshake
 from quoit.wire.fence import Fence
@@ -19,6 +21,7 @@ from quoit.wire.frames import FrameReader, frame
 __all__ = ["Accepted", "Acceptor"]
 
 _encode = msgspec.msgpack.Encoder().encode
+_clock = RealClock()
 
 
 def _is_from_here(transport: asyncio.BaseTransport) -> bool:
@@ -46,7 +49,10 @@ class Accepted:
 
 
 class Acceptor(asyncio.Protocol):
-    """The receiving end of a connection that a peer has dialed."""
+    """The receiving end of a connection that a peer has dialed.
+
+    _heard_us  when bytes last arrived. The failure detector causes some every second
+    """
 
     def __init__(self, events: PeerEvents, accepted: Accepted) -> None:
         self.events = events
@@ -60,6 +66,7 @@ class Acceptor(asyncio.Protocol):
         self.reader = FrameReader(handshake.HELLO_BYTES_MAX)
         self.transport: asyncio.Transport | None = None
         self.timer: asyncio.TimerHandle | None = None
+        self._heard_us = _clock.now_us()
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self.transport = cast(asyncio.Transport, transport)
@@ -83,6 +90,7 @@ class Acceptor(asyncio.Protocol):
 
     def data_received(self, data: bytes) -> None:
         try:
+            self._end_silence()
             while not self.peer:
                 # Take one message at a time, because the frames after the proof may be larger than the
                 # limit for the handshake.
@@ -102,6 +110,14 @@ class Acceptor(asyncio.Protocol):
                 host = (self.transport.get_extra_info("peername") or ("",))[0]
                 self.events.peer_rejected(host, self._tls_mismatch() or str(error))
                 self.transport.abort()
+
+    def _end_silence(self) -> None:
+        """Raise PeerFault if the bytes that arrive now may be older than receipts. A peer that freezes in the
+        middle of a turn sends that turn's frames before it notices the freeze."""
+        now_us = _clock.now_us()
+        if now_us - self._heard_us > ABSENT_US:
+            raise PeerFault("the connection was silent for so long that its commands must not run")
+        self._heard_us = now_us
 
     def _tls_mismatch(self) -> str:
         """What is wrong if the peer has sent the beginning of TLS in place of a hello; otherwise ""."""

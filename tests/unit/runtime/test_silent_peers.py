@@ -1,0 +1,42 @@
+"""A node that freezes in the middle of a turn sends that turn's frames before it notices the freeze."""
+
+import pytest
+
+from quoit.runtime.seams import RealClock
+from quoit.shard.receipts import FORGET_MS
+from quoit.wire.frames import frame
+from tests.unit.node.harness import Clock
+from tests.unit.runtime.test_transport import accept, accepting, in_loop, introduce
+
+WRITE = frame(b"a forwarded write")
+
+
+@pytest.fixture
+def clock(monkeypatch):
+    clock = Clock()
+    monkeypatch.setattr(RealClock, "now_us", clock.now_us)
+    return clock
+
+
+@pytest.mark.parametrize("sent_before", [0, 10])
+@in_loop
+async def test_a_frame_that_may_be_older_than_receipts_is_not_read(clock, sent_before):
+    events, acceptor, pipe = accepting()
+    acceptor.data_received(frame(introduce(acceptor, pipe)) + WRITE[:sent_before])
+    clock.us += FORGET_MS * 1000
+    acceptor.data_received(WRITE[sent_before:])
+    assert pipe.aborted and not events.frames
+
+    acceptor, pipe = accept(events, acceptor.accepted)
+    acceptor.data_received(frame(introduce(acceptor, pipe)) + frame(b"new"))
+    assert events.frames == [(2, b"new")]
+
+
+@in_loop
+async def test_shorter_silences_do_not_add_up(clock):
+    events, acceptor, pipe = accepting()
+    acceptor.data_received(frame(introduce(acceptor, pipe)))
+    for _ in range(3):
+        clock.us += FORGET_MS * 500
+        acceptor.data_received(WRITE)
+    assert len(events.frames) == 3 and not pipe.aborted
