@@ -536,4 +536,15 @@ LOAD_MUTANTS = [
         test="tests/unit/runtime/test_silent_peers.py"
         "::test_a_frame_that_may_be_older_than_receipts_is_not_read",
     ),
+    Mutant(
+        id="xADMINTHAW",
+        what="an admin request that has waited for a frozen node undoes a newer change",
+        module="quoit.runtime.driver",
+        function="Driver.has_just_thawed",
+        old="self.gateway.refuses",
+        new="False",
+        checks="test",
+        test="tests/unit/runtime/test_admin_after_freeze.py"
+        "::test_a_node_that_was_frozen_runs_no_admin_request_that_waited_for_it",
+    ),
 ]

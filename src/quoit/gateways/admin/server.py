@@ -89,6 +89,16 @@ class Host(Protocol):
         ...
 
 
+class Freezes(Protocol):
+    """What notices that the process was frozen (runtime/driver.py)."""
+
+    on_frozen: Callable[[], None]
+
+    def has_just_thawed(self) -> bool:
+        """Whether a request that arrives now may have waited during a freeze."""
+        ...
+
+
 async def serve_admin(
     host: Host,
     address: str,
@@ -100,6 +110,7 @@ async def serve_admin(
     audit: Audit | None = None,
     logins: Logins | None = None,
     connect: Connect | None = None,
+    freezes: Freezes | None = None,
 ) -> web.AppRunner:
     """Listen on `address:port`, or on `sockets` if the port is open already. Unless the address is a loopback
     address, all requests but health checks need a user of `logins`, or without these `password`.
@@ -131,6 +142,9 @@ async def serve_admin(
     http = cast(web.Server, runner.server)
     http.request_factory = partial(_make_request, http.request_factory)
     http.request_handler = _in_turns(partial(_without_unpacking_the_rest, http.request_handler))
+    if freezes is not None:
+        freezes.on_frozen = partial(_close_connections, http, servers)
+        http.request_handler = partial(_unless_old, freezes, http.request_handler)
     accept: Callable[[], Any] = partial(_accept, http)
     if encryption is not None:
         accept = encryption.guarded("local admin" if local else "admin", accept)
@@ -198,6 +212,26 @@ async def _without_unpacking_the_rest(
     if has_rest:
         response.force_close()
     return response
+
+
+def _close_connections(http: web.Server, ports: list[Port]) -> None:
+    """Callers may have given up during a freeze, and made newer changes through another node."""
+    for port in ports:
+        port.refuse_waiting()
+    for connection in http.connections:
+        if connection.transport is not None:
+            connection.transport.abort()
+
+
+async def _unless_old(
+    freezes: Freezes,
+    handle: Callable[[web.BaseRequest], Awaitable[web.StreamResponse]],
+    request: web.BaseRequest,
+) -> web.StreamResponse:
+    """Refuses a change that the event loop has accepted or read before anything noticed a freeze."""
+    if request.method not in ("GET", "HEAD") and freezes.has_just_thawed():
+        return _error(503, "NOT_YET", "this node was frozen; nothing was changed, try again")
+    return await handle(request)
 
 
 def _accept(server: web.Server, /) -> asyncio.BaseProtocol:

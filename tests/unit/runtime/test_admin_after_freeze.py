@@ -1,0 +1,52 @@
+"""An operator who gets no answer from a frozen node goes on through another one."""
+
+import socket
+
+import pytest
+
+from quoit.gateways.admin.server import serve_admin
+from quoit.gateways.resp.gateway import RespGateway, RespSettings
+from quoit.runtime.descriptors import hung_up
+from quoit.runtime.driver import Driver
+from quoit.runtime.pulse import FROZEN_US
+from tests.unit.runtime.test_driver import options, run, until
+
+
+def _request(body):
+    return (
+        b"POST /v1/settings HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n"
+        b"Content-Type: application/json\r\nContent-Length: %d\r\n\r\n%b" % (len(body), body)
+    )
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("ticks_first", [False, True])
+def test_a_node_that_was_frozen_runs_no_admin_request_that_waited_for_it(tmp_path, ticks_first):
+    async def main():
+        driver, gateway = Driver(options(tmp_path)), RespGateway(RespSettings())
+        await driver.start()
+        await driver.serve_clients(gateway, "127.0.0.1", 0)
+        port = socket.create_server(("127.0.0.1", 0))
+        place, cluster = port.getsockname(), driver.member.cluster
+        admin = await serve_admin(driver, *place, sockets=[port], freezes=driver)
+        clients = [socket.create_connection(place)]
+        await until(lambda: cluster.state.nodes and admin.server.connections)
+        clients += [socket.create_connection(place) for _ in range(30)]
+        for client in clients:
+            client.sendall(_request(b'{"readonly_max_age_ms": 1111}'))
+        driver.pulse.was_frozen = lambda since_us: True
+        driver._awake_us -= 2 * FROZEN_US
+        if ticks_first:
+            driver.wake()
+        await until(lambda: all(hung_up([client.fileno()]) for client in clients))
+        await until(lambda: not gateway.refuses)
+        clients.append(socket.create_connection(place))
+        clients[-1].sendall(_request(b'{"rebalance_moves": 7}'))
+        await until(lambda: cluster.state.settings.rebalance_moves == 7)
+        for client in clients:
+            client.close()
+        await admin.cleanup()
+        await driver.stop(0)
+        assert cluster.state.settings.readonly_max_age_ms != 1111
+
+    run(main)
