@@ -514,4 +514,37 @@ LOAD_MUTANTS = [
         checks="test",
         test="tests/unit/gateways/test_requests.py::test_inline_words",
     ),
+    Mutant(
+        id="xLONGSTALL",
+        what="a node that was busy for minutes runs a write that its client has repeated elsewhere",
+        module="quoit.runtime.driver",
+        function="Driver.wake",
+        old="lost_us > ABSENT_US",
+        new="False",
+        checks="test",
+        test="tests/unit/runtime/test_long_stalls.py"
+        "::test_a_write_does_not_outlast_its_receipt_at_a_busy_node",
+    ),
+    Mutant(
+        id="xSILENTPEER",
+        what="a write runs again that a node was forwarding when it froze for minutes",
+        module="quoit.runtime.acceptor",
+        function="Acceptor.data_received",
+        old="self._end_silence()",
+        new="pass",
+        checks="test",
+        test="tests/unit/runtime/test_silent_peers.py"
+        "::test_a_frame_that_may_be_older_than_receipts_is_not_read",
+    ),
+    Mutant(
+        id="xADMINTHAW",
+        what="an admin request that has waited for a frozen node undoes a newer change",
+        module="quoit.runtime.driver",
+        function="Driver.has_just_thawed",
+        old="self.gateway.refuses",
+        new="False",
+        checks="test",
+        test="tests/unit/runtime/test_admin_after_freeze.py"
+        "::test_a_node_that_was_frozen_runs_no_admin_request_that_waited_for_it",
+    ),
 ]
