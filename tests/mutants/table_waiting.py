@@ -506,5 +506,27 @@ WAITING_MUTANTS = [
         checks="test",
         test="tests/unit/node/test_pending_reads.py::test_a_read_of_pending_entries_outlasts_a_short_outage",
     ),
+    Mutant(
+        id="xCutShortGoesOn",
+        what="a write runs behind a blocking command whose connection has ended before it could wait",
+        module="quoit.node.services.waiting",
+        function="Waiting._finish",
+        old="session.numbering.stop()",
+        new="pass",
+        checks="test",
+        test="tests/unit/gateways/test_early_hang_ups.py"
+        "::test_a_write_does_not_run_behind_a_wait_that_was_cut_short",
+    ),
+    Mutant(
+        id="xCutShortIsNull",
+        what="a stopping node answers null to a pop without a time-out",
+        module="quoit.node.services.waiting",
+        function="Waiting._finish",
+        old="reply = UNKNOWN",
+        new="pass",
+        checks="test",
+        test="tests/unit/gateways/test_early_hang_ups.py"
+        "::test_a_stopping_node_lets_the_client_repeat_a_pop_that_had_not_begun",
+    ),
     *MESSAGE_MUTANTS,
 ]

@@ -38,7 +38,7 @@ from quoit.base.seams import Clock
 from quoit.data.table import decode_nothing, is_nothing
 from quoit.node.dispatcher import UNKNOWN, Dispatcher
 from quoit.node.links import Links
-from quoit.node.numbering import Forwards
+from quoit.node.numbering import Counted, Forwards
 from quoit.node.parking import FOLLOW
 from quoit.node.service import Service, reader
 from quoit.node.services.left_pipelines import UNPROVEN, LeftPipelines
@@ -389,6 +389,10 @@ class Waiting(Service):
             way_back.probe()
         elif took or wait.seals or not (can_return and wait.keys and self._return_of(wait).fence()):
             self.return_pipeline(wait.owner)
+        if session.ended and reply in _NULLS and isinstance(session.numbering, Counted):
+            # The wait was cut short, and the client may repeat it. Later commands must not run before that.
+            session.numbering.stop()
+            reply = UNKNOWN
         self.commands.take_back()
         self.commands.answer(wait.shard, wait.item, reply)
         # The next ones may be about to get something, too, or the same error. If a key's version is
