@@ -221,11 +221,12 @@ def _interrupted_pipeline(cluster, job_s):
     return db.pipeline(transaction=False)
 
 
-def test_a_repeated_pipeline_loses_its_job_if_a_write_has_waited_behind_it_for_long(cluster):
+def test_a_repeated_pipeline_takes_no_job_if_a_write_has_waited_behind_it_for_long(cluster):
     with pytest.raises(quoit.OutcomeUnknown):
         _interrupted_pipeline(cluster, 85).blpop("jobs", 90).incr("count").execute()
     cluster.run(5)
-    assert not cluster.client().exists("jobs", "count")
+    assert cluster.client().lrange("jobs", 0, -1) == [b"job"]
+    assert not cluster.client().exists("count")
 
 
 def test_a_write_can_wait_behind_a_repeated_pop_for_a_minute(cluster):

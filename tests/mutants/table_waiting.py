@@ -528,5 +528,16 @@ WAITING_MUTANTS = [
         test="tests/unit/gateways/test_early_hang_ups.py"
         "::test_a_stopping_node_lets_the_client_repeat_a_pop_that_had_not_begun",
     ),
+    Mutant(
+        id="xOverdueTakes",
+        what="a repeated pop takes a job although the write behind it is too old to run",
+        module="quoit.node.services.waiting",
+        function="Waiting._is_next_overdue",
+        old="return once is not None",
+        new="return False",
+        checks="test",
+        test="tests/unit/node/test_left_pipelines.py"
+        "::test_a_repetition_leaves_its_job_to_the_next_worker_if_its_write_is_too_old",
+    ),
     *MESSAGE_MUTANTS,
 ]

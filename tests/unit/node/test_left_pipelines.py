@@ -288,3 +288,24 @@ def test_a_busy_node_checks_all_pipelines_in_time_although_its_ticks_are_rare(mo
     cluster.run()
     cluster.pass_ms(110_000, tick_ms=3000)
     assert not any(worker.replies for worker in workers)
+
+
+@pytest.mark.parametrize("pop", POPS)
+@pytest.mark.parametrize("waited_ms", [100, 300])
+def test_a_repetition_leaves_its_job_to_the_next_worker_if_its_write_is_too_old(pop, waited_ms):
+    cluster = Cluster(1, shards=2)
+    original = send(cluster, 1, pop)
+    repetition = send(cluster, 1, pop, again=2, age_ms=numbering._BEGIN_MS_MAX - 200)
+    repetition.session.numbering.set_deadline(cluster.clock.us, None)
+    worker, other = Client(cluster, 1), Client(cluster, 1)
+    worker.ask("BLPOP", "b", "0")
+    cluster.pass_ms(waited_ms, tick_ms=100)
+    other.ask("RPUSH", "b", "job")
+    assert original.replies[1] == OVERTAKEN
+    if waited_ms < 200:
+        assert repetition.replies[1].endswith(b"job\r\n")
+        assert repetition.replies[2] == b":1\r\n"
+    else:
+        assert list(repetition.replies.values()) == [numbering.TOO_OLD] * 2
+        assert worker.replies[1].endswith(b"job\r\n")
+        assert cluster.idle()

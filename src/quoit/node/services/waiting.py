@@ -38,7 +38,7 @@ from quoit.base.seams import Clock
 from quoit.data.table import decode_nothing, is_nothing
 from quoit.node.dispatcher import UNKNOWN, Dispatcher
 from quoit.node.links import Links
-from quoit.node.numbering import Counted, Forwards
+from quoit.node.numbering import TOO_OLD, Counted, Forwards
 from quoit.node.parking import FOLLOW
 from quoit.node.service import Service, reader
 from quoit.node.services.left_pipelines import UNPROVEN, LeftPipelines
@@ -235,6 +235,10 @@ class Waiting(Service):
 
     def _try(self, wait: Wait, *, probes: bool = False) -> None:
         """Run the command once, or only look for its receipt."""
+        if wait.is_repeated and wait.has_waited and self._is_next_overdue(wait.item.origin):
+            # The client will raise an error for the whole pipeline, so an element would be lost.
+            self._finish(wait, TOO_OLD)
+            return
         wait.trying, wait.probes, wait.woken = True, probes, False
         wait.attempts += 1
         self._repeated.pop(wait, None)
@@ -245,6 +249,11 @@ class Waiting(Service):
         wait.stuck_us = wait.stuck_us or wait.tried_us + _STUCK_US
         send = self.returns.probe if probes else self.returns.send
         send(Item(wait, 0, spec, args, item.db, item.proto, wait.once))
+
+    def _is_next_overdue(self, session: Session) -> bool:
+        """Whether the next numbered command behind the session's blocking one is too old to run."""
+        once = next((item.once for _, _, item, _ in session.waiting if item.once), None)
+        return once is not None and self.commands.parking.is_overdue(session, once)
 
     def tried(self, wait: Wait, reply: bytes) -> None:
         """An attempt has this reply."""
