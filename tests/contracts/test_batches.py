@@ -12,8 +12,8 @@ from quoit.shard.batch import Runner
 from tests.contracts.shop import DISCARDED, OUT, STOCK, library
 from tests.unit.node.harness import Client, Cluster
 from tests.unit.node.held_letters import HeldLetters, another_leaders_shard, key_in
-from tests.unit.node.test_spanning import OK, settled
-from tests.unit.node.test_splitting import merge, split
+from tests.unit.node.splits.test_splitting import merge, split
+from tests.unit.node.transactions.test_spanning import OK, settled
 
 REFUSED = f"-{OUT}\r\n".encode()
 GOODS = [f"stock:{number}" for number in range(12)]

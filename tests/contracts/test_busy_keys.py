@@ -6,7 +6,7 @@ from tests.contracts.shop import library
 from tests.contracts.test_batches import load
 from tests.unit.node.harness import Client, Cluster
 from tests.unit.node.held_letters import key_in
-from tests.unit.node.test_spanning import OK
+from tests.unit.node.transactions.test_spanning import OK
 
 
 def pass_step(cluster, milliseconds):

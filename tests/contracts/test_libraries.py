@@ -9,7 +9,7 @@ from tests.contracts.shop import STOCK, library
 from tests.contracts.test_batches import GOODS, load, refuses_everywhere
 from tests.unit.node.harness import Client, Cluster
 from tests.unit.node.held_letters import key_in
-from tests.unit.node.test_spanning import OK
+from tests.unit.node.transactions.test_spanning import OK
 
 PLAIN = "#!lua name=plain\nredis.register_function('%s', function() return 1 end)"
 NOT_FOUND = b"-ERR Function not found\r\n"

@@ -594,7 +594,7 @@ MUTANTS = [
         old=" and session.must_park",
         new="",
         checks="test",
-        test="tests/unit/node/test_busy_connections.py"
+        test="tests/unit/node/routing/test_busy_connections.py"
         "::test_write_all_reads_keep_their_order_when_the_write_before_them_is_answered",
     ),
     Mutant(
@@ -605,7 +605,7 @@ MUTANTS = [
         old="owner.joins_batch(shard, item.ticket)",
         new="pass",
         checks="test",
-        test="tests/unit/node/test_order_of_reads.py"
+        test="tests/unit/node/routing/test_order_of_reads.py"
         "::test_reads_keep_their_order_if_the_write_between_them_is_refused",
     ),
     Mutant(
@@ -616,7 +616,7 @@ MUTANTS = [
         old="item.origin.owner.batch_read(self.id, item)",
         new="pass",
         checks="test",
-        test="tests/unit/node/test_order_of_reads.py"
+        test="tests/unit/node/routing/test_order_of_reads.py"
         "::test_a_postponed_read_keeps_its_order_if_the_write_behind_it_is_refused",
     ),
     Mutant(
@@ -627,7 +627,7 @@ MUTANTS = [
         old="owner.batch_read(self.id, item)",
         new="pass",
         checks="test",
-        test="tests/unit/node/test_order_of_reads.py"
+        test="tests/unit/node/routing/test_order_of_reads.py"
         "::test_reads_stay_in_the_batches_until_the_last_of_them_is_answered",
     ),
     Mutant(
@@ -638,7 +638,7 @@ MUTANTS = [
         old="max(owner.answered.get(shard, 0), last_write.get((shard, owner), 0))",
         new="last_write.get((shard, owner), 0)",
         checks="test",
-        test="tests/unit/node/test_order.py::"
+        test="tests/unit/node/routing/test_order.py::"
         "test_a_forwarded_read_whose_answer_was_lost_is_not_asked_again_behind_later_commands",
     ),
     Mutant(
@@ -670,7 +670,7 @@ MUTANTS = [
         old="session.waiting or session.under_way",
         new="session.waiting",
         checks="test",
-        test="tests/unit/node/test_order.py"
+        test="tests/unit/node/routing/test_order.py"
         "::test_a_read_behind_a_watch_is_not_older_than_what_is_watched",
     ),
     Mutant(

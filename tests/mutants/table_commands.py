@@ -8,13 +8,13 @@ from tests.mutants.patch import Mutant
 __all__ = ["COMMAND_MUTANTS"]
 
 _BATCH = "quoit.shard.batch"
-_TEST_SCRIPTS = "tests/unit/node/test_scripts.py::"
-_TEST_WHOLE_DATABASES = "tests/unit/node/test_whole_databases.py::"
-_TEST_LIBRARIES = "tests/unit/node/test_libraries.py::"
+_TEST_SCRIPTS = "tests/unit/node/scripts/test_scripts.py::"
+_TEST_WHOLE_DATABASES = "tests/unit/node/routing/test_whole_databases.py::"
+_TEST_LIBRARIES = "tests/unit/node/scripts/test_libraries.py::"
 _TEST_CONNECTION = "tests/unit/gateways/test_connection.py::"
 _TEST_LEFTOVER_PAGES = "tests/unit/data/test_leftover_pages.py::"
 _TEST_TALLY = "tests/unit/data/test_tally.py::"
-_TEST_EXPIRY = "tests/unit/node/test_expiry.py::"
+_TEST_EXPIRY = "tests/unit/node/expiry/test_expiry.py::"
 
 COMMAND_MUTANTS = [
     Mutant(
@@ -36,7 +36,7 @@ COMMAND_MUTANTS = [
         old="if not leads and (stamp_ms != self._stamp_ms or seq != self._seq):",
         new="if False:",
         checks="test",
-        test="tests/unit/node/test_clock_errors.py"
+        test="tests/unit/node/expiry/test_clock_errors.py"
         "::test_a_leader_that_returns_has_forgotten_a_wrong_time_that_is_not_in_the_log",
     ),
     Mutant(
@@ -99,7 +99,7 @@ COMMAND_MUTANTS = [
         old="not replica.core.lease_valid(commands.clock.now_us())",
         new="False",
         checks="test",
-        test="tests/unit/node/test_parking.py::"
+        test="tests/unit/node/routing/test_parking.py::"
         "test_with_write_all_a_parked_read_misses_no_write_that_the_lost_leader_has_acknowledged",
     ),
     Mutant(

@@ -108,7 +108,7 @@ DATA_MUTANTS = [
         old="if deadline is not None and deadline.has_passed:",
         new="if self.deadline.has_passed:",
         checks="test",
-        test="tests/unit/node/test_long_commands.py::test_a_read_of_an_expired_key_deletes_it_although_an_earlier_command_was_overdue",
+        test="tests/unit/node/load/test_long_commands.py::test_a_read_of_an_expired_key_deletes_it_although_an_earlier_command_was_overdue",
     ),
     Mutant(
         id="xB8",
@@ -138,7 +138,7 @@ DATA_MUTANTS = [
         old="self.spend(1 + ((len(physical) + len(raw)) >> 10))",
         new="pass",
         checks="test",
-        test="tests/unit/node/test_long_computations.py"
+        test="tests/unit/node/load/test_long_computations.py"
         "::test_the_deadline_ends_a_transaction_that_looks_through_all_keys",
     ),
     Mutant(

@@ -19,25 +19,25 @@ _DISK = "quoit.node.disk"
 _SNAPSHOT_RECEIVING = "quoit.node.services.snapshot_receiving"
 _LOST = "quoit.runtime.lost"
 _TEST_LOG = "tests/unit/storage/test_log.py::"
-_TEST_ROLLBACK_GUARD = "tests/unit/node/test_rollback_guard.py::"
+_TEST_ROLLBACK_GUARD = "tests/unit/node/agreement/test_rollback_guard.py::"
 _TEST_RECOVERY = "tests/unit/storage/test_recovery.py::"
 _TEST_IDENTITY = "tests/unit/storage/test_identity.py::"
 _TEST_KEPT_FILE = "tests/unit/storage/test_kept_file.py::"
 _TEST_DAMAGE_ALONE = "tests/unit/runtime/test_damage_alone.py::"
 _TEST_QUARANTINE = "tests/unit/runtime/test_quarantine.py::"
-_TEST_ALONE = "tests/unit/node/test_alone.py::"
+_TEST_ALONE = "tests/unit/node/damage/test_alone.py::"
 _TEST_REMOVED_PEERS = "tests/unit/runtime/test_removed_peers.py::"
 _TEST_SALVAGE = "tests/unit/runtime/test_salvage.py::"
 _TEST_LEFT_OUT = "tests/unit/runtime/test_left_out_tables.py::"
 _TEST_REPAIR = "tests/unit/cli/test_repair.py::"
 _TEST_DRIVER = "tests/unit/runtime/test_driver.py::"
-_TEST_FULL_DISK = "tests/unit/node/test_full_disk.py::"
+_TEST_FULL_DISK = "tests/unit/node/disk/test_full_disk.py::"
 _TEST_ENGINE = "tests/unit/storage/test_engine.py::"
 _TEST_LOG_WRITER = "tests/unit/runtime/test_log_writer.py::"
 _TEST_BUFFERED = "tests/unit/storage/test_buffered.py::"
 _TEST_DIRECTORY = "tests/unit/runtime/test_directory.py::"
-_TEST_SNAPSHOTS = "tests/unit/node/test_snapshots.py::"
-_TEST_DIGESTS = "tests/unit/node/test_digests.py::"
+_TEST_SNAPSHOTS = "tests/unit/node/members/test_snapshots.py::"
+_TEST_DIGESTS = "tests/unit/node/damage/test_digests.py::"
 
 DISK_MUTANTS = [
     Mutant(
@@ -577,7 +577,7 @@ DISK_MUTANTS = [
         old="is_confirmed=is_confirmed",
         new="is_confirmed=True",
         checks="test",
-        test="tests/unit/node/test_differing_replicas.py::"
+        test="tests/unit/node/damage/test_differing_replicas.py::"
         "test_a_leader_keeps_its_data_if_no_majority_agrees",
     ),
     Mutant(
@@ -588,7 +588,7 @@ DISK_MUTANTS = [
         old="not has_majority and _may_count_three(replica, index)",
         new="False",
         checks="test",
-        test="tests/unit/node/test_differing_replicas.py::"
+        test="tests/unit/node/damage/test_differing_replicas.py::"
         "test_a_learner_does_not_decide_a_tie_among_four_voters",
     ),
     Mutant(
@@ -599,7 +599,7 @@ DISK_MUTANTS = [
         old="_may_count_three(replica, index)",
         new="len(voters) > 2",
         checks="test",
-        test="tests/unit/node/test_differing_replicas.py::"
+        test="tests/unit/node/damage/test_differing_replicas.py::"
         "test_one_of_two_keeps_its_data_although_it_has_missed_the_removal_of_the_third",
     ),
     Mutant(
@@ -610,7 +610,7 @@ DISK_MUTANTS = [
         old="is_confirmed=message.is_confirmed",
         new="is_confirmed=True",
         checks="test",
-        test="tests/unit/node/test_differing_replicas.py::"
+        test="tests/unit/node/damage/test_differing_replicas.py::"
         "test_a_wrong_leader_and_its_new_copy_do_not_replace_the_right_data",
     ),
     Mutant(
@@ -621,7 +621,7 @@ DISK_MUTANTS = [
         old="copies.add(node)",
         new="pass",
         checks="test",
-        test="tests/unit/node/test_differing_replicas.py::"
+        test="tests/unit/node/damage/test_differing_replicas.py::"
         "test_a_wrong_leader_and_its_new_copy_do_not_replace_the_right_data",
     ),
     Mutant(
@@ -632,7 +632,7 @@ DISK_MUTANTS = [
         old="self.copied_index: Index = last",
         new="self.copied_index: Index = 0",
         checks="test",
-        test="tests/unit/node/test_differing_replicas.py::"
+        test="tests/unit/node/damage/test_differing_replicas.py::"
         "test_a_copy_that_has_restarted_does_not_confirm_its_sender",
     ),
     Mutant(
@@ -653,7 +653,7 @@ DISK_MUTANTS = [
         old="copied_index >= self.agreed",
         new="copied_index > self.agreed",
         checks="test",
-        test="tests/unit/node/test_differing_replicas.py::"
+        test="tests/unit/node/damage/test_differing_replicas.py::"
         "test_a_copy_of_an_idle_shard_does_not_confirm_its_sender",
     ),
     Mutant(
@@ -664,7 +664,7 @@ DISK_MUTANTS = [
         old="replica.digest_at = 0",
         new="pass",
         checks="test",
-        test="tests/unit/node/test_differing_replicas.py::"
+        test="tests/unit/node/damage/test_differing_replicas.py::"
         "test_a_copy_from_a_leader_that_has_crashed_is_not_taken_for_wrong",
     ),
     Mutant(
@@ -675,7 +675,7 @@ DISK_MUTANTS = [
         old="self.agreed.pop(shard, None)",
         new="pass",
         checks="test",
-        test="tests/unit/node/test_differing_replicas.py::"
+        test="tests/unit/node/damage/test_differing_replicas.py::"
         "test_a_new_member_does_not_confirm_a_leader_that_was_behind",
     ),
     Mutant(
@@ -686,7 +686,7 @@ DISK_MUTANTS = [
         old="index >= replica.core.term_start",
         new="True",
         checks="test",
-        test="tests/unit/node/test_differing_replicas.py::"
+        test="tests/unit/node/damage/test_differing_replicas.py::"
         "test_a_new_member_does_not_confirm_a_leader_that_was_behind",
     ),
     Mutant(
@@ -697,7 +697,7 @@ DISK_MUTANTS = [
         old="    if replica.core.leader == peer:",
         new="    if True:",
         checks="test",
-        test="tests/unit/node/test_differing_replicas.py::"
+        test="tests/unit/node/damage/test_differing_replicas.py::"
         "test_a_copy_from_a_leader_that_has_crashed_is_not_taken_for_wrong",
     ),
     Mutant(
@@ -708,7 +708,7 @@ DISK_MUTANTS = [
         old="self.arriving_index is None",
         new="not self.arriving_index",
         checks="test",
-        test="tests/unit/node/test_differing_replicas.py::"
+        test="tests/unit/node/damage/test_differing_replicas.py::"
         "test_a_snapshot_of_a_leader_that_has_applied_nothing_leaves_the_log_whole",
     ),
     Mutant(
@@ -719,7 +719,7 @@ DISK_MUTANTS = [
         old="voters = min(",
         new="voters = max(",
         checks="test",
-        test="tests/unit/node/test_differing_replicas.py::"
+        test="tests/unit/node/damage/test_differing_replicas.py::"
         "test_a_leader_that_differs_while_it_adds_the_third_voter_can_lead_again",
     ),
     Mutant(
@@ -1077,7 +1077,7 @@ DISK_MUTANTS = [
         old="self.paused.setdefault(chunk.shard, now_us)",
         new="self.paused[chunk.shard] = 1 << 62",
         checks="test",
-        test="tests/unit/node/test_membership.py::"
+        test="tests/unit/node/members/test_membership.py::"
         "test_a_disk_that_hangs_before_it_has_its_whole_copy_does_not_block_other_operations",
     ),
     Mutant(
@@ -1088,7 +1088,7 @@ DISK_MUTANTS = [
         old="lacks_room or ",
         new="",
         checks="test",
-        test="tests/unit/node/test_full_log.py::"
+        test="tests/unit/node/disk/test_full_log.py::"
         + "test_a_log_without_room_for_an_election_waits_for_room",
     ),
     Mutant(
@@ -1099,7 +1099,7 @@ DISK_MUTANTS = [
         old="len(data) > self.host.entry_bytes_max(ends=False)",
         new="False",
         checks="test",
-        test="tests/unit/node/test_full_log.py::"
+        test="tests/unit/node/disk/test_full_log.py::"
         + "test_a_large_receipt_is_not_written_again_into_a_full_log",
     ),
     Mutant(
@@ -1110,7 +1110,7 @@ DISK_MUTANTS = [
         old="ends and self.host.entry_bytes_max(ends=False) < limits.ENTRY_BYTES_MAX",
         new="False",
         checks="test",
-        test="tests/unit/node/test_full_log.py::"
+        test="tests/unit/node/disk/test_full_log.py::"
         + "test_deletions_behind_the_end_of_a_transaction_leave_room_for_elections",
     ),
     Mutant(
@@ -1447,7 +1447,7 @@ DISK_MUTANTS = [
         old="if merged and",
         new="if False and",
         checks="test",
-        test="tests/unit/node/test_merging.py::test_lost_keys_still_get_an_error_after_a_replayed_merge",
+        test="tests/unit/node/splits/test_merging.py::test_lost_keys_still_get_an_error_after_a_replayed_merge",
     ),
     Mutant(
         id="xGft1",
@@ -1457,7 +1457,7 @@ DISK_MUTANTS = [
         old="return shard_ranges(low, high)",
         new="return []",
         checks="test",
-        test="tests/unit/node/test_salvage_and_slots.py::"
+        test="tests/unit/node/damage/test_salvage_and_slots.py::"
         + "test_peers_repair_what_a_shard_has_given_away",
     ),
     Mutant(
@@ -1468,7 +1468,7 @@ DISK_MUTANTS = [
         old="max(first, low) <= min(last, high)",
         new="False",
         checks="test",
-        test="tests/unit/node/test_salvage_and_slots.py::"
+        test="tests/unit/node/damage/test_salvage_and_slots.py::"
         + "test_the_repair_of_a_giver_leaves_the_takers_data_alone",
     ),
     Mutant(
@@ -1479,7 +1479,7 @@ DISK_MUTANTS = [
         old="other.epoch > giver.epoch",
         new="False",
         checks="test",
-        test="tests/unit/node/test_salvage_and_slots.py::"
+        test="tests/unit/node/damage/test_salvage_and_slots.py::"
         + "test_the_repair_of_a_giver_leaves_a_later_gift_alone",
     ),
     Mutant(
@@ -1490,7 +1490,7 @@ DISK_MUTANTS = [
         old="if is_merged or state.epoch else",
         new="if False else",
         checks="test",
-        test="tests/unit/node/test_survivors.py"
+        test="tests/unit/node/damage/test_survivors.py"
         "::test_the_log_of_a_dropped_copy_does_not_revive_a_child_that_has_moved_away",
     ),
     Mutant(
@@ -1501,7 +1501,7 @@ DISK_MUTANTS = [
         old="if self.unborn and",
         new="if False and",
         checks="test",
-        test="tests/unit/node/test_merging.py::"
+        test="tests/unit/node/splits/test_merging.py::"
         + "test_lost_keys_still_get_an_error_after_a_replayed_split_and_merge",
     ),
     Mutant(
@@ -1512,7 +1512,7 @@ DISK_MUTANTS = [
         old="not replica.held",
         new="True",
         checks="test",
-        test="tests/unit/node/test_merging.py::test_a_taker_does_not_wait_for_a_giver_that_cannot_replay_the_merge",
+        test="tests/unit/node/splits/test_merging.py::test_a_taker_does_not_wait_for_a_giver_that_cannot_replay_the_merge",
     ),
     Mutant(
         id="xPin1",

@@ -102,7 +102,7 @@ EXPIRY_MUTANTS = [
         old="if not one & ABSENT",
         new="if False",
         checks="test",
-        test="tests/unit/node/test_spanning_expiry.py::test_exec_fails_if_a_watched_key_expires_while_other_keys_are_locked",
+        test="tests/unit/node/expiry/test_spanning_expiry.py::test_exec_fails_if_a_watched_key_expires_while_other_keys_are_locked",
     ),
     Mutant(
         id="xC10",
@@ -112,7 +112,7 @@ EXPIRY_MUTANTS = [
         old="in self.wholes:",
         new="in []:",
         checks="test",
-        test="tests/unit/node/test_clock_errors.py::test_a_key_that_a_script_sets_after_a_flush_has_its_time_to_live",
+        test="tests/unit/node/expiry/test_clock_errors.py::test_a_key_that_a_script_sets_after_a_flush_has_its_time_to_live",
     ),
     Mutant(
         id="xC11",
@@ -122,7 +122,7 @@ EXPIRY_MUTANTS = [
         old="renewed(take.receipts, now_ms)",
         new="take.receipts",
         checks="test",
-        test="tests/unit/node/test_clock_errors.py::test_a_write_is_recognized_after_a_merge_although_its_leaders_clock_was_behind",
+        test="tests/unit/node/expiry/test_clock_errors.py::test_a_write_is_recognized_after_a_merge_although_its_leaders_clock_was_behind",
     ),
     Mutant(
         id="xC12",
@@ -132,6 +132,6 @@ EXPIRY_MUTANTS = [
         old="max(take.stamp_ms, now_ms)",
         new="take.stamp_ms",
         checks="test",
-        test="tests/unit/node/test_clock_errors.py::test_replies_are_dropped_although_the_clock_was_ahead_during_a_merge",
+        test="tests/unit/node/expiry/test_clock_errors.py::test_replies_are_dropped_although_the_clock_was_ahead_during_a_merge",
     ),
 ]

@@ -5,7 +5,7 @@ from tests.mutants.patch import Mutant
 __all__ = ["FEED_MUTANTS"]
 
 _READER = "quoit.node.services.feed_reader"
-_TESTS = "tests/unit/node/test_feed.py::"
+_TESTS = "tests/unit/node/backups/test_feed.py::"
 _FOLLOWS = _TESTS + "test_a_node_without_replicas_follows_a_split_a_merge_and_a_new_leader"
 
 FEED_MUTANTS = [
@@ -197,7 +197,7 @@ FEED_MUTANTS = [
         old="replica.core.lease_valid(self.clock.now_us())",
         new="True",
         checks="test",
-        test="tests/unit/node/test_deposed_feed.py::test_a_deposed_leader_hides_no_change",
+        test="tests/unit/node/backups/test_deposed_feed.py::test_a_deposed_leader_hides_no_change",
     ),
     Mutant(
         id="xRiv1",
@@ -207,7 +207,7 @@ FEED_MUTANTS = [
         old="question.kind != PASS",
         new="question.kind != PASS and question.takes is None",
         checks="test",
-        test="tests/unit/node/test_deposed_feed.py::"
+        test="tests/unit/node/backups/test_deposed_feed.py::"
         "test_a_deposed_leader_hides_no_change_that_its_successor_no_longer_has",
     ),
     Mutant(
@@ -218,7 +218,7 @@ FEED_MUTANTS = [
         old="question.kind != PASS",
         new="question.kind in (LOG, BASE)",
         checks="test",
-        test="tests/unit/node/test_deposed_feed.py::test_a_deposed_leader_hides_no_change_of_a_merge",
+        test="tests/unit/node/backups/test_deposed_feed.py::test_a_deposed_leader_hides_no_change_of_a_merge",
     ),
     Mutant(
         id="xFZ1",
@@ -288,7 +288,7 @@ FEED_MUTANTS = [
         old="bounds.append(0)",
         new="pass",
         checks="test",
-        test="tests/unit/node/test_restored_feed.py::"
+        test="tests/unit/node/backups/test_restored_feed.py::"
         "test_a_shard_without_writes_hides_no_changes_of_another",
     ),
     Mutant(
@@ -321,7 +321,7 @@ FEED_MUTANTS = [
         old="item.origin.over == null",
         new="False",
         checks="test",
-        test="tests/unit/node/test_feed.py::test_a_read_without_block_that_is_ended_in_an_outage_gets_no_nil",
+        test="tests/unit/node/backups/test_feed.py::test_a_read_without_block_that_is_ended_in_an_outage_gets_no_nil",
     ),
     Mutant(
         id="xFEEDSLOW",
@@ -331,7 +331,7 @@ FEED_MUTANTS = [
         old="self.slow[peer] = now_us + _SLOW_US",
         new="pass",
         checks="test",
-        test="tests/unit/node/test_history_on_slow_links.py"
+        test="tests/unit/node/backups/test_history_on_slow_links.py"
         "::test_a_consumer_catches_up_if_the_parts_of_all_shards_need_four_seconds",
     ),
     Mutant(

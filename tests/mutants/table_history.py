@@ -7,8 +7,8 @@ from tests.mutants.patch import Mutant
 __all__ = ["HISTORY_MUTANTS"]
 
 _MACHINE = "quoit.shard.state_machine"
-_TESTS = "tests/unit/node/test_history.py::"
-_OLD = "tests/unit/node/test_old_segments.py::"
+_TESTS = "tests/unit/node/backups/test_history.py::"
+_OLD = "tests/unit/node/backups/test_old_segments.py::"
 
 _TRANSFERS: dict[str, Any] = {
     "safety_us": 4_000_000, "clients": 1, "pipeliners": 0, "readers": 0, "collectors": 0, "commanders": 0,
@@ -138,7 +138,7 @@ HISTORY_MUTANTS = [
         old=" and self._has_been_at(base.base)",
         new="",
         checks="PAST",
-        test="tests/unit/node/test_history.py::"
+        test="tests/unit/node/backups/test_history.py::"
         "test_a_base_is_not_kept_if_the_store_was_set_back_since",
     ),
     Mutant(
@@ -149,7 +149,7 @@ HISTORY_MUTANTS = [
         old=" or marks[at.shard].moment <= at.moment",
         new="",
         checks="PAST",
-        test="tests/unit/node/test_history.py::"
+        test="tests/unit/node/backups/test_history.py::"
         "test_a_store_that_was_set_back_to_earlier_moments_is_refused",
     ),
     Mutant(
@@ -160,7 +160,7 @@ HISTORY_MUTANTS = [
         old=" and effects.seq == head.seq",
         new="",
         checks="PAST",
-        test="tests/unit/node/test_history.py::"
+        test="tests/unit/node/backups/test_history.py::"
         "test_a_base_is_not_kept_if_another_past_has_the_same_moments",
     ),
     Mutant(
@@ -237,7 +237,7 @@ HISTORY_MUTANTS = [
         old="one: one.last",
         new="one: one.last[1]",
         checks="test",
-        test="tests/unit/node/test_survivors.py::"
+        test="tests/unit/node/damage/test_survivors.py::"
         "test_the_longer_log_of_a_deposed_leader_does_not_count",
     ),
     Mutant(
@@ -248,7 +248,7 @@ HISTORY_MUTANTS = [
         old="claim.epoch",
         new="-claim.epoch",
         checks="test",
-        test="tests/unit/node/test_survivors.py::"
+        test="tests/unit/node/damage/test_survivors.py::"
         "test_a_replica_that_has_missed_a_split_revives_nothing_of_the_other_half",
     ),
     Mutant(
@@ -259,7 +259,7 @@ HISTORY_MUTANTS = [
         old=" or state.incomplete",
         new="",
         checks="test",
-        test="tests/unit/node/test_survivors.py::test_half_a_snapshot_is_not_taken_for_data",
+        test="tests/unit/node/damage/test_survivors.py::test_half_a_snapshot_is_not_taken_for_data",
     ),
     Mutant(
         id="xRESCUEEMPTY",
@@ -280,7 +280,7 @@ HISTORY_MUTANTS = [
         old="one.epoch > state.epoch",
         new="True",
         checks="test",
-        test="tests/unit/node/test_survivors.py::"
+        test="tests/unit/node/damage/test_survivors.py::"
         "test_the_log_of_a_dropped_copy_does_not_revive_a_child_that_has_moved_away",
     ),
     Mutant(
@@ -291,7 +291,7 @@ HISTORY_MUTANTS = [
         old="if replica.state.incomplete else",
         new="if False else",
         checks="test",
-        test="tests/unit/node/test_survivors.py::"
+        test="tests/unit/node/damage/test_survivors.py::"
         "test_a_whole_log_replaces_the_copy_that_a_salvage_has_dropped",
     ),
     Mutant(
@@ -302,7 +302,7 @@ HISTORY_MUTANTS = [
         old="scan.keeps_promises and ",
         new="",
         checks="test",
-        test="tests/unit/node/test_survivors.py::"
+        test="tests/unit/node/damage/test_survivors.py::"
         "test_an_older_replica_does_not_hide_that_a_damaged_log_had_more",
     ),
     Mutant(
@@ -344,7 +344,7 @@ HISTORY_MUTANTS = [
         old="if ages and not full:",
         new="if False:",
         checks="test",
-        test="tests/unit/node/test_backup_faults.py::"
+        test="tests/unit/node/backups/test_backup_faults.py::"
         "test_an_unreadable_backup_does_not_open_the_place_to_another_past",
     ),
     Mutant(
@@ -377,7 +377,7 @@ HISTORY_MUTANTS = [
         old="if self.state.nodes and",
         new="if False and",
         checks="test",
-        test="tests/unit/node/test_backup_users.py::"
+        test="tests/unit/node/backups/test_backup_users.py::"
         "test_a_node_that_misses_the_leader_gets_the_users_from_its_peers",
     ),
     Mutant(
@@ -388,7 +388,7 @@ HISTORY_MUTANTS = [
         old="record.version >= self._record.version",
         new="True",
         checks="test",
-        test="tests/unit/node/test_backup_users.py::test_a_change_of_nodes_brings_no_older_users",
+        test="tests/unit/node/backups/test_backup_users.py::test_a_change_of_nodes_brings_no_older_users",
     ),
     Mutant(
         id="xBkU5",
@@ -398,7 +398,7 @@ HISTORY_MUTANTS = [
         old="not _lags_behind(record, self._record)",
         new="True",
         checks="test",
-        test="tests/unit/node/test_backup_users.py::"
+        test="tests/unit/node/backups/test_backup_users.py::"
         "test_a_change_of_nodes_before_the_copy_brings_no_older_users",
     ),
     Mutant(
@@ -409,7 +409,7 @@ HISTORY_MUTANTS = [
         old="self._record =",
         new="_ =",
         checks="test",
-        test="tests/unit/node/test_backup_users.py::"
+        test="tests/unit/node/backups/test_backup_users.py::"
         "test_a_store_that_was_replaced_before_the_copy_leaves_no_users",
     ),
     Mutant(
@@ -420,7 +420,7 @@ HISTORY_MUTANTS = [
         old="_check_not_replaced(earlier, heads)",
         new="pass",
         checks="test",
-        test="tests/unit/node/test_backup_faults.py::"
+        test="tests/unit/node/backups/test_backup_faults.py::"
         "test_a_store_that_is_replaced_during_the_copy_gets_no_backup",
     ),
     Mutant(
@@ -431,7 +431,7 @@ HISTORY_MUTANTS = [
         old="self.source.may_be_replaced",
         new="False",
         checks="test",
-        test="tests/unit/node/test_backup_users.py::"
+        test="tests/unit/node/backups/test_backup_users.py::"
         "test_a_store_that_is_replaced_before_its_users_are_read_gets_no_backup",
     ),
 ]

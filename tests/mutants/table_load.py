@@ -6,7 +6,7 @@ __all__ = ["LOAD_MUTANTS"]
 
 _CORE = "quoit.quorum.core"
 _LONG = {"scenario": "long-commands"}
-_FREEZES = "tests/unit/node/test_freezes.py"
+_FREEZES = "tests/unit/node/routing/test_freezes.py"
 
 LOAD_MUTANTS = [
     Mutant(
@@ -77,7 +77,7 @@ LOAD_MUTANTS = [
         old="if peer not in (0, sender):",
         new="if True:",
         checks="test",
-        test="tests/unit/node/test_long_work.py"
+        test="tests/unit/node/load/test_long_work.py"
         "::test_a_leader_that_was_frozen_runs_no_old_command_of_another_node",
     ),
     Mutant(
@@ -128,7 +128,7 @@ LOAD_MUTANTS = [
         old="item.ticket != origin.first",
         new="False",
         checks="test",
-        test="tests/unit/node/test_undeclared_keys.py"
+        test="tests/unit/node/scripts/test_undeclared_keys.py"
         "::test_a_command_sees_what_its_client_changed_before_although_it_did_not_name_the_key",
     ),
     Mutant(
@@ -139,7 +139,7 @@ LOAD_MUTANTS = [
         old="answered[sent.shard] = max(answered.get(sent.shard, 0), request)",
         new="pass",
         checks="test",
-        test="tests/unit/node/test_order.py"
+        test="tests/unit/node/routing/test_order.py"
         "::test_a_forwarded_read_whose_answer_was_lost_does_not_see_a_later_write_with_a_large_reply",
     ),
     Mutant(
@@ -271,7 +271,7 @@ LOAD_MUTANTS = [
         old="(waiting[0][3] and waiting[-1][3])",
         new="waiting[-1][3]",
         checks="test",
-        test="tests/unit/node/test_parking.py"
+        test="tests/unit/node/routing/test_parking.py"
         "::test_the_later_parts_of_a_command_do_not_wait_for_ever_for_a_leader",
     ),
     Mutant(
@@ -293,7 +293,7 @@ LOAD_MUTANTS = [
         old="self.compaction.is_overrun(self.engine)",
         new="False",
         checks="test",
-        test="tests/unit/node/test_stuck_flush.py"
+        test="tests/unit/node/disk/test_stuck_flush.py"
         "::test_writes_wait_for_a_flush_that_has_fallen_behind_and_go_on_at_its_end",
     ),
     Mutant(
@@ -370,7 +370,7 @@ LOAD_MUTANTS = [
         old="node.commands.receiver.close()",
         new="pass",
         checks="test",
-        test="tests/unit/node/test_stopping_with_one_copy.py"
+        test="tests/unit/node/members/test_stopping_with_one_copy.py"
         "::test_it_answers_every_pop_that_it_runs_although_they_never_pause",
     ),
     Mutant(
@@ -381,7 +381,7 @@ LOAD_MUTANTS = [
         old="self._serves_peers() or ",
         new="",
         checks="test",
-        test="tests/unit/node/test_stopping_with_one_copy.py"
+        test="tests/unit/node/members/test_stopping_with_one_copy.py"
         "::test_it_stays_while_another_stopping_node_serves_its_clients",
     ),
     Mutant(
@@ -392,7 +392,7 @@ LOAD_MUTANTS = [
         old=" + node.commands.lock_requests",
         new="",
         checks="test",
-        test="tests/unit/node/test_stopping_with_one_copy.py"
+        test="tests/unit/node/members/test_stopping_with_one_copy.py"
         "::test_it_stays_for_the_transactions_of_another_node",
     ),
     Mutant(
@@ -403,7 +403,7 @@ LOAD_MUTANTS = [
         old="if not self.leaders.silent or transaction.reply:",
         new="if True:",
         checks="test",
-        test="tests/unit/node/test_silent_leaders.py"
+        test="tests/unit/node/routing/test_silent_leaders.py"
         "::test_a_move_that_needs_a_silent_leader_holds_up_nobody",
     ),
     Mutant(
@@ -414,7 +414,7 @@ LOAD_MUTANTS = [
         old="before_us if was_busy else now_us",
         new="now_us",
         checks="test",
-        test="tests/unit/node/test_forwarding_after_long_commands.py"
+        test="tests/unit/node/routing/test_forwarding_after_long_commands.py"
         "::test_a_reply_that_has_arrived_during_long_scripts_counts",
     ),
     Mutant(

@@ -10,11 +10,11 @@ __all__ = ["LOCK_MUTANTS"]
 _LOCKS = "quoit.shard.locks"
 _COORDINATOR = "quoit.node.services.coordinator"
 _SPLITTING = "quoit.node.services.splitting"
-_TEST_SPANNING_LOCKS = "tests/unit/node/test_spanning_locks.py::"
-_TEST_UNDECLARED_KEYS = "tests/unit/node/test_undeclared_keys.py::"
-_TEST_OVERDUE = "tests/unit/node/test_overdue.py::"
-_TEST_SPLITTING = "tests/unit/node/test_splitting.py::"
-_TEST_SPANNING = "tests/unit/node/test_spanning.py::"
+_TEST_SPANNING_LOCKS = "tests/unit/node/transactions/test_spanning_locks.py::"
+_TEST_UNDECLARED_KEYS = "tests/unit/node/scripts/test_undeclared_keys.py::"
+_TEST_OVERDUE = "tests/unit/node/agreement/test_overdue.py::"
+_TEST_SPLITTING = "tests/unit/node/splits/test_splitting.py::"
+_TEST_SPANNING = "tests/unit/node/transactions/test_spanning.py::"
 
 LOCK_MUTANTS = [
     Mutant(
@@ -68,7 +68,7 @@ LOCK_MUTANTS = [
         old="if item.origin.direct else",
         new="if True else",
         checks="test",
-        test="tests/unit/node/test_many_patterns.py::"
+        test="tests/unit/node/scripts/test_many_patterns.py::"
         "test_a_script_with_ever_new_patterns_fails_while_its_client_still_waits",
     ),
     Mutant(
@@ -79,7 +79,7 @@ LOCK_MUTANTS = [
         old=' and other == _prefix(other) + b"*"',
         new="",
         checks="test",
-        test="tests/unit/node/test_many_patterns.py::"
+        test="tests/unit/node/scripts/test_many_patterns.py::"
         "test_what_was_read_includes_all_keys_of_a_covered_pattern",
     ),
     Mutant(
@@ -173,7 +173,7 @@ LOCK_MUTANTS = [
         old="self.waiting[:0] =",
         new="self.revoke(items); self.waiting[:0] =",
         checks="test",
-        test="tests/unit/node/test_crowded_locks.py::"
+        test="tests/unit/node/transactions/test_crowded_locks.py::"
         "test_a_transaction_gets_its_locks_although_slow_scripts_wait_for_seconds",
     ),
     Mutant(
@@ -195,7 +195,7 @@ LOCK_MUTANTS = [
         old="min(wait_us, _BRIEF_US)",
         new="0",
         checks="test",
-        test="tests/unit/node/test_crowded_locks.py::"
+        test="tests/unit/node/transactions/test_crowded_locks.py::"
         "test_scripts_that_wait_for_each_other_are_not_refused_because_of_brief_locks",
     ),
     Mutant(
@@ -206,7 +206,7 @@ LOCK_MUTANTS = [
         old="if item.once is not None and home_of() != keeper:",
         new="if False:",
         checks="test",
-        test="tests/unit/node/test_homes_of_receipts.py::test_a_write_counts_once_whenever_its_shard_changes"
+        test="tests/unit/node/receipts/test_homes_of_receipts.py::test_a_write_counts_once_whenever_its_shard_changes"
         + "[paxos-watched-scripts-in-a-database-split-searching-True]",
     ),
     Mutant(
@@ -217,7 +217,7 @@ LOCK_MUTANTS = [
         old="elif slots:",
         new="elif False:",
         checks="test",
-        test="tests/unit/node/test_spanning_expiry.py::"
+        test="tests/unit/node/expiry/test_spanning_expiry.py::"
         + "test_a_slow_shard_does_not_change_the_expiry_times_that_a_script_sets",
     ),
     Mutant(
@@ -228,7 +228,7 @@ LOCK_MUTANTS = [
         old="if _is_void_step(item, batch.effects):",
         new="if False:",
         checks="test",
-        test="tests/unit/node/test_spanning_locks.py::"
+        test="tests/unit/node/transactions/test_spanning_locks.py::"
         + "test_locks_end_if_a_decision_that_did_not_run_waits_for_an_overdue_batch",
     ),
     Mutant(
@@ -239,7 +239,7 @@ LOCK_MUTANTS = [
         old="return key_of(step.shard, step.id) not in effects.transactions",
         new="return True",
         checks="test",
-        test="tests/unit/node/test_spanning_locks.py::"
+        test="tests/unit/node/transactions/test_spanning_locks.py::"
         + "test_an_overdue_decision_that_is_in_the_log_aborts_nothing",
     ),
     Mutant(
@@ -250,7 +250,7 @@ LOCK_MUTANTS = [
         old="self.watched[self.db, key] = _LEFT_OUT",
         new="pass",
         checks="test",
-        test="tests/unit/node/test_splitting.py::"
+        test="tests/unit/node/splits/test_splitting.py::"
         + "test_a_second_watch_does_not_hide_a_change_after_one_that_waited_during_a_split",
     ),
     Mutant(
@@ -283,7 +283,7 @@ LOCK_MUTANTS = [
         old="not all(is_whole.values())",
         new="False",
         checks="test",
-        test="tests/unit/node/test_random_branches.py::test_the_last_run_uses_only_locked_keys",
+        test="tests/unit/node/scripts/test_random_branches.py::test_the_last_run_uses_only_locked_keys",
     ),
     Mutant(
         id="xRUN2",
@@ -293,7 +293,7 @@ LOCK_MUTANTS = [
         old="not self.is_whole(db)",
         new="False",
         checks="test",
-        test="tests/unit/node/test_random_branches.py::test_the_last_run_uses_only_locked_keys",
+        test="tests/unit/node/scripts/test_random_branches.py::test_the_last_run_uses_only_locked_keys",
     ),
     Mutant(
         id="xRUN3",
@@ -303,7 +303,7 @@ LOCK_MUTANTS = [
         old="self._separate(lent)",
         new="pass",
         checks="test",
-        test="tests/unit/node/test_changes_during_searches.py"
+        test="tests/unit/node/scripts/test_changes_during_searches.py"
         "::test_a_renamed_collection_shares_no_pages_with_its_old_name",
     ),
     Mutant(
@@ -314,7 +314,7 @@ LOCK_MUTANTS = [
         old="borrowed.records.items()",
         new="()",
         checks="test",
-        test="tests/unit/node/test_changes_during_searches.py"
+        test="tests/unit/node/scripts/test_changes_during_searches.py"
         "::test_a_renamed_collection_shares_no_pages_with_its_old_name",
     ),
     Mutant(
@@ -325,7 +325,7 @@ LOCK_MUTANTS = [
         old=" or not self.borrowed.is_whole(db)",
         new="",
         checks="test",
-        test="tests/unit/node/test_changes_during_searches.py"
+        test="tests/unit/node/scripts/test_changes_during_searches.py"
         "::test_a_renamed_collection_shares_no_pages_while_another_database_is_locked",
     ),
     Mutant(
@@ -336,7 +336,7 @@ LOCK_MUTANTS = [
         old=" if is_whole[loan[3]]",
         new="",
         checks="test",
-        test="tests/unit/node/test_changes_during_searches.py"
+        test="tests/unit/node/scripts/test_changes_during_searches.py"
         "::test_a_late_reply_about_an_unlocked_key_does_not_shorten_the_lives_of_its_neighbours",
     ),
     Mutant(
@@ -347,7 +347,7 @@ LOCK_MUTANTS = [
         old="= keys, patterns",
         new="= [], patterns",
         checks="test",
-        test="tests/unit/node/test_random_branches.py"
+        test="tests/unit/node/scripts/test_random_branches.py"
         "::test_a_script_gets_what_only_its_runs_need_and_never_its_searches",
     ),
     Mutant(
@@ -358,7 +358,7 @@ LOCK_MUTANTS = [
         old="= keys, patterns",
         new="= keys, []",
         checks="test",
-        test="tests/unit/node/test_random_branches.py"
+        test="tests/unit/node/scripts/test_random_branches.py"
         "::test_a_script_gets_what_only_its_runs_need_and_never_its_searches",
     ),
     Mutant(
@@ -369,7 +369,7 @@ LOCK_MUTANTS = [
         old="if later_ms and",
         new="if False and",
         checks="test",
-        test="tests/unit/node/test_expiry_between_shard_times.py"
+        test="tests/unit/node/expiry/test_expiry_between_shard_times.py"
         "::test_a_key_that_a_script_has_found_does_not_expire_before_its_next_command",
     ),
     Mutant(
@@ -380,7 +380,7 @@ LOCK_MUTANTS = [
         old="me.later.get(physical[2:4], me.now_ms)",
         new="me._view.now_ms",
         checks="test",
-        test="tests/unit/node/test_keys_at_other_shards_times.py"
+        test="tests/unit/node/expiry/test_keys_at_other_shards_times.py"
         "::test_a_contract_sees_the_old_value_of_a_key_that_expires_soon",
     ),
     Mutant(
@@ -391,7 +391,7 @@ LOCK_MUTANTS = [
         old="if copies_to_db or",
         new="if",
         checks="test",
-        test="tests/unit/node/test_keys_at_other_shards_times.py"
+        test="tests/unit/node/expiry/test_keys_at_other_shards_times.py"
         "::test_a_living_key_in_another_database_is_not_replaced",
     ),
 ]

@@ -73,7 +73,7 @@ MEMBER_MUTANTS = [
         old="one.heard_us >= oldest_us",
         new="True",
         checks="test",
-        test="tests/unit/node/test_membership.py::test_no_replica_becomes_a_voter_that_would_cost_the_majority",
+        test="tests/unit/node/members/test_membership.py::test_no_replica_becomes_a_voter_that_would_cost_the_majority",
     ),
     Mutant(
         id="xN7",
@@ -103,7 +103,7 @@ MEMBER_MUTANTS = [
         old="if not hangs}",
         new="}",
         checks="test",
-        test="tests/unit/node/test_membership.py::"
+        test="tests/unit/node/members/test_membership.py::"
         "test_no_healthy_replica_is_given_up_while_the_disk_of_another_one_hangs",
     ),
     Mutant(
@@ -114,7 +114,7 @@ MEMBER_MUTANTS = [
         old="storing -= self._left_behind(replica)",
         new="pass",
         checks="test",
-        test="tests/unit/node/test_membership.py::"
+        test="tests/unit/node/members/test_membership.py::"
         "test_no_healthy_replica_is_given_up_while_a_full_one_leaves_out_entries",
     ),
     Mutant(
@@ -125,7 +125,7 @@ MEMBER_MUTANTS = [
         old="ready and not operation.is_blocked",
         new="ready",
         checks="test",
-        test="tests/unit/node/test_membership.py::"
+        test="tests/unit/node/members/test_membership.py::"
         "test_a_learner_whose_disk_hangs_gets_no_vote_although_it_has_caught_up",
     ),
     Mutant(

@@ -308,7 +308,7 @@ MESSAGE_MUTANTS = [
         old="self.host.drop_messages(orphan.messages)",
         new="pass",
         checks="test",
-        test="tests/unit/node/test_channels.py::"
+        test="tests/unit/node/messages/test_channels.py::"
         "test_subscribers_learn_that_a_deposed_leader_has_dropped_a_notification",
     ),
     Mutant(
@@ -319,7 +319,7 @@ MESSAGE_MUTANTS = [
         old="reply in (UNKNOWN, running.reply)",
         new="reply == UNKNOWN",
         checks="test",
-        test="tests/unit/node/test_channels.py::"
+        test="tests/unit/node/messages/test_channels.py::"
         "test_subscribers_learn_that_a_deposed_coordinator_has_dropped_a_message",
     ),
     Mutant(
@@ -341,7 +341,7 @@ MESSAGE_MUTANTS = [
         old="if not self.queue:",
         new="if True:",
         checks="test",
-        test="tests/unit/node/test_channels.py::"
+        test="tests/unit/node/messages/test_channels.py::"
         "test_a_message_neither_overtakes_those_that_wait_nor_reaches_a_later_subscriber",
     ),
     Mutant(
@@ -363,7 +363,7 @@ MESSAGE_MUTANTS = [
         old="self._forget(None)",
         new="pass",
         checks="test",
-        test="tests/unit/node/test_tracking.py::"
+        test="tests/unit/node/messages/test_tracking.py::"
         "test_the_changes_that_arrive_together_cost_each_client_one_message",
     ),
     Mutant(
@@ -374,7 +374,7 @@ MESSAGE_MUTANTS = [
         old="_notify(self._take_readers(keys))",
         new="self._again += self._take_readers(keys).items()",
         checks="test",
-        test="tests/unit/node/test_tracking.py::"
+        test="tests/unit/node/messages/test_tracking.py::"
         "test_a_client_hears_of_a_change_before_the_message_that_announces_it",
     ),
     Mutant(
@@ -385,7 +385,7 @@ MESSAGE_MUTANTS = [
         old="if message.answers:",
         new="if message.answers and peer not in self._aware:",
         checks="test",
-        test="tests/unit/node/test_tracking.py::"
+        test="tests/unit/node/messages/test_tracking.py::"
         "test_a_late_answer_for_an_earlier_client_does_not_hide_a_change",
     ),
     Mutant(
@@ -396,7 +396,7 @@ MESSAGE_MUTANTS = [
         old="self.commands.changed(name[0], running.elsewhere)",
         new="pass",
         checks="test",
-        test="tests/unit/node/test_tracking.py::"
+        test="tests/unit/node/messages/test_tracking.py::"
         "test_a_client_hears_of_its_write_to_several_shards_no_later_than_the_reply",
     ),
     Mutant(
@@ -418,7 +418,7 @@ MESSAGE_MUTANTS = [
         old=" + notices <=",
         new=" <=",
         checks="test",
-        test="tests/unit/node/test_notices.py::"
+        test="tests/unit/node/messages/test_notices.py::"
         "test_a_read_deletes_only_as_many_expired_keys_as_it_has_room_to_tell_of",
     ),
     Mutant(
@@ -429,7 +429,7 @@ MESSAGE_MUTANTS = [
         old="if self.left_expired and",
         new="if False and",
         checks="test",
-        test="tests/unit/node/test_notices.py::"
+        test="tests/unit/node/messages/test_notices.py::"
         "test_a_write_does_not_replace_an_expired_key_untold_in_a_full_batch",
     ),
     Mutant(
@@ -440,7 +440,7 @@ MESSAGE_MUTANTS = [
         old="if view.left_expired:",
         new="if False:",
         checks="test",
-        test="tests/unit/node/test_notices.py::"
+        test="tests/unit/node/messages/test_notices.py::"
         "test_a_transaction_does_not_replace_an_expired_key_that_its_shard_had_no_room_to_delete",
     ),
     Mutant(
@@ -484,7 +484,7 @@ MESSAGE_MUTANTS = [
         old="if message.number or not message.counts:",
         new="if True:",
         checks="test",
-        test="tests/unit/node/test_channels.py::test_a_message_between_two_parts_of_the_names_arrives",
+        test="tests/unit/node/messages/test_channels.py::test_a_message_between_two_parts_of_the_names_arrives",
     ),
     Mutant(
         id="xWrelay",
@@ -494,7 +494,7 @@ MESSAGE_MUTANTS = [
         old="in self.links.connected:",
         new="in self.links.connected if self.links.own == 1 else ():",
         checks="test",
-        test="tests/unit/node/test_notices.py::"
+        test="tests/unit/node/messages/test_notices.py::"
         "test_a_node_learns_the_choice_of_one_that_it_cannot_reach",
     ),
     Mutant(
@@ -516,7 +516,7 @@ MESSAGE_MUTANTS = [
         old="known.late = 0",
         new="pass",
         checks="test",
-        test="tests/unit/node/test_channels.py::"
+        test="tests/unit/node/messages/test_channels.py::"
         "test_a_connection_that_is_often_full_but_keeps_up_drops_no_messages",
     ),
     Mutant(
@@ -527,7 +527,7 @@ MESSAGE_MUTANTS = [
         old="service.drained(peer)",
         new="pass",
         checks="test",
-        test="tests/unit/node/test_tracking.py::"
+        test="tests/unit/node/messages/test_tracking.py::"
         "test_a_cache_hears_of_changes_although_each_tick_finds_the_connection_full",
     ),
     Mutant(
@@ -548,7 +548,7 @@ MESSAGE_MUTANTS = [
         old="replies.append((abs(request), UNKNOWN))",
         new="replies.append((request, reply))",
         checks="test",
-        test="tests/unit/node/test_overdue_replies.py::"
+        test="tests/unit/node/load/test_overdue_replies.py::"
         "test_a_node_that_still_waits_never_gets_half_a_reply",
     ),
     Mutant(
@@ -559,7 +559,7 @@ MESSAGE_MUTANTS = [
         old="replies.append((abs(request), UNKNOWN))",
         new="pass",
         checks="test",
-        test="tests/unit/node/test_overdue_replies.py::"
+        test="tests/unit/node/load/test_overdue_replies.py::"
         "test_the_job_of_an_abandoned_pop_goes_back_although_its_reply_is_overdue",
     ),
     Mutant(
@@ -570,7 +570,7 @@ MESSAGE_MUTANTS = [
         old="if takes else",
         new="if False else",
         checks="test",
-        test="tests/unit/node/test_overdue_replies.py::"
+        test="tests/unit/node/load/test_overdue_replies.py::"
         "test_a_job_reaches_its_worker_although_readers_overload_the_link",
     ),
     Mutant(
@@ -581,7 +581,7 @@ MESSAGE_MUTANTS = [
         old="ticket == self.first and ",
         new="",
         checks="test",
-        test="tests/unit/node/test_overdue_replies.py::"
+        test="tests/unit/node/load/test_overdue_replies.py::"
         "test_no_reply_passes_an_earlier_one_of_its_own_pipeline",
     ),
 ]

@@ -78,7 +78,7 @@ OLD_READ_MUTANTS = [
         old="keys_of(_XREAD, words)",
         new="keys_of(_XREAD, words)[:1]",
         checks="test",
-        test="tests/unit/node/test_old_reads.py::"
+        test="tests/unit/node/agreement/test_old_reads.py::"
         "test_a_client_reads_what_xread_has_shown_of_streams_that_are_named_like_changes",
     ),
     Mutant(
@@ -89,7 +89,7 @@ OLD_READ_MUTANTS = [
         old="not read.count or ",
         new="",
         checks="test",
-        test="tests/unit/node/test_old_reads.py::test_a_client_reads_all_changes_before_the_present_id",
+        test="tests/unit/node/agreement/test_old_reads.py::test_a_client_reads_all_changes_before_the_present_id",
     ),
     Mutant(
         id="xSQE1",
@@ -99,7 +99,7 @@ OLD_READ_MUTANTS = [
         old="self.changed(decode_nothing(reply[1:]).keys)",
         new="pass",
         checks="test",
-        test="tests/unit/node/test_old_reads.py::"
+        test="tests/unit/node/agreement/test_old_reads.py::"
         "test_a_client_reads_no_element_of_a_list_that_its_wait_has_found_empty",
     ),
     Mutant(

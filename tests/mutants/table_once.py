@@ -9,16 +9,16 @@ __all__ = ["ONCE_MUTANTS"]
 _RECEIPTS = "quoit.shard.receipts"
 _REPLICA = "quoit.shard.replica"
 _DISPATCHER = "quoit.node.dispatcher"
-_KNOWN = "tests/unit/node/test_receipts.py::"
-_FAILED = "tests/unit/node/test_failed_repetitions.py::"
-_LATE = "tests/unit/node/test_late_originals.py::"
+_KNOWN = "tests/unit/node/receipts/test_receipts.py::"
+_FAILED = "tests/unit/node/receipts/test_failed_repetitions.py::"
+_LATE = "tests/unit/node/receipts/test_late_originals.py::"
 _STOPPED = (
     "tests/client/test_age_of_pops.py::"
     "test_a_write_runs_once_if_its_program_stops_for_long_after_reconnecting"
 )
-_MORE = "tests/unit/node/test_repetitions.py::"
+_MORE = "tests/unit/node/receipts/test_repetitions.py::"
 _HOMES = (
-    "tests/unit/node/test_homes_of_receipts.py::"
+    "tests/unit/node/receipts/test_homes_of_receipts.py::"
     "test_a_write_counts_once_whenever_its_shard_changes[paxos-{}]"
 )
 
@@ -129,7 +129,7 @@ ONCE_MUTANTS = [
         old="kept, now_ms, items",
         new="kept, replica.state.stamp_ms, items",
         checks="test",
-        test="tests/unit/node/test_stamps_of_receipts.py"
+        test="tests/unit/node/receipts/test_stamps_of_receipts.py"
         "::test_a_command_that_is_skipped_under_a_wrong_clock_keeps_no_later_receipt",
     ),
     Mutant(
@@ -281,7 +281,7 @@ ONCE_MUTANTS = [
         old=" or (holds and owner.under_way)",
         new="",
         checks="test",
-        test="tests/unit/node/test_order_of_reads.py::"
+        test="tests/unit/node/routing/test_order_of_reads.py::"
         + "test_a_parked_command_on_all_keys_sees_no_later_write_after_a_split",
     ),
     Mutant(
@@ -292,7 +292,7 @@ ONCE_MUTANTS = [
         old="shards.update(dict.fromkeys(router.transaction({}, args.commands)))",
         new="pass",
         checks="test",
-        test="tests/unit/node/test_order_of_reads.py::"
+        test="tests/unit/node/routing/test_order_of_reads.py::"
         + "test_a_parked_flush_deletes_no_later_write_although_the_only_shard_splits",
     ),
     Mutant(
@@ -303,7 +303,7 @@ ONCE_MUTANTS = [
         old="items += batch.items",
         new="pass",
         checks="test",
-        test="tests/unit/node/test_order_of_reads.py::"
+        test="tests/unit/node/routing/test_order_of_reads.py::"
         + "test_a_write_does_not_overtake_an_orphan_whose_key_has_moved_to_a_new_shard",
     ),
     Mutant(
@@ -368,7 +368,7 @@ ONCE_MUTANTS = [
         old="self._answer_unchanged",
         new="self.commands.answer",
         checks="test",
-        test="tests/unit/node/test_libraries.py::"
+        test="tests/unit/node/scripts/test_libraries.py::"
         + "test_a_load_that_arrives_after_its_repetition_does_not_replace_a_newer_version",
     ),
     Mutant(
@@ -399,7 +399,7 @@ ONCE_MUTANTS = [
         old="if is_old else",
         new="if False else",
         checks="test",
-        test="tests/unit/node/test_merged_receipts.py::"
+        test="tests/unit/node/receipts/test_merged_receipts.py::"
         "test_a_merge_does_not_bring_back_a_job_that_another_worker_has_got",
     ),
     Mutant(
@@ -410,7 +410,7 @@ ONCE_MUTANTS = [
         old="if holders.have_changed:",
         new="if False:",
         checks="test",
-        test="tests/unit/node/test_merged_receipts.py::"
+        test="tests/unit/node/receipts/test_merged_receipts.py::"
         "test_a_merge_brings_back_no_job_although_nothing_has_renewed_its_receipt",
     ),
     Mutant(
@@ -421,7 +421,7 @@ ONCE_MUTANTS = [
         old="ended_ms = before_ms - LASTING_MS",
         new="ended_ms = now_ms - LASTING_MS",
         checks="test",
-        test="tests/unit/node/test_merged_receipts.py::"
+        test="tests/unit/node/receipts/test_merged_receipts.py::"
         "test_a_waiting_pop_keeps_its_receipt_when_the_clocks_jump_ahead_by_days",
     ),
     Mutant(
@@ -432,7 +432,7 @@ ONCE_MUTANTS = [
         old="(UNKNOWN, TOO_OLD, OVERTAKEN)",
         new="(UNKNOWN, TOO_OLD)",
         checks="test",
-        test="tests/unit/node/test_left_pipelines.py::"
+        test="tests/unit/node/blocking/test_left_pipelines.py::"
         "test_a_write_does_not_run_early_behind_an_overtaken_pop",
     ),
     Mutant(
@@ -443,7 +443,7 @@ ONCE_MUTANTS = [
         old="if wait.is_followed:",
         new="if False:",
         checks="test",
-        test="tests/unit/node/test_left_pipelines.py::"
+        test="tests/unit/node/blocking/test_left_pipelines.py::"
         "test_a_write_does_not_run_twice_behind_a_pop_that_outlasts_the_receipts",
     ),
     Mutant(
@@ -454,7 +454,7 @@ ONCE_MUTANTS = [
         old="attempt_number(0, is_again=False)",
         new="0",
         checks="test",
-        test="tests/unit/node/test_left_pipelines.py::"
+        test="tests/unit/node/blocking/test_left_pipelines.py::"
         "test_a_pipeline_whose_client_is_there_goes_on_after_a_probe_was_sent_again",
     ),
     Mutant(
@@ -465,7 +465,7 @@ ONCE_MUTANTS = [
         old="elif proof.has_expired(now_us):",
         new="elif False:",
         checks="test",
-        test="tests/unit/node/test_left_pipelines.py::"
+        test="tests/unit/node/blocking/test_left_pipelines.py::"
         "test_a_pop_takes_nothing_once_the_write_behind_it_cannot_run",
     ),
     Mutant(
@@ -476,7 +476,7 @@ ONCE_MUTANTS = [
         old="self.is_unproven(wait) or ",
         new="",
         checks="test",
-        test="tests/unit/node/test_left_pipelines.py::"
+        test="tests/unit/node/blocking/test_left_pipelines.py::"
         "test_a_check_that_comes_after_the_receipts_may_be_gone_proves_nothing",
     ),
     Mutant(
@@ -487,7 +487,7 @@ ONCE_MUTANTS = [
         old="if now_us < self._at_us + FORGET_MS * 1000:",
         new="if True:",
         checks="test",
-        test="tests/unit/node/test_left_pipelines.py::"
+        test="tests/unit/node/blocking/test_left_pipelines.py::"
         "test_a_check_that_comes_after_the_receipts_may_be_gone_proves_nothing",
     ),
     Mutant(
@@ -498,7 +498,7 @@ ONCE_MUTANTS = [
         old="elif not wait.takes:",
         new="elif False:",
         checks="test",
-        test="tests/unit/node/test_left_pipelines.py::"
+        test="tests/unit/node/blocking/test_left_pipelines.py::"
         "test_a_write_does_not_run_twice_behind_a_read_that_outlasts_the_receipts",
     ),
     Mutant(
@@ -509,7 +509,7 @@ ONCE_MUTANTS = [
         old="numbering.stop()",
         new="pass",
         checks="test",
-        test="tests/unit/node/test_left_pipelines.py::"
+        test="tests/unit/node/blocking/test_left_pipelines.py::"
         "test_a_repetition_stops_behind_a_read_if_its_original_could_not_learn_of_it",
     ),
     Mutant(
@@ -531,7 +531,7 @@ ONCE_MUTANTS = [
         old="if is_old else",
         new="if is_old and list(holders.holds) != [0] else",
         checks="test",
-        test="tests/unit/node/test_merged_receipts.py::"
+        test="tests/unit/node/receipts/test_merged_receipts.py::"
         "test_a_merge_keeps_the_receipt_of_a_job_for_which_a_repetition_has_waited_long",
     ),
     Mutant(
@@ -553,7 +553,7 @@ ONCE_MUTANTS = [
         old='self.releases and reply[:1] == b"*"',
         new="self.releases",
         checks="test",
-        test="tests/unit/node/test_large_returns.py::"
+        test="tests/unit/node/blocking/test_large_returns.py::"
         + "test_an_element_goes_back_unless_a_repetition_has_got_it",
     ),
     Mutant(
@@ -575,7 +575,7 @@ ONCE_MUTANTS = [
         old="item.has_begun and",
         new="False and",
         checks="test",
-        test="tests/unit/node/test_large_removals.py::"
+        test="tests/unit/node/load/test_large_removals.py::"
         + "test_a_removal_that_has_begun_does_not_say_that_nothing_was_changed",
     ),
     Mutant(
@@ -586,7 +586,7 @@ ONCE_MUTANTS = [
         old="item.has_begun and",
         new="False and",
         checks="test",
-        test="tests/unit/node/test_large_removals.py::"
+        test="tests/unit/node/load/test_large_removals.py::"
         + "test_a_removal_that_has_begun_does_not_say_that_nothing_was_changed",
     ),
     Mutant(
@@ -607,7 +607,7 @@ ONCE_MUTANTS = [
         old="popped.add(once)",
         new="pass",
         checks="test",
-        test="tests/unit/node/test_large_pops.py::test_a_job_survives_a_hand_over",
+        test="tests/unit/node/blocking/test_large_pops.py::test_a_job_survives_a_hand_over",
     ),
     Mutant(
         id="xPOP2",
@@ -617,7 +617,7 @@ ONCE_MUTANTS = [
         old="item.spec.write or replica.host.has_room",
         new="True",
         checks="test",
-        test="tests/unit/node/test_full_log.py::test_the_reads_of_pipelines_leave_the_log_of_a_full_disk_alone",
+        test="tests/unit/node/disk/test_full_log.py::test_the_reads_of_pipelines_leave_the_log_of_a_full_disk_alone",
     ),
     Mutant(
         id="xPOP3",
@@ -627,7 +627,7 @@ ONCE_MUTANTS = [
         old="left - kept",
         new="left",
         checks="test",
-        test="tests/unit/node/test_full_log.py::test_queued_deletions_leave_room_for_elections",
+        test="tests/unit/node/disk/test_full_log.py::test_queued_deletions_leave_room_for_elections",
     ),
     Mutant(
         id="xBCT1",
@@ -637,7 +637,7 @@ ONCE_MUTANTS = [
         old="_ends_intent(items[0])",
         new="items[0].spec is COMMIT",
         checks="test",
-        test="tests/unit/node/test_full_log.py::test_transactions_that_run_out_of_log_leave_no_keys_locked",
+        test="tests/unit/node/disk/test_full_log.py::test_transactions_that_run_out_of_log_leave_no_keys_locked",
     ),
     Mutant(
         id="xBCT2",
@@ -647,7 +647,7 @@ ONCE_MUTANTS = [
         old="if is_full and item.spec.write",
         new="if False and item.spec.write",
         checks="test",
-        test="tests/unit/node/test_full_log.py::test_deletions_that_find_nothing_leave_room_for_elections",
+        test="tests/unit/node/disk/test_full_log.py::test_deletions_that_find_nothing_leave_room_for_elections",
     ),
     Mutant(
         id="xBCT3",
@@ -657,7 +657,7 @@ ONCE_MUTANTS = [
         old="if prepares:",
         new="if False:",
         checks="test",
-        test="tests/unit/node/test_full_log.py::test_a_repeated_read_on_a_full_disk_does_not_see_a_later_deletion",
+        test="tests/unit/node/disk/test_full_log.py::test_a_repeated_read_on_a_full_disk_does_not_see_a_later_deletion",
     ),
     Mutant(
         id="xBCT4",
@@ -667,7 +667,7 @@ ONCE_MUTANTS = [
         old="_number(receipt) < once.number",
         new="True",
         checks="test",
-        test="tests/unit/node/test_full_log.py::test_a_read_on_a_full_disk_does_not_displace_the_receipt_of_a_later_write",
+        test="tests/unit/node/disk/test_full_log.py::test_a_read_on_a_full_disk_does_not_displace_the_receipt_of_a_later_write",
     ),
     Mutant(
         id="xPOP4",
@@ -677,7 +677,7 @@ ONCE_MUTANTS = [
         old="left - kept",
         new="left",
         checks="test",
-        test="tests/unit/node/test_full_log.py::test_a_follower_leaves_out_small_entries_before_its_log_overflows",
+        test="tests/unit/node/disk/test_full_log.py::test_a_follower_leaves_out_small_entries_before_its_log_overflows",
     ),
     Mutant(
         id="xTT1",
@@ -759,7 +759,7 @@ ONCE_MUTANTS = [
         old="wait.seals or",
         new="True or",
         checks="test",
-        test="tests/unit/node/test_late_repetitions.py::"
+        test="tests/unit/node/blocking/test_late_repetitions.py::"
         + "test_a_repetition_whose_time_is_over_gets_what_another_one_has_taken",
     ),
     Mutant(
@@ -770,7 +770,7 @@ ONCE_MUTANTS = [
         old="item.once.gives_back",
         new="False",
         checks="test",
-        test="tests/unit/node/test_waiting.py::"
+        test="tests/unit/node/blocking/test_waiting.py::"
         + "test_a_pop_that_never_ran_costs_no_element_on_a_full_disk",
     ),
     Mutant(
@@ -781,7 +781,7 @@ ONCE_MUTANTS = [
         old="self.returns.seal(item)",
         new="self.returns.send(item)",
         checks="test",
-        test="tests/unit/node/test_waiting.py::"
+        test="tests/unit/node/blocking/test_waiting.py::"
         + "test_a_pop_that_never_ran_costs_no_element_on_a_full_disk",
     ),
     Mutant(
@@ -792,7 +792,7 @@ ONCE_MUTANTS = [
         old="key not in keys_of(COMMANDS[name], pop)",
         new="False",
         checks="test",
-        test="tests/unit/node/test_waiting.py::"
+        test="tests/unit/node/blocking/test_waiting.py::"
         + "test_nothing_goes_back_if_a_pop_has_the_number_of_another_command",
     ),
     Mutant(
@@ -803,7 +803,7 @@ ONCE_MUTANTS = [
         old="self.once = self.returns.number(self._owner)",
         new="pass",
         checks="test",
-        test="tests/unit/node/test_waiting.py::"
+        test="tests/unit/node/blocking/test_waiting.py::"
         + "test_an_element_goes_back_although_a_shard_of_its_contract_is_silent_for_seconds",
     ),
     Mutant(
@@ -814,7 +814,7 @@ ONCE_MUTANTS = [
         old="self.commands.pending += 1",
         new="pass",
         checks="test",
-        test="tests/unit/node/test_waiting.py::"
+        test="tests/unit/node/blocking/test_waiting.py::"
         + "test_a_node_that_stops_first_puts_back_what_a_pop_with_a_lost_reply_has_taken",
     ),
     Mutant(
@@ -825,7 +825,7 @@ ONCE_MUTANTS = [
         old='self.releases and reply[:1] == b"*"',
         new="self.first_key is not None and not self._pops",
         checks="test",
-        test="tests/unit/node/test_waiting.py::"
+        test="tests/unit/node/blocking/test_waiting.py::"
         + "test_an_element_goes_back_once_if_its_contract_needs_too_much_for_a_moment",
     ),
     Mutant(
@@ -877,7 +877,7 @@ ONCE_MUTANTS = [
         old=" or not once.is_blocking",
         new="",
         checks="test",
-        test="tests/unit/node/test_refused_repetitions.py::"
+        test="tests/unit/node/receipts/test_refused_repetitions.py::"
         + "test_a_forwarded_write_does_not_run_after_its_client_was_told_that_it_changed_nothing",
     ),
     Mutant(

@@ -335,7 +335,7 @@ PAXOS_MUTANTS = [
         old="wall_us if leads else 0",
         new="wall_us",
         checks="test",
-        test="tests/unit/node/test_clock_errors.py"
+        test="tests/unit/node/expiry/test_clock_errors.py"
         "::test_a_write_all_follower_forgets_the_wrong_time_at_which_it_has_read",
     ),
     Mutant(
@@ -346,7 +346,7 @@ PAXOS_MUTANTS = [
         old="self.now_ms()",
         new="pass",
         checks="test",
-        test="tests/unit/node/test_clock_errors.py"
+        test="tests/unit/node/expiry/test_clock_errors.py"
         "::test_a_new_leader_whose_clock_is_behind_counts_the_time_since_the_last_write",
     ),
     Mutant(

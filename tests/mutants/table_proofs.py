@@ -6,7 +6,7 @@ from tests.mutants.patch import Mutant
 __all__ = ["PROOF_MUTANTS"]
 
 _REPLICA = "quoit.shard.replica"
-_TESTS = "tests/unit/node/test_unproven_reads.py::"
+_TESTS = "tests/unit/node/agreement/test_unproven_reads.py::"
 
 PROOF_MUTANTS = [
     Mutant(
@@ -58,7 +58,7 @@ PROOF_MUTANTS = [
         old="left[request].origin.owner.hold()",
         new="pass",
         checks="test",
-        test="tests/unit/node/test_order_of_repetitions.py::"
+        test="tests/unit/node/receipts/test_order_of_repetitions.py::"
         "test_a_pipeline_does_not_go_on_at_a_returning_leader_before_its_write_is_repeated",
     ),
     Mutant(
@@ -69,7 +69,7 @@ PROOF_MUTANTS = [
         old="may_repeat and is_followed",
         new="False",
         checks="test",
-        test="tests/unit/node/test_order_of_repetitions.py::"
+        test="tests/unit/node/receipts/test_order_of_repetitions.py::"
         "test_an_overdue_command_does_not_run_after_a_later_one",
     ),
 ]

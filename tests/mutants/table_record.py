@@ -9,13 +9,13 @@ __all__ = ["RECORD_MUTANTS"]
 
 _RECORD = "quoit.cluster.record"
 _REPLICA = "quoit.shard.replica"
-_TEST_WRONG_RECORD = "tests/unit/node/test_wrong_record.py::"
-_TEST_SHARD_ORDERS = "tests/unit/node/test_shard_orders.py::"
+_TEST_WRONG_RECORD = "tests/unit/node/damage/test_wrong_record.py::"
+_TEST_SHARD_ORDERS = "tests/unit/node/splits/test_shard_orders.py::"
 _TEST_SPLITS = "tests/unit/cluster/test_splits.py::"
-_TEST_SPLITTING = "tests/unit/node/test_splitting.py::"
-_TEST_NEWER_ENTRIES = "tests/unit/node/test_newer_entries.py::"
+_TEST_SPLITTING = "tests/unit/node/splits/test_splitting.py::"
+_TEST_NEWER_ENTRIES = "tests/unit/node/agreement/test_newer_entries.py::"
 _TEST_DRIVER = "tests/unit/runtime/test_driver.py::"
-_TEST_MEMBERSHIP = "tests/unit/node/test_membership.py::"
+_TEST_MEMBERSHIP = "tests/unit/node/members/test_membership.py::"
 
 RECORD_MUTANTS = [
     Mutant(

@@ -107,7 +107,7 @@ REPLICA_MUTANTS = [
         old="self.promises_handed + 1",
         new="0",
         checks="test",
-        test="tests/unit/node/test_new_voters.py::"
+        test="tests/unit/node/members/test_new_voters.py::"
         "test_a_new_replica_gets_its_vote_when_its_log_says_that_it_is_whole",
     ),
     Mutant(

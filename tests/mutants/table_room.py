@@ -6,9 +6,9 @@ __all__ = ["ROOM_MUTANTS"]
 
 _SPACE = "quoit.node.space"
 _SPLITTING = "quoit.node.services.splitting"
-_TEST_MERGES = "tests/unit/node/test_room_for_merges.py::"
+_TEST_MERGES = "tests/unit/node/disk/test_room_for_merges.py::"
 _TEST_REWRITES = "tests/unit/storage/test_failed_rewrites.py::"
-_TEST_SPLITS = "tests/unit/node/test_room_for_splits.py::"
+_TEST_SPLITS = "tests/unit/node/disk/test_room_for_splits.py::"
 
 ROOM_MUTANTS = [
     Mutant(
@@ -333,7 +333,7 @@ ROOM_MUTANTS = [
         old="self.commands.has_room or _is_again(running)",
         new="self.commands.has_room",
         checks="test",
-        test="tests/unit/node/test_room_for_commits.py::"
+        test="tests/unit/node/disk/test_room_for_commits.py::"
         "test_a_repeated_pop_that_finds_nothing_on_a_full_disk_still_stops_its_original",
     ),
     Mutant(
@@ -355,7 +355,7 @@ ROOM_MUTANTS = [
         old="self.space.takes(",
         new="bool(",
         checks="test",
-        test="tests/unit/node/test_full_disk.py::"
+        test="tests/unit/node/disk/test_full_disk.py::"
         "test_entries_without_a_quorum_are_written_again_only_if_they_fit",
     ),
     Mutant(
@@ -366,7 +366,7 @@ ROOM_MUTANTS = [
         old="max(keep, unusable)",
         new="keep",
         checks="test",
-        test="tests/unit/node/test_full_disk.py::"
+        test="tests/unit/node/disk/test_full_disk.py::"
         "test_an_entry_must_fit_into_the_present_segment_or_into_a_new_one",
     ),
     Mutant(
@@ -377,7 +377,7 @@ ROOM_MUTANTS = [
         old="core.commit_index + 1",
         new="core.commit_index",
         checks="test",
-        test="tests/unit/node/test_full_disk.py::"
+        test="tests/unit/node/disk/test_full_disk.py::"
         "test_a_large_write_holds_up_its_shard_if_only_the_leader_has_room_for_it",
     ),
     Mutant(
@@ -388,7 +388,7 @@ ROOM_MUTANTS = [
         old="quorums(self.config.quorum, len(voters)).write",
         new="len(voters)",
         checks="test",
-        test="tests/unit/node/test_full_disk.py::"
+        test="tests/unit/node/disk/test_full_disk.py::"
         "test_a_leader_that_is_held_up_shows_in_the_status_although_a_spare_voter_is_away",
     ),
     Mutant(
@@ -399,7 +399,7 @@ ROOM_MUTANTS = [
         old="own in able and ",
         new="",
         checks="test",
-        test="tests/unit/node/test_full_disk.py::"
+        test="tests/unit/node/disk/test_full_disk.py::"
         "test_a_voter_that_lacks_the_first_entry_of_a_serving_leader_still_names_it",
     ),
     Mutant(
@@ -410,7 +410,7 @@ ROOM_MUTANTS = [
         old=" and not self._has_served(replica)",
         new="",
         checks="test",
-        test="tests/unit/node/test_voters_behind.py::"
+        test="tests/unit/node/members/test_voters_behind.py::"
         "test_a_voter_that_catches_up_names_its_leader_although_that_does_not_call_it_behind",
     ),
     Mutant(
@@ -421,7 +421,7 @@ ROOM_MUTANTS = [
         old="pace.behind or pace.news",
         new="False",
         checks="test",
-        test="tests/unit/node/test_voters_behind.py::"
+        test="tests/unit/node/members/test_voters_behind.py::"
         "test_with_write_all_nodes_that_read_stay_ready_while_the_former_leader_is_behind",
     ),
     Mutant(
@@ -432,7 +432,7 @@ ROOM_MUTANTS = [
         old="able if can_read else there",
         new="able",
         checks="test",
-        test="tests/unit/node/test_voters_behind.py::"
+        test="tests/unit/node/members/test_voters_behind.py::"
         "test_with_write_all_nodes_are_not_ready_if_a_frozen_leader_has_left_a_write_open",
     ),
     Mutant(
@@ -443,7 +443,7 @@ ROOM_MUTANTS = [
         old=" or replica.core.is_unconfirmed",
         new="",
         checks="test",
-        test="tests/unit/node/test_self_elected.py"
+        test="tests/unit/node/agreement/test_self_elected.py"
         "::test_a_voter_whose_own_messages_are_lost_does_not_name_itself",
     ),
     Mutant(
@@ -454,7 +454,7 @@ ROOM_MUTANTS = [
         old="is_minority or ",
         new="",
         checks="test",
-        test="tests/unit/node/test_self_elected.py"
+        test="tests/unit/node/agreement/test_self_elected.py"
         "::test_an_observer_does_not_name_the_voter_with_which_it_is_cut_off",
     ),
 ]

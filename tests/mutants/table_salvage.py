@@ -7,9 +7,9 @@ from tests.mutants.patch import Mutant
 
 __all__ = ["SALVAGE_MUTANTS"]
 
-_SPARE = "node/test_salvage_with_old_spare.py"
-_LOGGED = "node/test_salvage_from_log.py"
-_RESCUE = "node/test_rescue_after_lost_engine.py"
+_SPARE = "node/damage/test_salvage_with_old_spare.py"
+_LOGGED = "node/damage/test_salvage_from_log.py"
+_RESCUE = "node/damage/test_rescue_after_lost_engine.py"
 
 
 def _mutant(number, what, place, old, new, file, test):
@@ -104,7 +104,7 @@ SALVAGE_MUTANTS = [
     _mutant(
         17, "an uncommitted split wins a rescue during a merge", "backup.survivors:Remains._rank",
         "not is_overruled", "True",
-        "node/test_survivors.py", "test_an_uncommitted_split_does_not_count_during_a_merge",
+        "node/damage/test_survivors.py", "test_an_uncommitted_split_does_not_count_during_a_merge",
     ),
     _mutant(
         18, "a rescue does not report data from before a merge", "backup.survivors:Remains.__init__",

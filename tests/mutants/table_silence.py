@@ -7,7 +7,7 @@ __all__ = ["SILENCE_MUTANTS"]
 _SILENCE = "quoit.quorum.silence"
 _BEATS = "quoit.node.services.shared_beats"
 _SCENARIO = "silent-shards"
-_UNIT = "tests/unit/node/test_silent_shards.py::"
+_UNIT = "tests/unit/node/agreement/test_silent_shards.py::"
 
 SILENCE_MUTANTS = [
     Mutant(

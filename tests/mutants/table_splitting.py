@@ -42,7 +42,7 @@ SPLITTING_MUTANTS = [
         old="self.slot_to_shard[slot] = UNHEARD",
         new="pass",
         checks="test",
-        test="tests/unit/node/test_splitting.py"
+        test="tests/unit/node/splits/test_splitting.py"
         "::test_slots_that_a_shard_gave_away_wait_for_their_owner",
     ),
     Mutant(
@@ -84,7 +84,7 @@ SPLITTING_MUTANTS = [
         old="item.origin.owner.hold()",
         new="pass",
         checks="test",
-        test="tests/unit/node/test_splitting.py"
+        test="tests/unit/node/splits/test_splitting.py"
         "::test_forwarded_reads_do_not_go_back_in_time_across_a_split",
     ),
     Mutant(
@@ -105,7 +105,7 @@ SPLITTING_MUTANTS = [
         old="self.shards.holdings.erasable([had], replica.state.epoch, replica.id)",
         new="replica.ranges",
         checks="test",
-        test="tests/unit/node/test_forgotten_slots.py"
+        test="tests/unit/node/damage/test_forgotten_slots.py"
         "::test_its_snapshot_spares_the_data_of_a_shard_that_was_split_from_it",
     ),
     Mutant(
@@ -116,7 +116,7 @@ SPLITTING_MUTANTS = [
         old="min(inside) - 1",
         new="shard.slot_high",
         checks="test",
-        test="tests/unit/node/test_forgotten_slots.py::test_the_other_half_can_get_a_snapshot_first",
+        test="tests/unit/node/damage/test_forgotten_slots.py::test_the_other_half_can_get_a_snapshot_first",
     ),
     Mutant(
         id="xWIDE3",
@@ -126,7 +126,7 @@ SPLITTING_MUTANTS = [
         old="not other.core.incomplete",
         new="True",
         checks="test",
-        test="tests/unit/node/test_forgotten_slots.py"
+        test="tests/unit/node/damage/test_forgotten_slots.py"
         "::test_a_forgotten_giver_does_not_hide_the_gift_of_its_taker",
     ),
     Mutant(
@@ -239,7 +239,7 @@ SPLITTING_MUTANTS = [
         old=".slot_high <= place.slot_high",
         new=".slot_high == place.slot_high",
         checks="test",
-        test="tests/unit/node/test_unflushed_merge.py::test_the_logs_bring_a_merged_shard_back",
+        test="tests/unit/node/splits/test_unflushed_merge.py::test_the_logs_bring_a_merged_shard_back",
     ),
     Mutant(
         id="uM2",
@@ -249,7 +249,7 @@ SPLITTING_MUTANTS = [
         old="is_whole = False",
         new="pass",
         checks="test",
-        test="tests/unit/node/test_unflushed_merge.py::"
+        test="tests/unit/node/splits/test_unflushed_merge.py::"
         "test_a_replayed_merge_does_not_cost_a_later_half_its_voters",
     ),
     Mutant(
@@ -260,7 +260,7 @@ SPLITTING_MUTANTS = [
         old="self._clear_unclaimed()",
         new="pass",
         checks="test",
-        test="tests/unit/node/test_unflushed_merge.py::test_the_log_of_a_merged_half_is_erased",
+        test="tests/unit/node/splits/test_unflushed_merge.py::test_the_log_of_a_merged_half_is_erased",
     ),
     Mutant(
         id="uM4",
@@ -270,7 +270,7 @@ SPLITTING_MUTANTS = [
         old=" and not self._may_repeat_split()",
         new="",
         checks="test",
-        test="tests/unit/node/test_unflushed_merge.py::"
+        test="tests/unit/node/splits/test_unflushed_merge.py::"
         "test_the_log_of_a_merged_half_stays_while_its_split_may_be_replayed",
     ),
     Mutant(
@@ -281,7 +281,7 @@ SPLITTING_MUTANTS = [
         old="guard, guarded,",
         new="self.spec, self.args,",
         checks="test",
-        test="tests/unit/node/test_splitting.py"
+        test="tests/unit/node/splits/test_splitting.py"
         "::test_randomkey_finds_the_only_key_through_a_node_that_has_missed_the_split",
     ),
     Mutant(
@@ -303,7 +303,7 @@ SPLITTING_MUTANTS = [
         old="and state.epoch == split.epoch",
         new="",
         checks="test",
-        test="tests/unit/node/test_splitting.py"
+        test="tests/unit/node/splits/test_splitting.py"
         "::test_a_merge_that_waits_for_its_lock_ends_when_the_epoch_changes",
     ),
     Mutant(
@@ -314,7 +314,7 @@ SPLITTING_MUTANTS = [
         old="(core.leader or will_lead)",
         new="core.leader",
         checks="test",
-        test="tests/unit/node/test_gap_in_merge.py::"
+        test="tests/unit/node/damage/test_gap_in_merge.py::"
         "test_a_shard_whose_merge_was_undone_survives_a_start_without_the_records_file",
     ),
     Mutant(
@@ -325,7 +325,7 @@ SPLITTING_MUTANTS = [
         old="place.id in self._split_at",
         new="False",
         checks="test",
-        test="tests/unit/node/test_unflushed_merge.py::"
+        test="tests/unit/node/splits/test_unflushed_merge.py::"
         "test_a_merged_half_without_other_voters_replays_its_own_split",
     ),
     Mutant(

@@ -45,7 +45,7 @@ TESTED_MUTANTS = [
         old="settles or",
         new="",
         checks="test",
-        test="tests/unit/node/test_ticks.py::test_the_buffer_of_an_idle_node_is_written_as_fast_as_that_of_a_busy_one",
+        test="tests/unit/node/agreement/test_ticks.py::test_the_buffer_of_an_idle_node_is_written_as_fast_as_that_of_a_busy_one",
     ),
     Mutant(
         id="xZ5",
@@ -55,7 +55,7 @@ TESTED_MUTANTS = [
         old="self._hurries or service.in_a_hurry",
         new="self._hurries",
         checks="test",
-        test="tests/unit/node/test_ticks.py::test_a_service_that_gets_work_does_not_wait_for_an_idle_tick",
+        test="tests/unit/node/agreement/test_ticks.py::test_a_service_that_gets_work_does_not_wait_for_an_idle_tick",
     ),
     Mutant(
         id="xZ6",
@@ -65,7 +65,7 @@ TESTED_MUTANTS = [
         old="self.woken()",
         new="pass",
         checks="test",
-        test="tests/unit/node/test_ticks.py::test_the_next_election_after_a_lost_one_is_not_late",
+        test="tests/unit/node/agreement/test_ticks.py::test_the_next_election_after_a_lost_one_is_not_late",
     ),
     Mutant(
         id="xZ7",
@@ -75,7 +75,7 @@ TESTED_MUTANTS = [
         old="if peer not in (0, sender):",
         new="if peer:",
         checks="test",
-        test="tests/unit/node/test_freezes.py::test_commands_that_wait_for_a_later_turn_end_with_their_connection",
+        test="tests/unit/node/routing/test_freezes.py::test_commands_that_wait_for_a_later_turn_end_with_their_connection",
     ),
     Mutant(
         id="xZ8",
@@ -85,7 +85,7 @@ TESTED_MUTANTS = [
         old="if origin.direct and not item.spec.write:",
         new="if False:",
         checks="test",
-        test="tests/unit/node/test_order.py::test_a_client_sees_its_write_behind_a_script_that_had_to_run_as_a_transaction",
+        test="tests/unit/node/routing/test_order.py::test_a_client_sees_its_write_behind_a_script_that_had_to_run_as_a_transaction",
     ),
     Mutant(
         id="xZ9",
@@ -95,7 +95,7 @@ TESTED_MUTANTS = [
         old="self.scripts.spent_us = 0",
         new="pass",
         checks="test",
-        test="tests/unit/node/test_long_reads.py::test_a_paused_transaction_goes_on_although_a_long_read_precedes_every_tick",
+        test="tests/unit/node/load/test_long_reads.py::test_a_paused_transaction_goes_on_although_a_long_read_precedes_every_tick",
     ),
     Mutant(
         id="xZ10",
@@ -105,7 +105,7 @@ TESTED_MUTANTS = [
         old="running.since_us += ran_us",
         new="pass",
         checks="test",
-        test="tests/unit/node/test_long_commands.py::test_a_slow_command_on_several_shards_runs_once",
+        test="tests/unit/node/load/test_long_commands.py::test_a_slow_command_on_several_shards_runs_once",
     ),
     Mutant(
         id="xZ11",
@@ -115,7 +115,7 @@ TESTED_MUTANTS = [
         old="self.until_us = 0",
         new="pass",
         checks="test",
-        test="tests/unit/node/test_listing.py::test_shards_may_change_again_later",
+        test="tests/unit/node/routing/test_listing.py::test_shards_may_change_again_later",
     ),
     Mutant(
         id="xZ12",
@@ -125,7 +125,7 @@ TESTED_MUTANTS = [
         old="self.moments.idle.append(self.session)",
         new="pass",
         checks="test",
-        test="tests/unit/node/test_several_shards.py::test_reads_over_several_shards_leave_nothing_behind_at_the_leaders",
+        test="tests/unit/node/agreement/test_several_shards.py::test_reads_over_several_shards_leave_nothing_behind_at_the_leaders",
     ),
     Mutant(
         id="xZ13",
@@ -135,7 +135,7 @@ TESTED_MUTANTS = [
         old="max(slack, 1)",
         new="slack",
         checks="test",
-        test="tests/unit/node/test_cut_log.py::test_a_follower_whose_log_was_cut_becomes_whole",
+        test="tests/unit/node/damage/test_cut_log.py::test_a_follower_whose_log_was_cut_becomes_whole",
     ),
     Mutant(
         id="xZ14",
@@ -165,7 +165,7 @@ TESTED_MUTANTS = [
         old="self.census = None",
         new="pass",
         checks="test",
-        test="tests/unit/node/test_merging.py::test_keys_are_counted_right_after_a_merge_during_a_recount",
+        test="tests/unit/node/splits/test_merging.py::test_keys_are_counted_right_after_a_merge_during_a_recount",
     ),
     Mutant(
         id="xyd1",
@@ -175,7 +175,7 @@ TESTED_MUTANTS = [
         old="self._flushed |= flushed",
         new="pass",
         checks="test",
-        test="tests/unit/node/test_census.py::test_flushed_data_do_not_decide_where_a_shard_is_cut",
+        test="tests/unit/node/splits/test_census.py::test_flushed_data_do_not_decide_where_a_shard_is_cut",
     ),
     Mutant(
         id="xyd2",
@@ -185,7 +185,7 @@ TESTED_MUTANTS = [
         old="effects.ranges or (effects.counts and not effects.items)",
         new="not effects.ranges and effects.counts and not effects.items",
         checks="test",
-        test="tests/unit/node/test_census.py::test_a_count_does_not_end_while_a_flush_is_on_its_way",
+        test="tests/unit/node/splits/test_census.py::test_a_count_does_not_end_while_a_flush_is_on_its_way",
     ),
     Mutant(
         id="xbad1",
@@ -195,7 +195,7 @@ TESTED_MUTANTS = [
         old=" or (effects.counts and not effects.items)",
         new="",
         checks="test",
-        test="tests/unit/node/test_census.py::test_counts_are_corrected_once_although_the_disk_is_slow",
+        test="tests/unit/node/splits/test_census.py::test_counts_are_corrected_once_although_the_disk_is_slow",
     ),
     Mutant(
         id="xzd1",
@@ -205,7 +205,7 @@ TESTED_MUTANTS = [
         old="self.view.is_counted or giver.given is None",
         new="True",
         checks="test",
-        test="tests/unit/node/test_merging.py::test_lost_keys_and_pages_still_get_an_error_after_a_merge",
+        test="tests/unit/node/splits/test_merging.py::test_lost_keys_and_pages_still_get_an_error_after_a_merge",
     ),
     Mutant(
         id="xZ15c",
@@ -215,7 +215,7 @@ TESTED_MUTANTS = [
         old="take is None or replica.is_counted",
         new="True",
         checks="test",
-        test="tests/unit/node/test_merging.py::test_a_shard_that_has_lost_keys_gives_the_right_counts_away",
+        test="tests/unit/node/splits/test_merging.py::test_a_shard_that_has_lost_keys_gives_the_right_counts_away",
     ),
     Mutant(
         id="xZ16",
@@ -225,7 +225,7 @@ TESTED_MUTANTS = [
         old="if took_us > LONG_US",
         new="if False",
         checks="test",
-        test="tests/unit/node/test_long_commands.py::test_long_commands_of_a_pipeline_do_not_run_all_at_once",
+        test="tests/unit/node/load/test_long_commands.py::test_long_commands_of_a_pipeline_do_not_run_all_at_once",
     ),
     Mutant(
         id="xZ17",
@@ -339,7 +339,7 @@ TESTED_MUTANTS = [
         old="if state.incomplete:",
         new="if state.incomplete or (tuple(voters) != own and sole.has_peers):",
         checks="test",
-        test="tests/unit/node/test_alone.py"
+        test="tests/unit/node/damage/test_alone.py"
         "::test_a_node_that_has_become_the_only_voter_since_its_last_flush_mends_its_log",
     ),
     Mutant(
@@ -372,7 +372,7 @@ TESTED_MUTANTS = [
         old="others.pop()",
         new="(others.pop() or others[-1])",
         checks="test",
-        test="tests/unit/node/test_alone.py"
+        test="tests/unit/node/damage/test_alone.py"
         "::test_a_peer_has_left_if_that_is_the_last_entry_before_the_damage",
     ),
     Mutant(
@@ -383,7 +383,7 @@ TESTED_MUTANTS = [
         old="self.sole.is_write_all",
         new="False",
         checks="test",
-        test="tests/unit/node/test_alone.py"
+        test="tests/unit/node/damage/test_alone.py"
         "::test_a_change_that_was_never_chosen_does_not_make_a_node_the_only_voter",
     ),
     Mutant(
@@ -405,7 +405,7 @@ TESTED_MUTANTS = [
         old="(chosen := tail.known_chosen()) > scan.base",
         new="False",
         checks="test",
-        test="tests/unit/node/test_alone.py::test_a_mended_log_remembers_that_the_peer_has_left",
+        test="tests/unit/node/damage/test_alone.py::test_a_mended_log_remembers_that_the_peer_has_left",
     ),
     Mutant(
         id="xSST2",
@@ -415,7 +415,7 @@ TESTED_MUTANTS = [
         old=" or shards.unborn",
         new="",
         checks="test",
-        test="tests/unit/node/test_unserved.py"
+        test="tests/unit/node/damage/test_unserved.py"
         "::test_a_split_that_waits_for_a_flush_is_not_reported",
     ),
     Mutant(
@@ -426,7 +426,7 @@ TESTED_MUTANTS = [
         old="return is_alone and",
         new="return False and",
         checks="test",
-        test="tests/unit/node/test_unserved.py"
+        test="tests/unit/node/damage/test_unserved.py"
         "::test_an_election_that_late_turns_put_off_is_not_reported",
     ),
     Mutant(
@@ -437,7 +437,7 @@ TESTED_MUTANTS = [
         old="self._split_at.get(shard, 0)",
         new="0",
         checks="test",
-        test="tests/unit/node/test_older_than_split.py::test_the_log_brings_both_halves_back",
+        test="tests/unit/node/damage/test_older_than_split.py::test_the_log_brings_both_halves_back",
     ),
     Mutant(
         id="xMST1",
@@ -469,7 +469,7 @@ TESTED_MUTANTS = [
         old="_has_shed_new_shard(found, sole) or ",
         new="",
         checks="test",
-        test="tests/unit/node/test_older_than_split.py"
+        test="tests/unit/node/damage/test_older_than_split.py"
         "::test_the_node_changes_nothing_if_the_log_has_only_a_part_of_the_new_shard",
     ),
     Mutant(
@@ -480,7 +480,7 @@ TESTED_MUTANTS = [
         old="sole.child_of(entry.data) <= max(unknown)",
         new="True",
         checks="test",
-        test="tests/unit/node/test_older_than_split.py"
+        test="tests/unit/node/damage/test_older_than_split.py"
         "::test_the_log_of_a_shard_that_ended_long_ago_does_not_stop_a_start_during_a_split",
     ),
     Mutant(
@@ -491,7 +491,7 @@ TESTED_MUTANTS = [
         old="len(self.config.nodes) == 1",
         new="False",
         checks="test",
-        test="tests/unit/node/test_older_than_split.py"
+        test="tests/unit/node/damage/test_older_than_split.py"
         "::test_a_node_whose_peer_has_left_keeps_the_log_of_the_new_shard",
     ),
     Mutant(
@@ -523,7 +523,7 @@ TESTED_MUTANTS = [
         old="write.offset + len(write.data)",
         new="write.offset",
         checks="test",
-        test="tests/unit/node/test_full_disk.py::"
+        test="tests/unit/node/disk/test_full_disk.py::"
         "test_the_log_has_its_reserve_right_after_a_write_that_fills_a_segment",
     ),
 ]

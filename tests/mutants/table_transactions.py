@@ -24,11 +24,11 @@ _PIPELINES = {
 }  # fmt: skip
 """Pipelines and transactions use the same keys, and batches are small."""
 _LOST_LOCK = (
-    "tests/unit/node/test_spanning_locks.py"
+    "tests/unit/node/transactions/test_spanning_locks.py"
     "::test_a_transaction_does_not_use_what_it_read_before_its_lock_was_lost"
 )
 
-_DEPOSED = "tests/unit/node/test_deposed_homes.py::test_a_deposed_home_"
+_DEPOSED = "tests/unit/node/transactions/test_deposed_homes.py::test_a_deposed_home_"
 
 _PAGED = {
     **_BUSY, "faults": ["reset"], "paged_transactions": True, "transactors": 6, "think_us": 40_000,
@@ -198,7 +198,7 @@ TRANSACTION_MUTANTS = [
         old=" or home.core.term < message.id[1]",
         new="",
         checks="test",
-        test="tests/unit/node/test_deposed_homes.py::"
+        test="tests/unit/node/transactions/test_deposed_homes.py::"
         "test_a_leader_that_has_not_heard_of_its_successor_answers_only_for_its_own_term",
     ),
     Mutant(
@@ -295,7 +295,7 @@ TRANSACTION_MUTANTS = [
         old="len(router.all_shards) == 1",
         new="True",
         checks="test",
-        test="tests/unit/node/test_undeclared_keys.py::test_later_commands_wait_for_one_that_writes_to_another_database",
+        test="tests/unit/node/scripts/test_undeclared_keys.py::test_later_commands_wait_for_one_that_writes_to_another_database",
     ),
     Mutant(
         id="xSP2",
@@ -305,7 +305,7 @@ TRANSACTION_MUTANTS = [
         old="self.map != self.dispatcher.router.changes",
         new="False",
         checks="test",
-        test="tests/unit/node/test_spanning_merges.py::test_a_read_sees_one_moment_although_a_shard_splits_before_its_second_round",
+        test="tests/unit/node/transactions/test_spanning_merges.py::test_a_read_sees_one_moment_although_a_shard_splits_before_its_second_round",
     ),
     Mutant(
         id="xYT1",
@@ -315,7 +315,7 @@ TRANSACTION_MUTANTS = [
         old="not self._dispatcher.scripts.must_pause()",
         new="True",
         checks="test",
-        test="tests/unit/node/test_long_reads.py::test_long_reads_whose_records_arrive_together_run_in_different_turns",
+        test="tests/unit/node/load/test_long_reads.py::test_long_reads_whose_records_arrive_together_run_in_different_turns",
     ),
     Mutant(
         id="xZT1",
@@ -325,7 +325,7 @@ TRANSACTION_MUTANTS = [
         old="scripts.spent_us = spent_us",
         new="pass",
         checks="test",
-        test="tests/unit/node/test_long_reads.py::test_paused_reads_do_not_hold_up_a_transaction_that_has_its_locks",
+        test="tests/unit/node/load/test_long_reads.py::test_paused_reads_do_not_hold_up_a_transaction_that_has_its_locks",
     ),
     Mutant(
         id="xROOM1",
@@ -335,7 +335,7 @@ TRANSACTION_MUTANTS = [
         old="self._bytes + limits.COPY_ROOM_DIVISOR * size <= limits.LENT_BYTES_MAX",
         new="True",
         checks="test",
-        test="tests/unit/node/test_copies.py::test_a_crowd_copies_a_few_at_a_time",
+        test="tests/unit/node/excerpts/test_copies.py::test_a_crowd_copies_a_few_at_a_time",
     ),
     Mutant(
         id="xROOM2",
@@ -355,7 +355,7 @@ TRANSACTION_MUTANTS = [
         old="self.moments.copies.leave(self)",
         new="pass",
         checks="test",
-        test="tests/unit/node/test_copies.py::test_a_read_that_locks_its_keys_gives_its_room_back",
+        test="tests/unit/node/excerpts/test_copies.py::test_a_read_that_locks_its_keys_gives_its_room_back",
     ),
     Mutant(
         id="xROOM4",
@@ -365,7 +365,7 @@ TRANSACTION_MUTANTS = [
         old="self.moments.copies.release_all()",
         new="pass",
         checks="test",
-        test="tests/unit/node/test_copies.py::test_the_queue_fails_together_when_its_shard_is_down",
+        test="tests/unit/node/excerpts/test_copies.py::test_the_queue_fails_together_when_its_shard_is_down",
     ),
     Mutant(
         id="xSP3",
@@ -375,7 +375,7 @@ TRANSACTION_MUTANTS = [
         old='origin.spec.name == "SCRIPT"',
         new="False",
         checks="test",
-        test="tests/unit/node/test_order_of_scripts.py::test_a_flush_does_not_overtake_a_script_that_waits_for_a_lock",
+        test="tests/unit/node/scripts/test_order_of_scripts.py::test_a_flush_does_not_overtake_a_script_that_waits_for_a_lock",
     ),
     Mutant(
         id="xSP4",
@@ -385,7 +385,7 @@ TRANSACTION_MUTANTS = [
         old="flushes_scripts(router, item.args)",
         new="False",
         checks="test",
-        test="tests/unit/node/test_order_of_scripts.py::test_a_later_script_does_not_overtake_a_flush_that_waits_for_a_lock",
+        test="tests/unit/node/scripts/test_order_of_scripts.py::test_a_later_script_does_not_overtake_a_flush_that_waits_for_a_lock",
     ),
     Mutant(
         id="xSP5",
@@ -395,7 +395,7 @@ TRANSACTION_MUTANTS = [
         old="blocked = item.origin.owner in claims.owners",
         new="blocked = False",
         checks="test",
-        test="tests/unit/node/test_order_of_scripts.py::test_a_transaction_without_keys_stays_behind_a_command_that_waits_for_a_lock",
+        test="tests/unit/node/scripts/test_order_of_scripts.py::test_a_transaction_without_keys_stays_behind_a_command_that_waits_for_a_lock",
     ),
     Mutant(
         id="xSP5b",
@@ -405,7 +405,7 @@ TRANSACTION_MUTANTS = [
         old="self._end_grant(item.args.id)",
         new="pass",
         checks="test",
-        test="tests/unit/node/test_order_of_locks.py::test_a_transaction_does_not_overtake_the_commands_behind_such_scripts",
+        test="tests/unit/node/transactions/test_order_of_locks.py::test_a_transaction_does_not_overtake_the_commands_behind_such_scripts",
     ),
     Mutant(
         id="xSP6",
@@ -415,7 +415,7 @@ TRANSACTION_MUTANTS = [
         old="running.since_us + limits.PREPARE_US",
         new="running.since_us + 3 * limits.PREPARE_US",
         checks="test",
-        test="tests/unit/node/test_spanning_far.py::test_a_repetition_is_not_committed_long_after_its_reply",
+        test="tests/unit/node/transactions/test_spanning_far.py::test_a_repetition_is_not_committed_long_after_its_reply",
     ),
     Mutant(
         id="xSP6c",
@@ -425,7 +425,7 @@ TRANSACTION_MUTANTS = [
         old="locks.take_stale(now_us)",
         new="()",
         checks="test",
-        test="tests/unit/node/test_crowded_locks.py::test_a_crowd_of_transactions_makes_progress",
+        test="tests/unit/node/transactions/test_crowded_locks.py::test_a_crowd_of_transactions_makes_progress",
     ),
     Mutant(
         id="xSP6f",
@@ -435,7 +435,7 @@ TRANSACTION_MUTANTS = [
         old="not self._has_waited(before_us)",
         new="not self.waiting or self.waiting[0][0] >= before_us",
         checks="test",
-        test="tests/unit/node/test_crowded_locks.py::test_an_old_request_for_locks_gives_way_although_batches_are_full",
+        test="tests/unit/node/transactions/test_crowded_locks.py::test_an_old_request_for_locks_gives_way_although_batches_are_full",
     ),
     Mutant(
         id="xSP7",
@@ -445,7 +445,7 @@ TRANSACTION_MUTANTS = [
         old="is_due and not wait.owner.given_up",
         new="is_due",
         checks="test",
-        test="tests/unit/node/test_spanning_far.py::test_a_blocking_pop_that_is_unblocked_while_it_locks_takes_nothing",
+        test="tests/unit/node/transactions/test_spanning_far.py::test_a_blocking_pop_that_is_unblocked_while_it_locks_takes_nothing",
     ),
     Mutant(
         id="xSP8",
@@ -456,7 +456,7 @@ TRANSACTION_MUTANTS = [
         new="if self._answer_repeated(name, running): return\n"
         "    shard, part = list(running.parts.items())[running.locked]",
         checks="test",
-        test="tests/unit/node/test_spanning_far.py::test_a_repetition_waits_for_the_locks_of_an_original_that_may_still_take_something",
+        test="tests/unit/node/transactions/test_spanning_far.py::test_a_repetition_waits_for_the_locks_of_an_original_that_may_still_take_something",
     ),
     Mutant(
         id="xADATA1",
@@ -477,7 +477,7 @@ TRANSACTION_MUTANTS = [
         old="self._deleted.clear()",
         new="pass",
         checks="test",
-        test="tests/unit/node/test_transactions.py::"
+        test="tests/unit/node/transactions/test_transactions.py::"
         + "test_a_deletion_that_a_failed_script_has_undone_hides_no_later_one",
     ),
     Mutant(
@@ -488,7 +488,7 @@ TRANSACTION_MUTANTS = [
         old="once.is_again and",
         new="once.is_again and reply != NOT_FORWARDED and",
         checks="test",
-        test="tests/unit/node/test_large_transactions.py::"
+        test="tests/unit/node/transactions/test_large_transactions.py::"
         + "test_a_repetition_that_cannot_be_forwarded_may_have_run_before",
     ),
     Mutant(
@@ -499,7 +499,7 @@ TRANSACTION_MUTANTS = [
         old=" and not self._has_lost_vote(running)",
         new="",
         checks="test",
-        test="tests/unit/node/test_lost_votes.py::"
+        test="tests/unit/node/transactions/test_lost_votes.py::"
         + "test_a_transaction_with_a_pattern_counts_once_if_a_vote_is_lost",
     ),
     Mutant(
@@ -510,7 +510,7 @@ TRANSACTION_MUTANTS = [
         old="if asked == peer",
         new="if False",
         checks="test",
-        test="tests/unit/node/test_lost_votes.py::"
+        test="tests/unit/node/transactions/test_lost_votes.py::"
         + "test_a_transaction_with_a_pattern_counts_once_if_a_vote_is_lost",
     ),
     Mutant(
@@ -521,7 +521,7 @@ TRANSACTION_MUTANTS = [
         old=" or asked != leader_of(one)",
         new="",
         checks="test",
-        test="tests/unit/node/test_lost_votes.py::"
+        test="tests/unit/node/transactions/test_lost_votes.py::"
         + "test_a_transaction_with_a_pattern_counts_once_if_a_vote_is_lost",
     ),
     Mutant(
@@ -532,7 +532,7 @@ TRANSACTION_MUTANTS = [
         old="not asked or",
         new="True or",
         checks="test",
-        test="tests/unit/node/test_lost_votes.py::"
+        test="tests/unit/node/transactions/test_lost_votes.py::"
         + "test_a_transaction_with_a_pattern_does_not_lock_all_keys_again_if_a_vote_is_slow",
     ),
     Mutant(
@@ -576,7 +576,7 @@ TRANSACTION_MUTANTS = [
         old="generation_prefix(low, 1)",
         new="low",
         checks="test",
-        test="tests/unit/node/test_room_for_commits.py"
+        test="tests/unit/node/disk/test_room_for_commits.py"
         "::test_a_flush_keeps_the_libraries_without_logging_them",
     ),
     Mutant(
@@ -587,7 +587,7 @@ TRANSACTION_MUTANTS = [
         old="self._owed += size",
         new="pass",
         checks="test",
-        test="tests/unit/node/test_room_for_commits.py"
+        test="tests/unit/node/disk/test_room_for_commits.py"
         "::test_a_deletion_on_many_shards_of_a_full_disk_leaves_no_locks",
     ),
     Mutant(
@@ -598,7 +598,7 @@ TRANSACTION_MUTANTS = [
         old="intent.commit_bytes",
         new="0",
         checks="test",
-        test="tests/unit/node/test_room_for_commits.py"
+        test="tests/unit/node/disk/test_room_for_commits.py"
         "::test_other_commands_leave_the_room_for_a_commit",
     ),
     Mutant(
@@ -609,7 +609,7 @@ TRANSACTION_MUTANTS = [
         old=" and left >= limits.LOG_SEGMENT_BYTES",
         new="",
         checks="test",
-        test="tests/unit/node/test_room_for_commits.py"
+        test="tests/unit/node/disk/test_room_for_commits.py"
         "::test_the_writes_of_all_shards_share_the_free_space",
     ),
     Mutant(
@@ -620,7 +620,7 @@ TRANSACTION_MUTANTS = [
         old=" if size <= size_max",
         new="",
         checks="test",
-        test="tests/unit/node/test_room_for_commits.py"
+        test="tests/unit/node/disk/test_room_for_commits.py"
         "::test_a_commit_that_has_lost_its_room_does_not_prevent_deletions",
     ),
     Mutant(
@@ -631,7 +631,7 @@ TRANSACTION_MUTANTS = [
         old="place < ticket",
         new="False",
         checks="test",
-        test="tests/unit/node/test_scripts_in_pipelines.py"
+        test="tests/unit/node/scripts/test_scripts_in_pipelines.py"
         "::test_a_script_does_not_overtake_a_command_that_another_shard_has_sent_back",
     ),
     Mutant(
@@ -642,7 +642,7 @@ TRANSACTION_MUTANTS = [
         old="is_time_out(reply, scripts)",
         new="False",
         checks="test",
-        test="tests/unit/node/test_long_reads_in_one_turn.py"
+        test="tests/unit/node/load/test_long_reads_in_one_turn.py"
         "::test_a_script_that_was_stopped_does_not_run_again_for_an_expired_key",
     ),
     Mutant(
@@ -653,7 +653,7 @@ TRANSACTION_MUTANTS = [
         old="(items or joining)",
         new="items",
         checks="test",
-        test="tests/unit/node/test_long_reads_in_one_turn.py"
+        test="tests/unit/node/load/test_long_reads_in_one_turn.py"
         "::test_long_reads_of_an_expired_key_take_turns_and_keep_their_order",
     ),
     Mutant(
@@ -664,7 +664,7 @@ TRANSACTION_MUTANTS = [
         old="after_write = scripts.must_pause()",
         new="pass",
         checks="test",
-        test="tests/unit/node/test_long_reads_in_one_turn.py"
+        test="tests/unit/node/load/test_long_reads_in_one_turn.py"
         "::test_a_long_read_of_an_expired_key_runs_only_twice",
     ),
     Mutant(
@@ -675,7 +675,7 @@ TRANSACTION_MUTANTS = [
         old="self._join_queue(joining)",
         new="self.queue[:0] = joining",
         checks="test",
-        test="tests/unit/node/test_long_reads_in_one_turn.py"
+        test="tests/unit/node/load/test_long_reads_in_one_turn.py"
         "::test_long_reads_that_keep_meeting_expired_keys_do_not_starve_writes",
     ),
     Mutant(
@@ -686,7 +686,7 @@ TRANSACTION_MUTANTS = [
         old="self._join_queue(joining)",
         new="self.queue += joining",
         checks="test",
-        test="tests/unit/node/test_long_reads_in_one_turn.py"
+        test="tests/unit/node/load/test_long_reads_in_one_turn.py"
         "::test_long_reads_of_an_expired_key_take_turns_and_keep_their_order",
     ),
     Mutant(
@@ -697,7 +697,7 @@ TRANSACTION_MUTANTS = [
         old="joined.add(owner)",
         new="pass",
         checks="test",
-        test="tests/unit/node/test_long_reads_in_one_turn.py"
+        test="tests/unit/node/load/test_long_reads_in_one_turn.py"
         "::test_a_read_sees_no_older_data_than_an_earlier_one_that_has_joined_the_queue",
     ),
     Mutant(
@@ -708,7 +708,7 @@ TRANSACTION_MUTANTS = [
         old="item.origin.owner in full",
         new="not item.origin.owner.may_run",
         checks="test",
-        test="tests/unit/node/test_long_reads_in_one_turn.py"
+        test="tests/unit/node/load/test_long_reads_in_one_turn.py"
         "::test_the_long_scripts_of_others_do_not_starve_a_command_that_holds_its_pipeline",
     ),
     Mutant(
@@ -719,7 +719,7 @@ TRANSACTION_MUTANTS = [
         old="self._listened_us - _SILENT_US",
         new="now_us - _SILENT_US",
         checks="test",
-        test="tests/unit/node/test_forwarding_after_long_commands.py"
+        test="tests/unit/node/routing/test_forwarding_after_long_commands.py"
         "::test_a_node_forwards_commands_right_after_its_own_long_script",
     ),
 ]

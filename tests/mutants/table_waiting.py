@@ -12,12 +12,12 @@ __all__ = ["WAITING_MUTANTS"]
 
 _CORE = "quoit.quorum.core"
 _CONNECTION = "quoit.gateways.resp.connection"
-_TEST_KEPT_REPLIES = "tests/unit/node/test_kept_replies.py::"
-_TEST_LONG_WORK = "tests/unit/node/test_long_work.py::"
-_TEST_EXPIRY = "tests/unit/node/test_expiry.py::"
+_TEST_KEPT_REPLIES = "tests/unit/node/receipts/test_kept_replies.py::"
+_TEST_LONG_WORK = "tests/unit/node/load/test_long_work.py::"
+_TEST_EXPIRY = "tests/unit/node/expiry/test_expiry.py::"
 _TEST_CONNECTION = "tests/unit/gateways/test_connection.py::"
 _TEST_DRIVER = "tests/unit/runtime/test_driver.py::"
-_TEST_WAITING = "tests/unit/node/test_waiting.py::"
+_TEST_WAITING = "tests/unit/node/blocking/test_waiting.py::"
 _TEST_GONE = "tests/unit/gateways/test_gone_while_blocked.py::"
 _TEST_MESSAGES = "tests/unit/gateways/test_messages.py::"
 _WAITING = "quoit.node.services.waiting"
@@ -399,7 +399,7 @@ WAITING_MUTANTS = [
         old="self.later and not self.releases",
         new="False",
         checks="test",
-        test="tests/unit/node/test_large_returns.py::test_more_than_an_entry_goes_back_in_order",
+        test="tests/unit/node/blocking/test_large_returns.py::test_more_than_an_entry_goes_back_in_order",
     ),
     Mutant(
         id="xLATE1",
@@ -409,7 +409,7 @@ WAITING_MUTANTS = [
         old="other is not None and",
         new="other is not None and other.is_again and",
         checks="test",
-        test="tests/unit/node/test_refused_repetitions.py::"
+        test="tests/unit/node/receipts/test_refused_repetitions.py::"
         "test_a_repeated_read_does_not_see_a_deletion_on_several_shards_by_an_original_that_is_ahead",
     ),
     Mutant(
@@ -440,7 +440,7 @@ WAITING_MUTANTS = [
         old="running.item.once,",
         new="None if waits_on(running.item, running.reply) else running.item.once,",
         checks="test",
-        test="tests/unit/node/test_late_originals.py::"
+        test="tests/unit/node/receipts/test_late_originals.py::"
         "test_an_original_takes_nothing_after_its_repetition_has_found_another_type",
     ),
     Mutant(
@@ -451,7 +451,7 @@ WAITING_MUTANTS = [
         old=" or once.attempt",
         new="",
         checks="test",
-        test="tests/unit/node/test_empty_receipts.py::"
+        test="tests/unit/node/blocking/test_empty_receipts.py::"
         "test_a_pop_in_a_pipeline_gets_a_job_after_its_node_has_asked_for_its_outcome",
     ),
     Mutant(
@@ -462,7 +462,7 @@ WAITING_MUTANTS = [
         old="wait.may_hold or ",
         new="",
         checks="test",
-        test="tests/unit/node/test_probes.py::test_a_repetition_waits_through_a_fault",
+        test="tests/unit/node/blocking/test_probes.py::test_a_repetition_waits_through_a_fault",
     ),
     Mutant(
         id="xLATE7",
@@ -504,7 +504,7 @@ WAITING_MUTANTS = [
         old="return any(",
         new="return False and any(",
         checks="test",
-        test="tests/unit/node/test_pending_reads.py::test_a_read_of_pending_entries_outlasts_a_short_outage",
+        test="tests/unit/node/blocking/test_pending_reads.py::test_a_read_of_pending_entries_outlasts_a_short_outage",
     ),
     Mutant(
         id="xCutShortGoesOn",
@@ -536,7 +536,7 @@ WAITING_MUTANTS = [
         old="return once is not None",
         new="return False",
         checks="test",
-        test="tests/unit/node/test_left_pipelines.py"
+        test="tests/unit/node/blocking/test_left_pipelines.py"
         "::test_a_repetition_leaves_its_job_to_the_next_worker_if_its_write_is_too_old",
     ),
     *MESSAGE_MUTANTS,

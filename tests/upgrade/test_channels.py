@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.unit.node.test_channels import Subscriber, publish
+from tests.unit.node.messages.test_channels import Subscriber, publish
 from tests.upgrade.releases import cluster_of
 
 

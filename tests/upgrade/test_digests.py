@@ -4,7 +4,7 @@ import contextlib
 
 import pytest
 
-from tests.unit.node.test_digests import corrupt
+from tests.unit.node.damage.test_digests import corrupt
 from tests.upgrade.releases import cluster_of
 
 pytestmark = pytest.mark.slow

@@ -4,8 +4,8 @@ import pytest
 
 from quoit.data.keys import is_library, slot_of
 from quoit.shard.history_clock import HISTORY_LEVEL
-from tests.unit.node.test_flush_after_loss import LIBRARY
-from tests.unit.node.test_history import Through
+from tests.unit.node.backups.test_history import Through
+from tests.unit.node.damage.test_flush_after_loss import LIBRARY
 from tests.upgrade.releases import cluster_of, next_release, released
 
 pytestmark = pytest.mark.slow

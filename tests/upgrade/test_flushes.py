@@ -3,7 +3,7 @@
 import pytest
 
 from quoit.data.keys import is_library
-from tests.unit.node.test_flush_on_full_disks import LIBRARY
+from tests.unit.node.disk.test_flush_on_full_disks import LIBRARY
 from tests.upgrade.releases import cluster_of, next_release, released
 
 pytestmark = pytest.mark.slow

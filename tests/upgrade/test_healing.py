@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.unit.node.test_new_voters import hold_the_write_that_heals
+from tests.unit.node.members.test_new_voters import hold_the_write_that_heals
 from tests.upgrade.releases import RELEASED, cluster_of, next_release, released
 
 

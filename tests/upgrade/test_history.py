@@ -6,7 +6,7 @@ from quoit.data.keys import split_physical
 from quoit.data.record import decode_record
 from quoit.shard.history_clock import HISTORY_LEVEL
 from quoit.shard.receipts import POPPED_BYTES_MAX
-from tests.unit.node.test_history import Through
+from tests.unit.node.backups.test_history import Through
 from tests.upgrade.releases import cluster_of
 from tests.upgrade.test_receipts import repeating
 

@@ -2,8 +2,8 @@
 
 import pytest
 
+from tests.unit.node.agreement.test_old_reads import ONE, at_once, reader
 from tests.unit.node.harness import Client
-from tests.unit.node.test_old_reads import ONE, at_once, reader
 from tests.upgrade.releases import RELEASED, cluster_of, next_release, released
 
 

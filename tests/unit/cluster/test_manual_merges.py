@@ -7,7 +7,7 @@ from quoit.cluster.changes import BeginMerge
 from quoit.node.services.splitting import Splitting
 from tests.unit.cluster.site import NotYet, Site
 from tests.unit.node.harness import Client
-from tests.unit.node.test_merging import lead
+from tests.unit.node.splits.test_merging import lead
 
 pytestmark = pytest.mark.slow
 

@@ -22,8 +22,14 @@ from quoit.quorum.members import Members
 from quoit.wire.handshake import PROTOCOL
 from tests.unit.cluster.site import NotYet, Refused, Site
 from tests.unit.cluster.test_decide import after, look, record
+from tests.unit.node.agreement.test_old_reads import (
+    ONE,
+    at_once,
+    isolate,
+    reader,
+    without_entries_for,
+)
 from tests.unit.node.harness import Client, Cluster
-from tests.unit.node.test_old_reads import ONE, at_once, isolate, reader, without_entries_for
 
 replace = msgspec.structs.replace
 FAR = NodeRecord(id=4, name="n4", zone="us", observer=True)

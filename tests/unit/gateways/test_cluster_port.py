@@ -14,7 +14,7 @@ from quoit.gateways.resp.slot_map import SlotMap
 from tests.unit.gateways.harness import FakeTransport, Place, encode
 from tests.unit.gateways.test_cluster_map import SHARD, decoded
 from tests.unit.node.harness import Cluster
-from tests.unit.node.test_splitting import split
+from tests.unit.node.splits.test_splitting import split
 
 KEYS = [f"k{number}" for number in range(60)]
 PORTS = {1: 7402, 2: 7412, 3: 7422}

@@ -2,9 +2,9 @@
 
 from tests.unit.gateways.harness import encode
 from tests.unit.gateways.test_gone_while_blocked import Host
+from tests.unit.node.blocking.test_delayed_pops import hand_over
 from tests.unit.node.harness import Cluster
-from tests.unit.node.test_delayed_pops import hand_over
-from tests.unit.node.test_splitting import split
+from tests.unit.node.splits.test_splitting import split
 
 
 def test_a_change_of_libraries_that_meets_a_split_takes_no_number_from_a_later_claim():

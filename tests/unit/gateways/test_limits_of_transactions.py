@@ -8,9 +8,9 @@ from quoit.storage.log import Log
 from tests.unit.gateways.harness import encode
 from tests.unit.gateways.test_gone_while_blocked import Host
 from tests.unit.gateways.test_read_only_scripts import limited
+from tests.unit.node.blocking.test_delayed_pops import hand_over
+from tests.unit.node.disk.test_full_disk import fill
 from tests.unit.node.harness import Cluster
-from tests.unit.node.test_delayed_pops import hand_over
-from tests.unit.node.test_full_disk import fill
 
 _SOURCE = b"return 7"
 _CALL = ("EVALSHA", digest(_SOURCE), 0)

@@ -12,8 +12,8 @@ from quoit.node.dispatcher import UNKNOWN
 from quoit.shard import receipts
 from tests.unit.gateways.harness import encode
 from tests.unit.gateways.test_gone_while_blocked import Host
+from tests.unit.node.blocking.test_delayed_pops import hand_over
 from tests.unit.node.harness import Cluster
-from tests.unit.node.test_delayed_pops import hand_over
 
 _GET = ("EVAL_RO", "return redis.call('GET', KEYS[1])", 1, "b")
 _READ = ("EVAL_RO", "return redis.call('LLEN', KEYS[1])")

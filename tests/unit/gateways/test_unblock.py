@@ -6,7 +6,7 @@ from quoit.node.numbering import Claim, Counted
 from tests.unit.gateways.harness import encode
 from tests.unit.gateways.test_gone_while_blocked import Host
 from tests.unit.node.harness import Client, Cluster
-from tests.unit.node.test_receipts import count
+from tests.unit.node.receipts.test_receipts import count
 
 
 @pytest.mark.parametrize("is_trying", [False, True])

@@ -4,7 +4,7 @@ import pytest
 
 from tests.unit.gateways.harness import encode
 from tests.unit.gateways.test_gone_while_blocked import Host
-from tests.unit.node.test_channels import Crowd, flood
+from tests.unit.node.messages.test_channels import Crowd, flood
 
 
 @pytest.fixture

@@ -76,7 +76,7 @@ TAKING_TURNS = {"test_membership_faults.py"}
 @pytest.hookimpl(tryfirst=True)  # before pytest chooses tests by their marks
 def pytest_collection_modifyitems(items):
     for item in items:
-        if item.path.parent != Path(__file__).parent:
+        if not item.path.is_relative_to(Path(__file__).parent):
             continue
         if item.path.name in ON_ONE_PROTOCOL | TAKING_TURNS:
             number = crc32(item.originalname.encode())

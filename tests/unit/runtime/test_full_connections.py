@@ -10,8 +10,8 @@ from quoit.node.runner import Runner
 from quoit.runtime.connections import PeerConnections
 from quoit.runtime.dialer import Dialer
 from tests.unit.node.harness import Client, Cluster
-from tests.unit.node.test_channels import Subscriber, publish
-from tests.unit.node.test_tracking import Cache
+from tests.unit.node.messages.test_channels import Subscriber, publish
+from tests.unit.node.messages.test_tracking import Cache
 from tests.unit.runtime.test_transport import address
 
 UPLOAD = encode_frame(Frame())

@@ -1,0 +1,1 @@
+"""Leaders, batches, leases and reads."""

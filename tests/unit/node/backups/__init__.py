@@ -1,0 +1,1 @@
+"""The change feed, the history of the log, and backups."""

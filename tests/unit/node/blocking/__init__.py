@@ -1,0 +1,1 @@
+"""Commands that wait, and the elements that they give back."""

@@ -1,0 +1,120 @@
+"""Documented limits of blocking commands and repeated reads: what still holds, and that the remedies work."""
+
+import pytest
+
+from quoit.base import limits
+from quoit.node.services.participant import End, Lock
+from tests.unit.node.blocking.test_waiting import pair
+from tests.unit.node.harness import Client, Cluster
+from tests.unit.node.held_letters import HeldLetters, another_leaders_shard, key_in
+from tests.unit.node.receipts.test_receipts import count
+
+
+@pytest.mark.parametrize("after", ["$", "1-1"])
+def test_only_a_reader_that_names_an_id_gets_what_is_added_before_it_has_its_locks(after):
+    cluster = Cluster(shards=4)
+    near, far = key_in(cluster, 0), key_in(cluster, another_leaders_shard(cluster))
+    reader, writer = Client(cluster, cluster.leader(0)), Client(cluster, 1)
+    writer.ask("XADD", far, "1-1", "field", "old")
+    locks = HeldLetters(cluster, Lock)
+    reader.ask("XREAD", "BLOCK", "0", "STREAMS", near, far, after, after)
+    assert writer.ask("XADD", far, "2-1", "field", "early")
+    locks.release()
+    writer.ask("XADD", far, "3-1", "field", "late")
+    cluster.pass_ms(50)
+    got = [value for value in (b"old", b"early", b"late") if value in reader.replies[1]]
+    assert got == [b"late" if after == "$" else b"early"]
+
+
+@pytest.mark.parametrize("line", ["DEL q", "RENAME q r"])
+def test_a_pop_waits_on_if_its_key_is_removed_right_after_a_push(line):
+    cluster = Cluster()
+    worker, other = Client(cluster, cluster.follower()), Client(cluster, cluster.leader())
+    worker.ask("BLPOP", "q", "0")
+    other.send("RPUSH", "q", "first")
+    assert other.ask(*line.split()) in (b":1\r\n", b"+OK\r\n")
+    assert not worker.replies
+    assert (b"first" in other.ask("LRANGE", "r", "0", "-1")) == line.startswith("RENAME")
+    other.ask("RPUSH", "q", "second")
+    assert worker.replies == {1: pair("q", "second")}
+
+
+@pytest.mark.parametrize("line", ["LPOP q 3", "BLMPOP 0 1 q LEFT COUNT 3"])
+@pytest.mark.parametrize("at_leader", [False, True])
+def test_a_pop_that_is_too_large_to_be_forwarded_says_so_and_runs_once(
+    monkeypatch, line, at_leader
+):
+    monkeypatch.setattr(limits, "FRAME_BYTES_SOFT", 50_000)
+    monkeypatch.setattr(limits, "FORWARDED_REPLY_BYTES_MAX", 100_000)
+    cluster = Cluster()
+    client = Client(cluster, cluster.leader() if at_leader else cluster.follower())
+    for name in "abcde":
+        client.ask("RPUSH", "q", name.ljust(40_000))
+    reply = client.ask(*line.split())
+    if at_leader:
+        assert reply.split()[-5::2] == [b"a", b"b", b"c"]
+    else:
+        assert reply.startswith(b"-UNKNOWN this was applied")
+    cluster.pass_s(1)
+    assert client.ask("LPOP", "q", "2").split()[2::2] == [b"d", b"e"]
+    assert cluster.idle()
+
+
+@pytest.mark.parametrize("in_transaction", [False, True])
+@pytest.mark.parametrize(
+    ("read", "runs_again"),
+    [
+        ("KEYS *", True),
+        ("SCAN 0", True),
+        ("DBSIZE", True),
+        ("XREAD BLOCK 10 STREAMS s 0", True),
+        ("XREAD STREAMS s 0", False),
+        ("XRANGE s - +", False),
+    ],
+)
+def test_a_repeated_read_sees_later_writes_only_if_it_runs_again_outside_a_transaction(
+    read, runs_again, in_transaction
+):
+    cluster = Cluster(shards=2)
+    Client(cluster, 1).ask("XADD", "s", "1-1", "field", "value")
+    first, second = Client(cluster, 1), Client(cluster, 2)
+    depth = 1 if in_transaction else 2
+    for client, again in ((first, 0), (second, depth)):
+        count(client, 1, depth=depth, again=again)
+        if in_transaction:
+            client.send_exec(read, "DEL s")
+        else:
+            client.send(*read.split())
+            client.send("DEL", "s")
+        cluster.pass_ms(50)
+        assert client.replies[depth].endswith(b":1\r\n")
+    assert (first.replies != second.replies) == (runs_again and not in_transaction)
+
+
+def test_a_line_waits_until_the_second_key_of_its_first_command_is_unlocked():
+    cluster = Cluster(shards=4)
+    shard = another_leaders_shard(cluster)
+    a, b = key_in(cluster, shard, "a"), key_in(cluster, shard, "b")
+    first, second, other = (Client(cluster, cluster.leader(shard)) for _ in range(3))
+    first.ask("BLPOP", a, b, "0")
+    second.ask("BLPOP", a, "0")
+    ends = HeldLetters(cluster, End)
+    Client(cluster, cluster.leader(0)).ask("DEL", key_in(cluster, 0), b)
+    other.send("RPUSH", a, "x", "y")
+    cluster.pass_s(2)
+    assert other.replies and not second.replies
+    ends.release()
+    assert [first.replies, second.replies] == [{1: pair(a, "x")}, {1: pair(a, "y")}]
+
+
+def test_a_pop_behind_another_times_out_before_its_node_hears_of_a_push():
+    cluster = Cluster()
+    first, second = (Client(cluster, cluster.follower()) for _ in range(2))
+    first.ask("BLPOP", "q", "0")
+    cluster.slow.add((cluster.leader(), first.number))
+    assert Client(cluster, cluster.leader()).ask("RPUSH", "q", "x", "y") == b":2\r\n"
+    second.send("BLPOP", "q", "0.02")
+    cluster.pass_ms(60)
+    cluster.release()
+    assert second.replies == {1: b"*-1\r\n"}
+    assert second.ask("BLPOP", "q", "0") == pair("q", "y")

@@ -1,0 +1,1 @@
+"""Damaged logs and engines: how nodes notice, salvage and repair them."""

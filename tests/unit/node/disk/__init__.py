@@ -1,0 +1,1 @@
+"""Room on the disk, and disks that are full or hang."""

@@ -1,0 +1,1 @@
+"""Commands on large collections in several shards."""

@@ -1,0 +1,1 @@
+"""Expiry, and the clocks of nodes and shards."""

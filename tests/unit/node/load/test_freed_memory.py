@@ -1,0 +1,44 @@
+"""What a command has used is freed when it ends, because the garbage collector seldom runs in a node."""
+
+import gc
+from types import FunctionType
+
+import pytest
+
+from quoit.shard.borrowed import Borrowed
+from tests.unit.node.backups.test_history import Through, write
+from tests.unit.node.harness import Client, Cluster
+from tests.unit.shard import test_borrowed
+
+
+@pytest.fixture(autouse=True)
+def no_collections():
+    """Without collections, all new objects stay in the youngest generation."""
+    gc.collect(0)
+    gc.disable()
+    yield
+    gc.enable()
+
+
+def new(kind):
+    return [one for one in gc.get_objects(0) if type(one) is kind]
+
+
+@pytest.mark.parametrize("words", [("MSET", "a", "1", "b", "2"), ("MGET", "a", "b")])
+def test_a_command_over_several_shards_frees_their_records(words):
+    cluster = Cluster(1, shards=2)
+    assert Client(cluster, 1).ask(*words)[:1] in (b"+", b"*")
+    cluster.pass_s(1)
+    assert not new(Borrowed)
+
+
+def test_a_transaction_over_shards_with_different_times_frees_their_records():
+    assert test_borrowed.run(("GET", "ahead")) == b"*1\r\n$1\r\nv\r\n"
+    assert not new(Borrowed)
+
+
+def test_a_search_in_the_history_frees_its_callbacks():
+    cluster = Cluster(1)
+    write(cluster, "v")
+    Through(cluster, 1).execute_command("HISTORY", "LOG", 0, 1)
+    assert not [one for one in new(FunctionType) if "History._search" in one.__qualname__]

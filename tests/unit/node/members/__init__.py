@@ -1,0 +1,1 @@
+"""Nodes and replicas that come, go and catch up."""

@@ -1,0 +1,1 @@
+"""Channels, keyspace notifications and the caches of clients."""

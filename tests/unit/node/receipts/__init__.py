@@ -1,0 +1,1 @@
+"""Writes that are sent again, and take effect once."""

@@ -1,0 +1,1 @@
+"""How commands reach their leaders, and keep their order."""

@@ -1,0 +1,1 @@
+"""Scripts and functions, and the search for the keys that they use."""

@@ -1,0 +1,1 @@
+"""Shards that split and merge."""

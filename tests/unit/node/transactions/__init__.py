@@ -1,0 +1,1 @@
+"""Transactions in one shard and over several."""
