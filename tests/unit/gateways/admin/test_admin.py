@@ -302,6 +302,27 @@ def test_connections_that_were_used_once_do_not_fill_the_port_for_long(
     asyncio.run(run())
 
 
+@pytest.mark.parametrize("sent", [b"", b"GET /livez HTTP/1.1\r\n"])
+def test_a_connection_without_a_whole_first_request_is_closed(
+    monkeypatch: pytest.MonkeyPatch, sent: bytes
+) -> None:
+    """aiohttp does this from 3.14.4 on. Otherwise such connections fill the port, and health checks fail."""
+    monkeypatch.setattr(server, "_IDLE_S", 0.01)
+
+    async def run() -> None:
+        port = choose(1, 0)[0][0]
+        runner = await serve_admin(FakeDriver(), "127.0.0.1", port)
+        try:
+            reader, writer = await asyncio.open_connection("127.0.0.1", port)
+            writer.write(sent)
+            with contextlib.closing(writer), contextlib.suppress(ConnectionError):
+                assert await asyncio.wait_for(reader.read(), 30) == b""
+        finally:
+            await runner.cleanup()
+
+    asyncio.run(run())
+
+
 def _samples() -> dict[tuple[str, str], float]:
     registry = CollectorRegistry()
     registry.register(StatusCollector(make_status))
