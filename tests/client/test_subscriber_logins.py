@@ -138,7 +138,8 @@ def test_a_subscriber_may_subscribe_again_in_a_task_of_its_own() -> None:
         asyncio.run(main(quoit.connect_async(f"redis://{node.address}")))
 
 
-def test_a_task_that_a_login_function_leaves_behind_waits_for_the_rest_of_the_login() -> None:
+def leave_task_behind(*, starts_early: bool) -> None:
+    """Log in with a function that does not await its task, which sends a command."""
     tasks = []
 
     async def ask(connection: Any) -> Any:
@@ -148,14 +149,85 @@ def test_a_task_that_a_login_function_leaves_behind_waits_for_the_rest_of_the_lo
     async def log_in(connection: Any) -> None:
         await connection.on_connect()
         tasks.append(asyncio.create_task(ask(connection)))
+        if starts_early:
+            await asyncio.sleep(0)
 
     async def main(db: Any) -> None:
         connection = db.connection_pool.make_connection()
         async with asyncio.timeout(PATIENCE_S):
-            await connection.connect()
-            assert await asyncio.gather(*tasks) == [b"value"]
-        await connection.disconnect()
+            try:
+                await connection.connect()
+            finally:
+                replies = await asyncio.gather(*tasks, return_exceptions=True)
+                await connection.disconnect()
+        assert replies == [b"value"]
 
     with closing(FakeNode(b"+value\r\n")) as node:
         db = quoit.connect_async(f"redis://{node.address}", redis_connect_func=log_in, retry=None)
         asyncio.run(main(db))
+
+
+def test_a_task_that_a_login_function_leaves_behind_waits_for_the_rest_of_the_login() -> None:
+    leave_task_behind(starts_early=False)
+
+
+@pytest.mark.xfail(
+    strict=True, reason="a login function must await its tasks that use the connection"
+)
+def test_a_task_that_starts_before_its_login_function_returns_waits_as_well() -> None:
+    leave_task_behind(starts_early=True)
+
+
+@pytest.mark.parametrize("action", ["subscribe", "listen", "check"])
+def test_a_task_of_a_login_function_uses_the_subscriber_only_after_the_login(action: str) -> None:
+    jobs, tasks = [], []
+
+    async def log_in(connection: Any) -> None:
+        if jobs:
+            tasks.append(asyncio.create_task(jobs.pop()()))
+        await connection.on_connect()
+
+    async def main(db: Any) -> None:
+        async with db, db.pubsub() as subscriber, asyncio.timeout(PATIENCE_S):
+            await subscriber.subscribe("news")
+            assert await subscriber.get_message(timeout=None)
+            connection = subscriber.connection
+            await connection.disconnect()
+            actions = {
+                "subscribe": lambda: subscriber.subscribe("news"),
+                "listen": lambda: subscriber.get_message(timeout=None),
+                "check": lambda: connection.send_command("PING", subscriber.HEALTH_CHECK_MESSAGE),
+            }
+            jobs.append(actions[action])
+            await connection.connect()
+            assert await tasks[0] or await subscriber.get_message(timeout=None)
+            assert node.names[:2] == [b"SUBSCRIBE"] * 2
+            assert len(node.open) == 2
+
+    with closing(FakeNode(*[SUBSCRIBED] * 3)) as node:
+        asyncio.run(
+            main(quoit.connect_async(f"redis://{node.address}/1", redis_connect_func=log_in))
+        )
+
+
+def test_a_task_that_a_connect_callback_leaves_behind_may_ping() -> None:
+    tasks = []
+
+    class Subscriber(PubSub):
+        async def on_connect(self, connection: Any) -> None:
+            if not tasks:
+                tasks.append(asyncio.create_task(self.ping()))
+                await asyncio.sleep(0)
+            await super().on_connect(connection)
+
+    async def main(db: Any) -> None:
+        async with db, Subscriber(db.connection_pool) as subscriber, asyncio.timeout(PATIENCE_S):
+            await subscriber.subscribe("news")
+            assert await subscriber.get_message(timeout=None)
+            await subscriber.connection.disconnect()
+            await subscriber.connect()
+            await tasks[0]
+            assert len(node.open) == 2
+
+    with closing(FakeNode(SUBSCRIBED)) as node:
+        asyncio.run(main(quoit.connect_async(f"redis://{node.address}/1")))
