@@ -389,4 +389,26 @@ FEED_MUTANTS = [
         test="tests/users/test_changes_and_grants.py"
         "::test_a_grant_that_is_taken_back_does_not_reveal_when_its_keys_change",
     ),
+    Mutant(
+        id="xGAPMERGE",
+        what="a node whose history lacks a merge lets a consumer skip the shard that has ended",
+        module="quoit.node.past",
+        function="_start_before_gap",
+        old="not _has_all_merges(live.state, merges)",
+        new="False",
+        checks="test",
+        test="tests/unit/node/test_feed_after_snapshots.py"
+        "::test_a_node_that_has_missed_a_merge_names_no_start_before_it",
+    ),
+    Mutant(
+        id="xGAPPLACE",
+        what="a node names a start before its gap for a moment that may lie in the gap",
+        module="quoit.node.past",
+        function="_start_before_gap",
+        old="first_moment(old.entry, after + 1, high) is None",
+        new="False",
+        checks="test",
+        test="tests/unit/node/test_feed_after_snapshots.py"
+        "::test_a_consumer_does_not_pass_a_gap_that_no_node_can_fill",
+    ),
 ]

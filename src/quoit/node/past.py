@@ -136,6 +136,9 @@ class Past:
         runs = _unbroken(old.runs, live.first_index if live else None)
         indexes = history.merges(self.shard, runs[0].first, runs[-1].last) if runs else []
         search = partial(self._search, old, runs, indexes, live, moment)
+        if live is not None and moment and len(runs) < len(old.runs):
+            known = history.merges(self.shard, 0, live.first_index - 1)
+            return lambda: search() or _start_before_gap(old, known, live, moment)
         return search if runs else search()
 
     def _start_after(self, index: int, moment: int, merges: list[Entry]) -> Start:
@@ -184,11 +187,36 @@ class Past:
         return self._start_after(after, moment, merges)
 
 
+def _start_before_gap(old: OldReader, indexes: list[int], live: _Live, moment: int) -> Start | None:
+    """The start among entries that a gap follows, as it does after a snapshot. LOG looks for the rest on the
+    other nodes. `indexes` are those of the merges. Returns None unless a node without the gap would give the
+    same answer."""
+    with closing(old), suppress(Corruption):
+        kept = [one for one in indexes if any(run.first <= one <= run.last for run in old.runs)]
+        merges = [*map(old.entry, kept), *live.merges]
+        if not _has_all_merges(live.state, merges):
+            return None
+        earlier = old.runs
+        while runs := _unbroken(earlier, None):
+            low, high = runs[0].first, runs[-1].last
+            after = last_until(old.entry, low, high, moment)
+            if after >= low or low <= _WHOLE:
+                if first_moment(old.entry, after + 1, high) is None:
+                    return None  # The place may be in the gap.
+                return Start(after, moment, givers_after(merges, moment))
+            earlier = earlier[: -len(runs)]
+    return None
+
+
+def _has_all_merges(state: ShardState, merges: list[Entry]) -> bool:
+    """Whether the shard has not ended, and these entries name all shards that it has taken."""
+    return state.given is None and set(state.taken) <= set(givers_after(merges, -1))
+
+
 def _lacks_nothing(state: ShardState, first: int, merges: list[Entry]) -> bool:
     """Whether entries with this first moment and these merges are all that a reader needs of the shard.
     Those of a shard that has ended may lack its GIVE, for which a reader would wait for ever."""
-    has_all_takes = set(state.taken) <= set(givers_after(merges, -1))
-    return first == state.origin and has_all_takes and state.given is None
+    return _has_all_merges(state, merges) and first == state.origin
 
 
 def _entry(replica: Replica, index: int) -> Entry:
