@@ -598,6 +598,17 @@ MUTANTS = [
         "::test_write_all_reads_keep_their_order_when_the_write_before_them_is_answered",
     ),
     Mutant(
+        id="xBusyRead2",
+        what="with write-all, each dropped read delays the later writes of a closed connection by a turn",
+        module="quoit.node.dispatcher",
+        function="Dispatcher.answer",
+        old=" and not origin.waiting",
+        new="",
+        checks="test",
+        test="tests/unit/node/routing/test_busy_connections.py"
+        "::test_dropped_write_all_reads_do_not_delay_the_last_write_of_a_client_that_has_left",
+    ),
+    Mutant(
         id="xParkedRead1",
         what="a read sees older data than a parked one that has joined a batch for a write that was refused",
         module="quoit.node.parking",

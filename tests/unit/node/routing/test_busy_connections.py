@@ -84,3 +84,24 @@ def test_reads_leave_the_batches_after_a_write_although_they_overlap():
     batched = counters["batch_commands"]
     keep_reading(client, 20)
     assert counters["batch_commands"] == batched
+
+
+@pytest.mark.only("paxos")
+@pytest.mark.parametrize("writes", [False, True])
+def test_dropped_write_all_reads_do_not_delay_the_last_write_of_a_client_that_has_left(writes):
+    """The write would replace what the program has written since on another connection."""
+    cluster = Cluster(quorum="all")
+    client = Client(cluster, cluster.follower())
+    client.send("SET", "other", "1")
+    for _ in range(100):
+        client.send("GET", "other")
+        if writes:
+            client.send("INCR", "other")
+    client.send("SET", "k", "1")
+    client.node.commands.close_session(client.session)
+    # The leader hands over, and sends the pipeline back.
+    cluster.nodes[cluster.leader()].begin_stop()
+    keep_reading(Client(cluster, client.number), 30)
+    assert not client.session.waiting
+    assert Client(cluster, client.number).ask("GET", "k") == ONE
+    assert cluster.idle()
