@@ -406,9 +406,9 @@ ROOM_MUTANTS = [
         id="xGheld3",
         what="a voter that catches up denies a leader that has not called it behind",
         module="quoit.node.services.announcements",
-        function="Announcements.is_stuck",
-        old=" and not self._has_served(replica)",
-        new="",
+        function="Announcements._has_served",
+        old="bool(known.config_index or not known.epoch)",
+        new="False",
         checks="test",
         test="tests/unit/node/members/test_voters_behind.py::"
         "test_a_voter_that_catches_up_names_its_leader_although_that_does_not_call_it_behind",

@@ -120,7 +120,7 @@ class Announcements(Service):
     changed_us  shard -> when this node's replica last changed (Service.replica_changed)
     behind      shard -> the voters that are behind, according to its latest leader, which may be this node
     paces       shard that this node leads -> how its voters keep up
-    opening     shard -> since when this node's replica has a leader, but no committed entry of its term
+    opening     shard -> since when this node's replica has a leader, but no proof that it has served
     repeated    how often this node has repeated its announcements
     """
 
@@ -249,7 +249,7 @@ class Announcements(Service):
         self.opening = {
             shard: self.opening.get(shard, now_us)
             for shard, replica in self.shards.replicas.items()
-            if self._is_opening(replica)
+            if self._is_opening(replica) and not self._has_served(replica)
         }
         led = self._led()
         waiting = self._waiting_for_all(set(led))

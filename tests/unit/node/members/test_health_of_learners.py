@@ -66,6 +66,24 @@ def test_it_names_a_leader_whose_announcements_wait_behind_the_copy():
     assert cluster.members[LEARNER].announcements.is_silent(0)
 
 
+_TOO_LATE = pytest.mark.xfail(
+    strict=True, reason="a learner waits only four seconds for a new leader's announcement"
+)
+
+
+@pytest.mark.parametrize("delay_s", [3, pytest.param(5, marks=_TOO_LATE)])
+def test_it_waits_for_the_announcement_of_a_new_leader_however_long_the_copy_has_taken(delay_s):
+    cluster = _copying()
+    cluster.pass_s(5)
+    cluster.edit = lambda source, target, frame: rewrite(
+        frame, lambda one: None if isinstance(one, Leading) else one
+    )
+    leader = cluster.move_leader()
+    for _ in range(10 * delay_s):
+        cluster.pass_ms(100, tick_ms=50)
+        assert cluster.members[LEARNER].status().shards[0].leader == leader
+
+
 def test_it_names_the_leader_after_a_power_cut_has_left_it_only_the_planned_members(monkeypatch):
     site = Site(4, shards=1, **WRITE_ALL)
     cluster = site.cluster

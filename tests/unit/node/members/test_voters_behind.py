@@ -122,7 +122,8 @@ def test_a_voter_that_catches_up_names_its_leader_although_that_does_not_call_it
     member = cluster.members[away]
     cluster.members[leader].announcements.behind_in = lambda shard: ()
     cluster.pass_s(5)
-    assert not member.announcements.behind_in(0) and member.announcements.opening
+    core = member.node.replicas[0].core
+    assert not member.announcements.behind_in(0) and core.term_at(core.commit_index) < core.term
     assert member.status().shards[0].leader == leader
 
 
