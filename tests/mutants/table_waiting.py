@@ -539,5 +539,16 @@ WAITING_MUTANTS = [
         test="tests/unit/node/blocking/test_left_pipelines.py"
         "::test_a_repetition_leaves_its_job_to_the_next_worker_if_its_write_is_too_old",
     ),
+    Mutant(
+        id="xFailedHoldsLine",
+        what="after an outage, each pop that was repeated elsewhere holds up its line for a second",
+        module="quoit.node.services.waiting",
+        function="Waiting._finish",
+        old="(took or has_failed)",
+        new="took",
+        checks="test",
+        test="tests/unit/node/blocking/test_lines_after_outages.py"
+        "::test_pops_that_were_repeated_elsewhere_do_not_hold_up_their_line",
+    ),
     *MESSAGE_MUTANTS,
 ]

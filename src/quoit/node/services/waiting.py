@@ -36,7 +36,7 @@ from itertools import islice, takewhile
 
 from quoit.base.seams import Clock
 from quoit.data.table import decode_nothing, is_nothing
-from quoit.node.dispatcher import UNKNOWN, Dispatcher
+from quoit.node.dispatcher import REFUSALS, UNKNOWN, Dispatcher
 from quoit.node.links import Links
 from quoit.node.numbering import TOO_OLD, Counted, Forwards
 from quoit.node.parking import FOLLOW
@@ -404,11 +404,12 @@ class Waiting(Service):
             reply = UNKNOWN
         self.commands.take_back()
         self.commands.answer(wait.shard, wait.item, reply)
-        # The next ones may be about to get something, too, or the same error. If a key's version is
-        # known, its leader reports changes. Waking that line could let its first command pass in another one.
-        has_changed = took or reply.startswith((b"-NOGROUP", b"-WRONGTYPE"))
+        # The next ones may be about to get something, too, or the same error, or what a failed command has
+        # left. But during an outage, an attempt could end their waits. If a key's version is known, its
+        # leader reports changes. Waking that line could let its first command pass in another one.
+        has_failed = reply[:1] == b"-" and not reply.startswith((*REFUSALS, UNKNOWN, b"-UNBLOCKED"))
         for line in wait.lines:
-            is_due = line.version is None or (has_changed and line.version == NO_VERSION)
+            is_due = line.version is None or ((took or has_failed) and line.version == NO_VERSION)
             if line.kind != ALL and is_due:
                 self._wake(line)
 
