@@ -57,10 +57,11 @@ Where it deviates from Redis 7.2, on purpose:
     If a command has BLOCK twice, the first one counts.
   - A waiting XREADGROUP reads again after any change of its stream. So it gets entries right after XGROUP
     SETID, and creates its consumer again right after XGROUP DELCONSUMER. Redis waits for the next entry.
-  - If a key gets another type while a command waits for it, BLMOVE and BRPOPLPUSH end with WRONGTYPE. Others,
-    except XREADGROUP, wait on, but get nothing from the keys that they name after that one. XREAD gets
-    nothing from any of its keys meanwhile, and a pop with several keys loses its place in line.
-    A new pop that lines up behind them at the same node waits, too, instead of answering WRONGTYPE.
+  - If a key gets another type while commands wait for it, a BLMOVE or BRPOPLPUSH that is first in line ends
+    with WRONGTYPE. Others, except XREADGROUP, wait on, but get nothing from the keys that they name after
+    that one. XREAD gets nothing from any of its keys meanwhile, and a pop with several keys loses its place
+    in line. A pop or move that is in line behind them at the same node waits, too, even if it is new.
+    A move notices the type of its destination only when there is an element to move.
   - LCS is refused if its table would exceed 32 MiB.
   - SINTERCARD and ZINTERCARD compute the whole intersection, so LIMIT does not make them faster.
   - A Lua script that fails changes nothing. Redis keeps what the script wrote before it failed.

@@ -446,6 +446,20 @@ def test_commands_for_other_types_are_not_in_the_way(cluster, words, push, reply
     assert second.replies[1].startswith(reply)
 
 
+@pytest.mark.parametrize("move", ["BLMOVE q taken LEFT LEFT 0", "BRPOPLPUSH q taken 0"])
+def test_a_change_of_type_ends_only_the_moves_that_are_not_behind_a_pop(cluster, move):
+    before, pop, behind, other = (Client(cluster, cluster.follower()) for _ in range(4))
+    before.ask(*move.split())
+    pop.ask("BLPOP", "q", "0")
+    behind.ask(*move.split())
+    other.ask("SET", "q", "text")
+    assert before.replies[1].startswith(b"-WRONGTYPE")
+    other.ask("DEL", "q")
+    other.ask("RPUSH", "q", "a", "b")
+    assert pop.replies[1] == pair("q", "a")
+    assert behind.replies[1] == b"$1\r\nb\r\n"
+
+
 def test_a_command_that_cannot_write_its_element_is_not_in_the_way(cluster):
     first, second = (Client(cluster, cluster.follower()) for _ in range(2))
     other = Client(cluster, cluster.leader())
