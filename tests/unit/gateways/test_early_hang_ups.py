@@ -107,3 +107,12 @@ def test_a_write_of_another_client_does_not_run_behind_a_wait_that_was_cut_short
 )
 def test_a_stopping_node_tells_no_other_client_that_its_time_is_over() -> None:
     assert b"*-1" not in stop_during(Host(), encode("INCR", "done") + encode("BLPOP", "jobs", 0))
+
+
+@pytest.mark.xfail(strict=True, reason="in a pipeline, PUBLISH runs even after UNKNOWN")
+def test_nothing_is_published_behind_a_wait_that_was_cut_short() -> None:
+    host = Host()
+    subscriber = host.client()
+    subscriber.run("SUBSCRIBE", "news")
+    hang_up(host, pipeline("BLPOP jobs 0", "PUBLISH news taken"))
+    assert not subscriber.taken()
