@@ -103,6 +103,17 @@ OLD_READ_MUTANTS = [
         "test_a_client_reads_no_element_of_a_list_that_its_wait_has_found_empty",
     ),
     Mutant(
+        id="xORconsole",
+        what="a program reads older data than the admin port has shown it",
+        module="quoit.gateways.admin.browsers",
+        function="is_console",
+        old='request.headers.get(CONSOLE_HEADER) == "1" and ',
+        new="",
+        checks="test",
+        test="tests/users/test_console_and_old_reads.py::"
+        "test_a_program_reads_nothing_older_than_the_admin_port_has_shown_it",
+    ),
+    Mutant(
         id="xORexec",
         what="a client reads older data than its transaction wrote through another node",
         module="quoit.client.nodes",

@@ -149,6 +149,8 @@ class Session(Pipeline):
     max_age_ms  how old the data of its reads may be, or BY_SETTING (services/old_reads.py)
     seen_us   they must be newer than this time, at which the client got an answer from another node
     answered_us  when it last got a leader's answer, if any client here accepted old data then
+    only_displays  whether it only reads, and shows the replies to a person. Other clients' reads may then be
+              older than its own
     caches    whether it keeps what it reads until it hears of a change, so that old data would stay for ever
     led_only  whether reads of all keys, such as DBSIZE, answer only for the shards that this node leads. The
               clients of Redis Cluster ask every node and combine the replies
@@ -165,9 +167,9 @@ class Session(Pipeline):
     """
 
     __slots__ = (
-        "answered_us", "caches", "db", "ended", "has_hung_up", "joined", "led_only", "max_age_ms", "proto",
-        "readonly", "rights", "seen_us", "sink", "unanswered", "user", "waits_to_copy", "watched",
-        "watched_bytes",
+        "answered_us", "caches", "db", "ended", "has_hung_up", "joined", "led_only", "max_age_ms",
+        "only_displays", "proto", "readonly", "rights", "seen_us", "sink", "unanswered", "user",
+        "waits_to_copy", "watched", "watched_bytes",
     )  # fmt: skip
     direct = True
 
@@ -178,7 +180,7 @@ class Session(Pipeline):
         self.proto = 2
         self.user: str | None = None
         self.rights = b""
-        self.readonly = self.caches = False
+        self.readonly = self.caches = self.only_displays = False
         self.max_age_ms = 0
         self.seen_us = self.answered_us = -1 << 62
         self.led_only = False

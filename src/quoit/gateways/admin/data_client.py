@@ -17,6 +17,7 @@ from quoit.base.slots import DATABASES
 from quoit.data.table import COMMANDS
 from quoit.gateways.admin.answers import Wrong, as_json, error
 from quoit.gateways.admin.audit import USER
+from quoit.gateways.admin.browsers import is_console
 from quoit.gateways.admin.guard import Guard
 from quoit.gateways.admin.routes import Handler
 from quoit.wire import resp
@@ -239,6 +240,8 @@ class DataClients:
             if connection.session.id not in connection.gateway.clients:
                 raise Wrong(_busy())  # The node has too many clients, or is stopping.
             connection.client.name = b"console"
+            # An open page repeats SCAN, and each one would hold up all reads that accept old data.
+            connection.session.only_displays = is_console(request)
             connection.gateway.access.vouch(connection, user)
             yield DataClient(connection, transport, db)
         finally:

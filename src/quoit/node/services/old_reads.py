@@ -2,7 +2,7 @@
 
 Such a read sees
  - every write that was acknowledged longer ago than the client's limit (freshness.py),
- - everything that any client of this node has written or read in the key's slot, and
+ - everything that any client of this node but the console has written or read in the key's slot, and
  - everything from before the client's last answer, if it has come from another node and says when that was.
 
 All other reads go to the leader: those of several shards, of keys with an intent, of expired keys and between
@@ -217,7 +217,7 @@ class OldReads:
             self.changed(decode_nothing(reply[1:]).keys)
         if not isinstance(session, Session) or reply.startswith(b"-CLUSTERDOWN"):
             return
-        if type(item) is OldRead and item.is_local:
+        if session.only_displays or (type(item) is OldRead and item.is_local):
             return
         session.answered_us = now_us = self.freshness.stamp()
         if type(args) is Transaction:
