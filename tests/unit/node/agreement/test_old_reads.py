@@ -167,6 +167,27 @@ def test_a_read_that_waits_for_a_proof_does_not_wait_for_the_next_heartbeat(quor
     assert client.ask("GET", "a") == ONE
 
 
+_WAITS_IN_VAIN = pytest.mark.xfail(strict=True, reason="a read waits only 0.5 s for a proof")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("trip_ms", [300, pytest.param(600, marks=_WAITS_IN_VAIN)])
+def test_a_key_that_is_read_all_the_time_does_not_stay_with_a_far_leader(cluster, trip_ms):
+    client = reader(cluster, age_ms=3_600_000)
+    cluster.slow = {(client.number, cluster.leader())}
+    on_the_way = [[] for _ in range(trip_ms // 50)]
+    client.send("SET", "a", "2")
+    for _ in range(120):
+        if client.ticket in client.replies:
+            client.send("GET", "a")
+        cluster.pass_ms(50, tick_ms=50)
+        on_the_way.append(cluster.waiting)
+        cluster.waiting = []
+        for source, target, payload in on_the_way.pop(0):
+            cluster.nodes[target].on_frame(source, payload)
+    assert at_once(client, "GET", "a") == TWO
+
+
 def test_a_pipeline_keeps_its_order(cluster):
     client = reader(cluster)
     lines = ["GET a", "SET a 2", "GET a", "DEL a", "GET a"]
