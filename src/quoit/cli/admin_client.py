@@ -12,6 +12,7 @@ import json
 import os
 import re
 import ssl
+import time
 from http import HTTPStatus
 from typing import Any
 from urllib.parse import quote
@@ -27,6 +28,8 @@ __all__ = [
 ]  # fmt: skip
 
 _ASKS_FOR_MORE = (HTTPStatus.UNAUTHORIZED, HTTPStatus.UPGRADE_REQUIRED)
+_CLOSED = (ConnectionResetError, BrokenPipeError, ssl.SSLEOFError, http.client.IncompleteRead)
+_RETRY_S = 0.1
 _UNFIT_FOR_A_HEADER = re.compile(r"[\x00-\x08\x0a-\x1f\x7f]|[ \t]\Z")
 
 _OTHER_CLUSTER = (
@@ -185,6 +188,21 @@ def _login(password: str) -> bytes:
 
 
 def _exchange(
+    connection: _Connection, admin: str, path: str, body: Any, headers: dict[str, str | bytes]
+) -> tuple[int, bytes]:
+    """The status and body of the response. A node closes all connections after a freeze, so a request that
+    cannot have changed anything gets a second attempt."""
+    try:
+        return _attempt(connection, admin, path, body, headers)
+    except (*_CLOSED, WrongPort) as error:
+        if isinstance(error, WrongPort) and not isinstance(error.__cause__, _CLOSED):
+            raise
+    # The node also closes the connections that come while it closes the old ones.
+    time.sleep(_RETRY_S)
+    return _attempt(connection, admin, path, body, headers)
+
+
+def _attempt(
     connection: _Connection, admin: str, path: str, body: Any, headers: dict[str, str | bytes]
 ) -> tuple[int, bytes]:
     payload = None

@@ -1,9 +1,14 @@
 """An operator who gets no answer from a frozen node goes on through another one."""
 
 import socket
+import threading
+from contextlib import asynccontextmanager, nullcontext
+from http.client import HTTPConnection
+from types import SimpleNamespace
 
 import pytest
 
+from quoit.cli.admin_client import Unanswered, ask
 from quoit.gateways.admin.server import serve_admin
 from quoit.gateways.resp.gateway import RespGateway, RespSettings
 from quoit.runtime.descriptors import hung_up
@@ -48,5 +53,43 @@ def test_a_node_that_was_frozen_runs_no_admin_request_that_waited_for_it(tmp_pat
         await admin.cleanup()
         await driver.stop(0)
         assert cluster.state.settings.readonly_max_age_ms != 1111
+
+    run(main)
+
+
+@asynccontextmanager
+async def _serving(tmp_path):
+    driver = Driver(options(tmp_path))
+    await driver.start()
+    await driver.serve_clients(RespGateway(RespSettings()), "127.0.0.1", 0)
+    port = socket.create_server(("127.0.0.1", 0))
+    admin = await serve_admin(driver, *port.getsockname(), sockets=[port], freezes=driver)
+    try:
+        await until(lambda: driver.member.cluster.state.nodes)
+        yield driver, port
+    finally:
+        await admin.cleanup()
+        await driver.stop(0)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("change", [None, {"rebalance_moves": 7}])
+def test_a_command_repeats_only_a_question_after_a_freeze(tmp_path, monkeypatch, change):
+    is_sent, is_awake, read = threading.Event(), threading.Event(), HTTPConnection.getresponse
+    monkeypatch.setattr(HTTPConnection, "getresponse", lambda self: is_sent.set() or read(self))
+    pause = SimpleNamespace(sleep=lambda seconds: is_awake.wait(60))
+    monkeypatch.setattr("quoit.cli.admin_client.time", pause)
+
+    async def main():
+        async with _serving(tmp_path) as (driver, port):
+            address = f"127.0.0.1:{port.getsockname()[1]}"
+            answer = driver.loop.run_in_executor(None, ask, address, "/v1/settings", change, 60)
+            assert is_sent.wait(60)
+            driver.pulse.was_frozen = lambda since_us: True
+            driver._awake_us -= 2 * FROZEN_US
+            driver.wake()
+            is_awake.set()
+            with pytest.raises(Unanswered) if change else nullcontext():
+                assert "rebalance_moves" in await answer
 
     run(main)
