@@ -537,6 +537,17 @@ LOAD_MUTANTS = [
         "::test_a_frame_that_may_be_older_than_receipts_is_not_read",
     ),
     Mutant(
+        id="xADMINBUSY",
+        what="an admin request whose caller has given up at a busy node undoes a newer change",
+        module="quoit.runtime.driver",
+        function="Driver.was_just_busy",
+        old="self.gateway.doubts > 0",
+        new="False",
+        checks="test",
+        test="tests/unit/runtime/test_admin_after_freeze.py"
+        "::test_a_node_that_was_busy_makes_changes_only_for_callers_that_still_wait",
+    ),
+    Mutant(
         id="xADMINTHAW",
         what="an admin request that has waited for a frozen node undoes a newer change",
         module="quoit.runtime.driver",

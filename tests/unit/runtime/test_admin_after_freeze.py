@@ -11,7 +11,7 @@ import pytest
 from quoit.cli.admin_client import Unanswered, ask
 from quoit.gateways.admin.server import serve_admin
 from quoit.gateways.resp.gateway import RespGateway, RespSettings
-from quoit.runtime.descriptors import hung_up
+from quoit.runtime.descriptors import hung_up, others_possible
 from quoit.runtime.driver import Driver
 from quoit.runtime.pulse import FROZEN_US
 from tests.unit.runtime.test_driver import options, run, until
@@ -91,5 +91,26 @@ def test_a_command_repeats_only_a_question_after_a_freeze(tmp_path, monkeypatch,
             is_awake.set()
             with pytest.raises(Unanswered) if change else nullcontext():
                 assert "rebalance_moves" in await answer
+
+    run(main)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("ticks_first", [False, True])
+def test_a_node_that_was_busy_makes_changes_only_for_callers_that_still_wait(tmp_path, ticks_first):
+    async def main():
+        async with _serving(tmp_path) as (driver, port):
+            cluster = driver.member.cluster
+            for _ in range(others_possible() - 1):
+                with socket.create_connection(port.getsockname()) as gone:
+                    gone.sendall(_request(b'{"readonly_max_age_ms": 1111}'))
+            with socket.create_connection(port.getsockname()) as waiting:
+                waiting.sendall(_request(b'{"rebalance_moves": 7}'))
+                driver.pulse.was_frozen = lambda since_us: False
+                driver._awake_us -= 2 * FROZEN_US
+                if ticks_first:
+                    driver.wake()
+                await until(lambda: cluster.state.settings.rebalance_moves == 7)
+            assert cluster.state.settings.readonly_max_age_ms != 1111
 
     run(main)

@@ -52,7 +52,7 @@ from quoit.gateways.logins import Logins, on_a_thread
 from quoit.runtime.audit import Audit
 from quoit.runtime.chronicler import Chronicler
 from quoit.runtime.connections import PeerConnections
-from quoit.runtime.descriptors import others_possible
+from quoit.runtime.descriptors import hung_up, others_possible
 from quoit.runtime.encryption import Encryption
 from quoit.runtime.erasure import Erasure
 from quoit.runtime.keepalive import Keepalive
@@ -90,12 +90,17 @@ class Host(Protocol):
 
 
 class Freezes(Protocol):
-    """What notices that the process was frozen (runtime/driver.py)."""
+    """What notices that the process was frozen or busy (runtime/driver.py)."""
 
     on_frozen: Callable[[], None]
+    admin_servers: list[Port]
 
     def has_just_thawed(self) -> bool:
         """Whether a request that arrives now may have waited during a freeze."""
+        ...
+
+    def was_just_busy(self) -> bool:
+        """Whether it may have waited for seconds while the node was busy."""
         ...
 
 
@@ -144,6 +149,7 @@ async def serve_admin(
     http.request_handler = _in_turns(partial(_without_unpacking_the_rest, http.request_handler))
     if freezes is not None:
         freezes.on_frozen = partial(_close_connections, http, servers)
+        freezes.admin_servers = servers
         http.request_handler = partial(_unless_old, freezes, http.request_handler)
     accept: Callable[[], Any] = partial(_accept, http)
     if encryption is not None:
@@ -228,10 +234,21 @@ async def _unless_old(
     handle: Callable[[web.BaseRequest], Awaitable[web.StreamResponse]],
     request: web.BaseRequest,
 ) -> web.StreamResponse:
-    """Refuses a change that the event loop has accepted or read before anything noticed a freeze."""
-    if request.method not in ("GET", "HEAD") and freezes.has_just_thawed():
-        return _error(503, "NOT_YET", "this node was frozen; nothing was changed, try again")
+    """Refuses a change that the event loop has accepted or read before anything noticed a freeze, or whose
+    caller has given up while the node was busy."""
+    if request.method not in ("GET", "HEAD"):
+        if freezes.has_just_thawed():
+            return _error(503, "NOT_YET", "this node was frozen; nothing was changed, try again")
+        if freezes.was_just_busy() and _has_hung_up(request.transport):
+            return _error(503, "NOT_YET", "this node was busy; nothing was changed, try again")
     return await handle(request)
+
+
+def _has_hung_up(transport: asyncio.Transport | None) -> bool:
+    if transport is None or transport.is_closing():
+        return True
+    descriptor = transport.get_extra_info("socket").fileno()
+    return bool(hung_up([descriptor]) or transport.get_extra_info("quoit_ended"))
 
 
 def _accept(server: web.Server, /) -> asyncio.BaseProtocol:
