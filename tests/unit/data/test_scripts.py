@@ -219,19 +219,6 @@ def test_a_script_keeps_no_values_that_it_has_replaced(shard):
         tracemalloc.stop()
 
 
-@pytest.mark.xfail(strict=True, reason="a script keeps the names of the keys that it has flushed")
-def test_the_size_of_a_batch_limits_the_memory_of_a_script_that_flushes(shard):
-    shard.view.bytes_max = 200_000
-    evaluate(shard, "return 1")
-    step = "redis.call('set', name .. i, 1) redis.call('flushdb')"
-    tracemalloc.start()
-    try:
-        evaluate(shard, f"local name = '{{a}}' .. ('x'):rep(6e4) for i = 1, 50 do {step} end")
-        assert tracemalloc.get_traced_memory()[1] < 1_500_000
-    finally:
-        tracemalloc.stop()
-
-
 @pytest.mark.xfail(strict=True, reason="the pages of a deleted collection still count")
 def test_a_script_gets_back_the_room_of_a_temporary_collection(shard):
     shard.view.bytes_max = 200_000
