@@ -38,7 +38,7 @@ MESSAGE_MUTANTS = [
         what="a new leader ignores the receipts of pops and pushes",
         module="quoit.shard.receipts",
         function="Receipts.answer",
-        old="if receipt is not None and once.number <= _number(receipt):",
+        old="if receipt is not None and once.number <= number_of(receipt):",
         new="if False:",
         checks="WAIT",
         options={**_BUSY_WAITERS, "clients": 0, "faults": ["chase"]},

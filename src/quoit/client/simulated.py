@@ -491,7 +491,7 @@ class _Wires(Observer):
     def turned(self, machine: Machine) -> None:
         if machine.member is not None:
             for replica in machine.member.shards.replicas.values():
-                replica.receipts.keep_for_ever()
+                replica.receipts.forgetting.keep_for_ever()
         self.served[machine.id].flush()
 
     def died(self, machine: Machine) -> None:

@@ -10,7 +10,8 @@ from collections.abc import Callable
 
 import msgspec
 
-from quoit.shard.receipts import FORGET_MS, Once
+from quoit.shard.forgetting import FORGET_MS
+from quoit.shard.receipts import Once
 
 __all__ = ["LateCopies"]
 

@@ -9,7 +9,8 @@ from heapq import heappop, heappush
 
 import msgspec
 
-from quoit.shard.receipts import BLOCKING_PLACES, FIRST_PLACE, FORGET_MS, Once
+from quoit.shard.forgetting import FORGET_MS
+from quoit.shard.receipts import BLOCKING_PLACES, FIRST_PLACE, Once
 
 __all__ = [
     "AGAIN_MS_MAX",

@@ -19,8 +19,9 @@ from quoit.node.rerouting import flushes_scripts, is_gone, route_again
 from quoit.node.router import Router
 from quoit.node.session import Pipeline, Session
 from quoit.shard.batch import BLOCKED, EXEC, MOMENT, SPANNING
+from quoit.shard.forgetting import FORGET_MS
 from quoit.shard.items import Item, OldRead
-from quoit.shard.receipts import FORGET_MS, Once
+from quoit.shard.receipts import Once
 
 if TYPE_CHECKING:
     from quoit.node.dispatcher import Dispatcher

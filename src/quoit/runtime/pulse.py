@@ -9,7 +9,7 @@ import threading
 import time
 from collections.abc import Callable
 
-from quoit.shard.receipts import FORGET_MS
+from quoit.shard.forgetting import FORGET_MS
 
 __all__ = ["ABSENT_US", "FROZEN_US", "Pulse"]
 

@@ -18,7 +18,8 @@ from quoit.data.table import COMMANDS, Spec
 from quoit.node.node import Node
 from quoit.node.numbering import TOO_OLD, Claim, Counted
 from quoit.node.session import Session
-from quoit.shard.receipts import FORGET_MS, LEVEL, OVERTAKEN
+from quoit.shard.forgetting import FORGET_MS
+from quoit.shard.receipts import LEVEL, OVERTAKEN
 from quoit.sim.history import UNKNOWN, classify_error
 from quoit.sim.options import stream
 from quoit.sim.pipelines import Pipeliner, Toggler

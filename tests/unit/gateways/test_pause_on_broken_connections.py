@@ -8,7 +8,7 @@ import struct
 import pytest
 
 from quoit.gateways.resp import pause
-from quoit.shard.receipts import FORGET_MS
+from quoit.shard.forgetting import FORGET_MS
 from tests.unit.gateways.harness import Client, Place
 from tests.unit.gateways.test_pause import Clock
 

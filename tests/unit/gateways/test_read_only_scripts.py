@@ -9,7 +9,7 @@ from quoit.data.rights import rights_of
 from quoit.data.table import COMMANDS
 from quoit.data.users import Selector, User
 from quoit.node.dispatcher import UNKNOWN
-from quoit.shard import receipts
+from quoit.shard import forgetting
 from tests.unit.gateways.harness import encode
 from tests.unit.gateways.test_gone_while_blocked import Host
 from tests.unit.node.blocking.test_delayed_pops import hand_over
@@ -156,7 +156,7 @@ def test_a_single_script_runs_again_at_the_next_leader():
 
 
 def test_a_pipeline_of_scripts_displaces_no_job_of_another_client(monkeypatch):
-    monkeypatch.setattr(receipts, "LARGE_BYTES_MAX", 10_000)
+    monkeypatch.setattr(forgetting, "LARGE_BYTES_MAX", 10_000)
     host = _host(1)
     reader, writer = limited(host), host.client()
     writer.run("SET", "b", "x" * 2000)

@@ -6,7 +6,7 @@ import pytest
 
 from quoit.gateways.resp.gateway import RespGateway, RespSettings
 from quoit.runtime.driver import Driver
-from quoit.shard.receipts import FORGET_MS
+from quoit.shard.forgetting import FORGET_MS
 from tests.unit.gateways.harness import Client, encode
 from tests.unit.runtime.test_driver import Client as Asker
 from tests.unit.runtime.test_driver import options, run, until

@@ -3,7 +3,7 @@
 import pytest
 
 from quoit.runtime.seams import RealClock
-from quoit.shard.receipts import FORGET_MS
+from quoit.shard.forgetting import FORGET_MS
 from quoit.wire.frames import frame
 from tests.unit.node.harness import Clock
 from tests.unit.runtime.test_transport import accept, accepting, in_loop, introduce

@@ -48,8 +48,8 @@ def test_a_node_that_has_not_heard_of_the_level_holds_the_element_too(receipts):
 
 
 def test_an_element_goes_back_although_its_receipt_has_lost_the_reply(receipts):
-    receipts.apply(receipts.without_replies(2))
-    assert not receipts.without_replies(2)
+    receipts.apply(receipts.forgetting.without_replies(2))
+    assert not receipts.forgetting.without_replies(2)
     assert run(receipts, pop(SECOND)).startswith(b"-UNKNOWN")
     assert run(receipts, push(FIRST)) is None
 

@@ -1,8 +1,9 @@
 """A leader drops receipts at least as fast as its batches add them."""
 
 from quoit.base import limits
-from quoit.shard import receipts
-from quoit.shard.receipts import FIRST_PLACE, FORGET_MS, LASTING_MS, Once, Receipts
+from quoit.shard import forgetting
+from quoit.shard.forgetting import FORGET_MS, LASTING_MS
+from quoit.shard.receipts import FIRST_PLACE, Once, Receipts
 from quoit.storage.memory import MemoryEngine
 
 BATCHES = 4
@@ -12,7 +13,7 @@ def filled(reply):
     """Receipts from many full batches, each of another session."""
     kept = Receipts(MemoryEngine(), 0)
     names = (number.to_bytes(8, "big") for number in range(3 * BATCHES * limits.BATCH_COMMANDS_MAX))
-    kept.outdated(0, 0, [])
+    kept.forgetting.outdated(0, 0, [])
     kept.apply(kept.note([(Once(name + FIRST_PLACE, 1), reply, None) for name in names], 0))
     return kept
 
@@ -21,7 +22,7 @@ def dropped_in_flight(kept, now_ms):
     """How many receipts each of several batches drops, before any of them is applied."""
     below = []
     for _ in range(BATCHES):
-        below.append(kept.outdated(now_ms, now_ms * 1000, below))
+        below.append(kept.forgetting.outdated(now_ms, now_ms * 1000, below))
     assert len(set().union(*below)) == sum(map(len, below))
     return [len(batch) for batch in below]
 
@@ -31,7 +32,7 @@ def test_each_batch_in_flight_deletes_as_many_old_receipts_as_it_can_add():
 
 
 def test_each_batch_in_flight_drops_as_many_large_replies_as_it_can_add(monkeypatch):
-    monkeypatch.setattr(receipts, "LARGE_BYTES_MAX", 1024 * 1024)
+    monkeypatch.setattr(forgetting, "LARGE_BYTES_MAX", 1024 * 1024)
     assert min(dropped_in_flight(filled(bytes(1100)), 1)) >= limits.BATCH_COMMANDS_MAX
 
 
@@ -41,7 +42,7 @@ def test_large_jobs_displace_only_the_replies_of_other_large_jobs():
     pops = [Once(bytes([number]) * 8 + FIRST_PLACE, 1, is_again=True) for number in range(41)]
     for once, job in zip(pops, jobs, strict=True):
         noted = kept.note([(once, job, None)], 0, room=limits.ENTRY_BYTES_MAX, pops=pops)
-        kept.apply(kept.outdated(0, 0, []) | noted)
+        kept.apply(kept.forgetting.outdated(0, 0, []) | noted)
     small, oldest, *_, newest = (kept.answer(once, [], None)[0] for once in pops)
     assert small == jobs[0]
     assert oldest.startswith(b"-UNKNOWN this was applied")
@@ -49,20 +50,20 @@ def test_large_jobs_displace_only_the_replies_of_other_large_jobs():
 
 
 def test_a_pipeline_displaces_no_reply_of_a_single_command(monkeypatch):
-    monkeypatch.setattr(receipts, "LARGE_BYTES_MAX", 10_000)
+    monkeypatch.setattr(forgetting, "LARGE_BYTES_MAX", 10_000)
     kept, job = Receipts(MemoryEngine(), 0), bytes(2000)
     places = [b"a worker" + FIRST_PLACE, b"a waiter\xff\1"]
     places += [b"pipeline\0" + bytes([number]) for number in range(20)]
     commands = [Once(place, 1, is_again=True) for place in places]
     for once in commands:
-        kept.apply(kept.outdated(0, 0, []) | kept.note([(once, job, None)], 0))
+        kept.apply(kept.forgetting.outdated(0, 0, []) | kept.note([(once, job, None)], 0))
     replies = [kept.answer(once, [], None)[0] for once in commands]
     assert replies[:2] == [job, job] and replies[3].startswith(b"-UNKNOWN this was applied")
 
 
 def test_only_their_age_limits_the_small_replies_of_many_connections(monkeypatch):
     """This is a documented limit."""
-    monkeypatch.setattr(receipts, "LARGE_BYTES_MAX", 10_000)
+    monkeypatch.setattr(forgetting, "LARGE_BYTES_MAX", 10_000)
     kept = filled(bytes(1000))
     assert not any(dropped_in_flight(kept, FORGET_MS - 1000))
     assert all(dropped_in_flight(kept, FORGET_MS))
@@ -78,7 +79,7 @@ def pop(worker, attempt, **fields):
 def returned(workers):
     """Receipts of pops whose jobs have gone back."""
     kept = Receipts(MemoryEngine(), 0)
-    kept.outdated(0, 0, [])
+    kept.forgetting.outdated(0, 0, [])
     for worker in range(workers):
         kept.apply(kept.note([(pop(worker, 2), JOB, None)], 0))
         kept.apply(kept.note([(pop(worker, 2, gives_back=True), b":1\r\n", None)], 0))
@@ -86,7 +87,7 @@ def returned(workers):
 
 
 def left_at(kept, now_ms):
-    kept.apply(kept.outdated(now_ms, now_ms * 1000, []))
+    kept.apply(kept.forgetting.outdated(now_ms, now_ms * 1000, []))
     return len(kept.copy_for(1))
 
 
@@ -98,7 +99,7 @@ def test_the_receipt_of_a_returned_job_lasts_a_day_and_that_of_a_delivered_one_d
 
 
 def test_the_oldest_lasting_receipts_go_if_there_are_too_many_but_not_early(monkeypatch):
-    monkeypatch.setattr(receipts, "LASTING_MAX", 3)
+    monkeypatch.setattr(forgetting, "LASTING_MAX", 3)
     kept = returned(5)
     assert [left_at(kept, ms) for ms in (FORGET_MS - 1000, FORGET_MS)] == [5, 3]
     assert [key[5:13] for key in kept.copy_for(1)] == [b"00000002", b"00000003", b"00000004"]
@@ -107,34 +108,34 @@ def test_the_oldest_lasting_receipts_go_if_there_are_too_many_but_not_early(monk
 def test_a_waiting_pop_renews_its_receipt_soon_only_if_others_could_displace_it(monkeypatch):
     kept = returned(2)
     assert not kept.voided(pop(0, 3), FORGET_MS, [])
-    monkeypatch.setattr(receipts, "LASTING_MAX", 3)
+    monkeypatch.setattr(forgetting, "LASTING_MAX", 3)
     assert kept.voided(pop(0, 3), FORGET_MS // 4, [])
 
 
 def test_a_lasting_receipt_loses_its_reply_and_still_beats_an_old_copy():
     kept = Receipts(MemoryEngine(), 0)
-    kept.outdated(0, 0, [])
+    kept.forgetting.outdated(0, 0, [])
     kept.apply(kept.note([(pop(0, 2), JOB, None)], 0))
     copy = kept.copy_for(1)
     kept.apply(kept.note([(pop(0, 2, gives_back=True), b":1\r\n", None)], 0))
     kept.apply(kept.note([(pop(0, 3), JOB.replace(b"job", b"two"), None)], 0))
     assert left_at(kept, FORGET_MS) == 1
-    assert not kept.outdated(FORGET_MS + 1000, (FORGET_MS + 1000) * 1000, [])
+    assert not kept.forgetting.outdated(FORGET_MS + 1000, (FORGET_MS + 1000) * 1000, [])
     assert not kept.merge(copy.items())
     assert kept.answer(pop(0, 5), [], None)[0].startswith(b"-UNKNOWN this was applied long ago")
 
 
 def test_deletions_in_flight_count_against_the_surplus_of_lasting_receipts(monkeypatch):
-    monkeypatch.setattr(receipts, "LASTING_MAX", 6)
-    monkeypatch.setattr(receipts, "_FORGOTTEN_MAX", 2)
+    monkeypatch.setattr(forgetting, "LASTING_MAX", 6)
+    monkeypatch.setattr(forgetting, "_FORGOTTEN_MAX", 2)
     assert dropped_in_flight(returned(9), FORGET_MS) == [2, 1, 0, 0]
 
 
 def test_erasure_does_not_rewrite_a_void_receipt():
     kept = returned(1)
-    assert not kept.without_replies(LASTING_MS)
+    assert not kept.forgetting.without_replies(LASTING_MS)
     kept.apply(kept.note([(pop(0, 3), JOB, None)], 0))
-    kept.apply(kept.without_replies(LASTING_MS))
+    kept.apply(kept.forgetting.without_replies(LASTING_MS))
     assert not any(b"job" in receipt for receipt in kept.copy_for(1).values())
 
 

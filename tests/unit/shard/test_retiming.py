@@ -3,8 +3,9 @@
 import pytest
 
 from quoit.data.view import View
+from quoit.shard.forgetting import FORGET_MS
 from quoit.shard.merging import Take
-from quoit.shard.receipts import FORGET_MS, Once, Receipts
+from quoit.shard.receipts import Once, Receipts
 from quoit.shard.retiming import SKEW_MS, common_time, retimed, shifted
 from quoit.storage.memory import MemoryEngine
 from tests.unit.data.conftest import Shard

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 
 from quoit.data.table import Spec
 from quoit.node.numbering import Counted
-from quoit.shard.receipts import FORGET_MS
+from quoit.shard.forgetting import FORGET_MS
 
 if TYPE_CHECKING:
     from quoit.gateways.resp.connection import RespConnection

@@ -29,9 +29,10 @@ from quoit.node.search import TOO_LATE
 from quoit.node.session import Pipeline
 from quoit.node.watching import NEVER
 from quoit.shard.batch import EXEC, SPANNING, Transaction
+from quoit.shard.forgetting import FORGET_MS
 from quoit.shard.holders import HOLDERS_LEVEL, attempt_number
 from quoit.shard.items import Item, Origin
-from quoit.shard.receipts import FIRST_PLACE, FORGET_MS, Once
+from quoit.shard.receipts import FIRST_PLACE, Once
 from quoit.wire import resp
 
 __all__ = ["RETURNABLE", "Return", "Returns", "finds_nothing"]

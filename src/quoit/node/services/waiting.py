@@ -55,9 +55,10 @@ from quoit.node.services.wanted_keys import (
 from quoit.node.session import FIRST_WAITING, NO_LIMIT, Pipeline, Session
 from quoit.node.shards import Shards
 from quoit.shard.batch import MOVING
+from quoit.shard.forgetting import FORGET_MS
 from quoit.shard.holders import HOLDERS_LEVEL, attempt_number
 from quoit.shard.items import Item
-from quoit.shard.receipts import FORGET_MS, LEVEL, OVERTAKEN
+from quoit.shard.receipts import LEVEL, OVERTAKEN
 from quoit.wire import resp
 
 __all__ = ["Waiting"]

@@ -213,7 +213,7 @@ def test_a_pop_on_a_broken_connection_can_outlive_the_receipt_that_stops_it(
     monkeypatch, wait_s, pause_s, left
 ):
     """This limit is in what-acknowledged-means.md."""
-    monkeypatch.setattr("quoit.shard.receipts.LASTING_MS", 200_000)
+    monkeypatch.setattr("quoit.shard.forgetting.LASTING_MS", 200_000)
     cluster = Cluster(size=1)
     old, new = connection(cluster, 1), connection(cluster, 1, again=1)
     for attempt in (old, new):

@@ -6,7 +6,7 @@ import pytest
 from quoit.node import numbering
 from quoit.node.dispatcher import UNKNOWN
 from quoit.node.services import waiting
-from quoit.shard import receipts
+from quoit.shard import forgetting
 from quoit.shard.receipts import OVERTAKEN
 from tests.unit.node.harness import Client, Cluster
 from tests.unit.node.receipts.test_receipts import count, lose_replies, total
@@ -22,7 +22,7 @@ POPS = ["BLPOP b 3", "BLPOP a b 3", "BLMOVE b a LEFT LEFT 3"]
 
 @pytest.fixture
 def short_times(monkeypatch):
-    monkeypatch.setattr(receipts, "FORGET_MS", 1_000)
+    monkeypatch.setattr(forgetting, "FORGET_MS", 1_000)
     monkeypatch.setattr(numbering, "FORGET_MS", 1_000)
     monkeypatch.setattr(waiting, "_RECEIPT_US", 250_000)
 
@@ -73,7 +73,7 @@ def test_a_write_does_not_run_early_behind_an_overtaken_pop(pop):
 
 @pytest.mark.slow
 def test_a_write_does_not_run_twice_behind_an_overtaken_pop(monkeypatch):
-    monkeypatch.setattr(receipts, "FORGET_MS", 1_000)
+    monkeypatch.setattr(forgetting, "FORGET_MS", 1_000)
     original, other = serve_repetition(Cluster(), "BLPOP b 0")
     assert not original.replies
     other.ask("RPUSH", "b", "second", "third")

@@ -1259,7 +1259,7 @@ def test_nothing_goes_back_if_a_pop_has_the_number_of_another_command(cluster, p
     cluster.slow.add((first.number, second.number))
     cluster.run()
     # Only the leader's memory says that somebody else has got the reply, too.
-    first.node.replicas[0].receipts.stop_forgetting(0)
+    first.node.replicas[0].receipts.step_down(0)
     cluster.release()
     cluster.pass_ms(100)
     assert Client(cluster, 1).ask("DBSIZE") == b":0\r\n"

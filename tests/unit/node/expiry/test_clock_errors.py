@@ -3,7 +3,7 @@
 import pytest
 
 from quoit.runtime import erasure
-from quoit.shard import receipts
+from quoit.shard import forgetting, receipts
 from tests.unit.node import harness
 from tests.unit.node.harness import Client
 from tests.unit.node.held_letters import another_leaders_shard, key_in
@@ -169,7 +169,7 @@ def test_a_key_that_a_script_sets_after_a_flush_has_its_time_to_live(scene):
 
 @pytest.mark.slow
 def test_a_write_is_recognized_after_a_merge_although_its_leaders_clock_was_behind(monkeypatch):
-    monkeypatch.setattr(receipts, "FORGET_MS", 2_000)
+    monkeypatch.setattr(forgetting, "FORGET_MS", 2_000)
     cluster = Cluster()
     split(cluster)
     if cluster.leader(0) == cluster.leader(1):

@@ -2,7 +2,7 @@
 
 import pytest
 
-from quoit.shard import receipts
+from quoit.shard import forgetting
 from tests.unit.node.harness import Client, Cluster
 from tests.unit.node.receipts.test_receipts import count
 
@@ -11,7 +11,7 @@ LIMIT = pytest.mark.xfail(strict=True, reason="a write that arrives after two mi
 
 @pytest.mark.parametrize("held_ms", [100, pytest.param(1000, marks=LIMIT)])
 def test_a_write_that_a_proxy_has_held_back_counts_once(monkeypatch, held_ms):
-    monkeypatch.setattr(receipts, "FORGET_MS", 300)
+    monkeypatch.setattr(forgetting, "FORGET_MS", 300)
     cluster = Cluster(1)
     original, repetition, other = (Client(cluster, 1) for _ in range(3))
     count(original, 1)

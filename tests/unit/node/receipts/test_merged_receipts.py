@@ -5,7 +5,7 @@ import pytest
 from quoit.base import limits
 from quoit.node.numbering import Claim, Counted
 from quoit.node.services import waiting
-from quoit.shard import receipts
+from quoit.shard import forgetting
 from quoit.storage.log import Log
 from tests.unit.node.backups.test_backup_merges import give, take
 from tests.unit.node.harness import Client, Cluster
@@ -34,8 +34,8 @@ def test_a_merge_ends_although_dropped_replies_have_made_the_shard_too_large(mon
 
 @pytest.mark.slow
 def test_a_merge_does_not_bring_back_a_job_that_another_worker_has_got(monkeypatch):
-    monkeypatch.setattr(receipts, "FORGET_MS", 2_000)
-    monkeypatch.setattr(receipts, "LASTING_MS", 250)
+    monkeypatch.setattr(forgetting, "FORGET_MS", 2_000)
+    monkeypatch.setattr(forgetting, "LASTING_MS", 250)
     monkeypatch.setattr(waiting, "_RECEIPT_US", 500_000)
     cluster = Cluster()
     other = Client(cluster, cluster.leader())
@@ -75,8 +75,8 @@ def test_a_merge_does_not_bring_back_a_job_that_another_worker_has_got(monkeypat
 def test_a_merge_keeps_the_receipt_of_a_job_for_which_a_repetition_has_waited_long(
     monkeypatch, pop, reply
 ):
-    monkeypatch.setattr(receipts, "FORGET_MS", 2_000)
-    monkeypatch.setattr(receipts, "LASTING_MS", 250)
+    monkeypatch.setattr(forgetting, "FORGET_MS", 2_000)
+    monkeypatch.setattr(forgetting, "LASTING_MS", 250)
     monkeypatch.setattr(waiting, "_RECEIPT_US", 500_000)
     cluster = Cluster()
     other = Client(cluster, cluster.leader())
@@ -100,7 +100,7 @@ def test_a_merge_keeps_the_receipt_of_a_job_for_which_a_repetition_has_waited_lo
 @pytest.mark.slow
 @pytest.mark.parametrize("is_full", [False, True], ids=["late repetition", "full disk"])
 def test_a_merge_brings_back_no_job_although_nothing_has_renewed_its_receipt(monkeypatch, is_full):
-    monkeypatch.setattr(receipts, "FORGET_MS", 2_000)
+    monkeypatch.setattr(forgetting, "FORGET_MS", 2_000)
     monkeypatch.setattr(waiting, "_RECEIPT_US", 500_000)
     cluster = Cluster()
     other = Client(cluster, cluster.leader())
@@ -139,7 +139,7 @@ def test_a_merge_brings_back_no_job_although_nothing_has_renewed_its_receipt(mon
 
 @pytest.mark.slow
 def test_a_waiting_pop_keeps_its_receipt_when_the_clocks_jump_ahead_by_days(monkeypatch):
-    monkeypatch.setattr(receipts, "FORGET_MS", 2_000)
+    monkeypatch.setattr(forgetting, "FORGET_MS", 2_000)
     monkeypatch.setattr(waiting, "_RECEIPT_US", 500_000)
     cluster = Cluster()
     other = Client(cluster, cluster.leader())
@@ -157,7 +157,7 @@ def test_a_waiting_pop_keeps_its_receipt_when_the_clocks_jump_ahead_by_days(monk
     assert other.ask("LPOP", "b") == b"$3\r\njob\r\n"
     count(second, 1, again=1)
     second.ask("BLPOP", "b", "0")
-    for shift_ms in (0, 2 * receipts.LASTING_MS):
+    for shift_ms in (0, 2 * forgetting.LASTING_MS):
         cluster.clock.wall_shift_ms = shift_ms
         for _ in range(14):
             other.ask("INCR", "{b}busy")
@@ -170,7 +170,7 @@ def test_a_waiting_pop_keeps_its_receipt_when_the_clocks_jump_ahead_by_days(monk
 
 @pytest.mark.only("paxos")
 def test_with_write_all_a_waiting_pop_opens_no_write_while_a_replica_is_away(monkeypatch):
-    monkeypatch.setattr(receipts, "FORGET_MS", 2_000)
+    monkeypatch.setattr(forgetting, "FORGET_MS", 2_000)
     monkeypatch.setattr(waiting, "_RECEIPT_US", 500_000)
     cluster = Cluster(quorum="all")
     here, away = cluster.followers()

@@ -7,7 +7,7 @@ from quoit.base.slots import slot_of
 from quoit.node.frames import Frame, encode_frame
 from quoit.node.numbering import Claim, Counted
 from quoit.node.services.participant import Granted
-from quoit.shard import receipts
+from quoit.shard import forgetting
 from quoit.shard.receipts import receipts_range
 from tests.unit.node.harness import Client, Cluster
 from tests.unit.node.held_letters import HeldLetters, another_leaders_shard, key_in
@@ -212,7 +212,7 @@ def test_an_exec_that_comes_again_without_its_watched_keys_finds_its_receipt(is_
 
 @pytest.mark.slow
 def test_replicas_forget_receipts_together(cluster, monkeypatch):
-    monkeypatch.setattr(receipts, "FORGET_MS", 1_000)
+    monkeypatch.setattr(forgetting, "FORGET_MS", 1_000)
     client = Client(cluster, cluster.follower())
     client.ask("SET", "a", "1")
     cluster.pass_ms(100)
@@ -338,7 +338,7 @@ def test_a_repeated_pipeline_gets_the_set_that_it_has_read_and_deleted(cluster):
 def test_a_long_pipeline_displaces_no_job_of_a_client_that_has_sent_a_pipeline_earlier(
     cluster, monkeypatch
 ):
-    monkeypatch.setattr("quoit.shard.receipts.LARGE_BYTES_MAX", 20_000)
+    monkeypatch.setattr("quoit.shard.forgetting.LARGE_BYTES_MAX", 20_000)
     worker, reader = Client(cluster, cluster.follower()), Client(cluster, cluster.leader())
     worker.send("RPUSH", "q", "job" * 700)
     worker.ask("SET", "large", "x" * 2000)

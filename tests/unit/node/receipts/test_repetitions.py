@@ -9,9 +9,9 @@ from quoit.node.frames import Frame, encode_frame
 from quoit.node.numbering import Claim, Counted
 from quoit.node.search import TOO_LATE
 from quoit.node.services.participant import End, Lock, Vote
-from quoit.shard import receipts
+from quoit.shard import forgetting, receipts
+from quoit.shard.forgetting import FORGET_MS
 from quoit.shard.intents import DECIDE
-from quoit.shard.receipts import FORGET_MS
 from quoit.shard.replica import Replica
 from tests.unit.node.harness import Client, Cluster
 from tests.unit.node.held_letters import HeldLetters, HeldReads, another_leaders_shard, key_in
@@ -102,7 +102,7 @@ def test_a_jump_of_the_clock_forgets_no_receipt():
 @pytest.mark.slow
 def test_a_repeated_write_does_not_run_after_its_receipt_may_be_forgotten(monkeypatch):
     """Its client does not read its replies for so long."""
-    monkeypatch.setattr(receipts, "FORGET_MS", 1_000)
+    monkeypatch.setattr(forgetting, "FORGET_MS", 1_000)
     monkeypatch.setattr(parking, "_AGAIN_US_MAX", 250_000)
     cluster = Cluster()
     client, leader = Client(cluster, cluster.follower()), cluster.leader()
@@ -170,7 +170,7 @@ def test_a_refused_decision_gives_its_locks_back():
 
 def test_a_receipt_outlives_the_deletion_of_the_one_before(monkeypatch):
     """Its place was not used for a long time, and the next batch deletes old receipts."""
-    monkeypatch.setattr(receipts, "FORGET_MS", 200)
+    monkeypatch.setattr(forgetting, "FORGET_MS", 200)
     cluster = Cluster()
     leader = cluster.leader()
     first, second = (Client(cluster, number) for number in (leader, cluster.follower()))
@@ -192,7 +192,7 @@ def test_a_receipt_outlives_the_deletion_of_the_one_before(monkeypatch):
 
 
 def test_a_shard_drops_large_replies_but_still_recognizes_their_writes(monkeypatch):
-    monkeypatch.setattr(receipts, "LARGE_BYTES_MAX", 10_000)
+    monkeypatch.setattr(forgetting, "LARGE_BYTES_MAX", 10_000)
     cluster = Cluster()
     first, second = (Client(cluster, number) for number in (cluster.leader(), cluster.follower()))
     count(first, 1, depth=20)
@@ -313,7 +313,7 @@ def test_what_waits_for_a_leader_ends_with_a_client_that_may_send_it_again():
 
 def test_receipts_are_forgotten_although_the_leader_changes_often(monkeypatch):
     """No node leads for as long as a receipt is kept."""
-    monkeypatch.setattr(receipts, "FORGET_MS", 600)
+    monkeypatch.setattr(forgetting, "FORGET_MS", 600)
     cluster = Cluster()
     for name in range(12):
         client = Client(cluster, cluster.leader())
@@ -327,7 +327,7 @@ def test_receipts_are_forgotten_although_the_leader_changes_often(monkeypatch):
 
 @pytest.mark.slow
 def test_a_merge_forgets_no_receipt_of_a_shard_whose_time_is_behind(monkeypatch):
-    monkeypatch.setattr(receipts, "FORGET_MS", 2_000)
+    monkeypatch.setattr(forgetting, "FORGET_MS", 2_000)
     cluster = Cluster()
     split(cluster)
     one, other = key_in(cluster, 0), key_in(cluster, 1)

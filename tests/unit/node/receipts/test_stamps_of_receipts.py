@@ -2,7 +2,7 @@
 
 import pytest
 
-from quoit.shard import receipts
+from quoit.shard import forgetting, receipts
 from tests.unit.node.expiry.test_clock_errors import HOUR_MS, Cluster
 from tests.unit.node.harness import Client
 from tests.unit.node.held_letters import key_in
@@ -12,7 +12,7 @@ from tests.unit.node.receipts.test_late_originals import UNCHANGED, connection, 
 @pytest.mark.slow
 @pytest.mark.parametrize("spans", [False, True])
 def test_a_command_that_is_skipped_under_a_wrong_clock_keeps_no_later_receipt(monkeypatch, spans):
-    monkeypatch.setattr(receipts, "FORGET_MS", 1_000)
+    monkeypatch.setattr(forgetting, "FORGET_MS", 1_000)
     cluster = Cluster(shards=2)
     key, far = key_in(cluster, 0), key_in(cluster, 1)
     words = ("MSET", key, "1", far, "1") if spans else ("INCR", key)

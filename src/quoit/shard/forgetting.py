@@ -1,0 +1,190 @@
+"""How long receipts (receipts.py) and their replies stay. The leader decides that, and puts the deletions
+into the entries of later writes.
+
+An ordinary receipt stays for two minutes. But a shard without writes never forgets the copy that a split has
+given it, so a receipt whose holders have changed is *lasting*: it stays for a day, though without its reply.
+Otherwise, after a merge, the copy could hand out an element that has gone back.
+"""
+
+from collections import deque
+from collections.abc import Mapping
+
+from quoit.shard.holders import MARK, Holders
+from quoit.shard.receipt_format import (
+    BLOCKING_PLACES,
+    HEAD_SIZE,
+    NAME_END,
+    REPLY_BYTES_MAX,
+    TOO_LARGE,
+    Kept,
+    stamp_of,
+    with_reply,
+)
+
+__all__ = ["FORGET_MS", "Forgetting"]
+
+FORGET_MS = 120_000
+"""How long receipts are kept if nothing follows in their place. Repetitions come much earlier."""
+LASTING_MS = 86_400_000
+"""How long lasting receipts are kept, by the shard's time."""
+LASTING_MAX = 10_000
+"""If a shard has more lasting receipts than this, it forgets the oldest ones like ordinary receipts."""
+_SHORTENED_MAX = 200
+"""How many lasting receipts one entry of the log strips of their replies at most. Each takes more room in
+the entry than a deletion."""
+LARGE_BYTES_MAX = 32 * 1024 * 1024
+"""Above this size, a shard drops its oldest large replies. It still knows that these commands have run.
+Each kind of reply has this much room (`_kind`)."""
+_LARGE = 1024
+_FORGOTTEN_MAX = 2000
+"""How many receipts one entry of the log deletes at most, and how many large replies. It must be more than a
+batch adds (limits.BATCH_COMMANDS_MAX)."""
+_TOO_OLD = b"-UNKNOWN this was applied long ago, and its reply is lost\r\n"
+
+
+class Forgetting:
+    """Chooses the receipts of one shard that can go. It never changes them itself.
+
+    _applied   engine key -> receipt, those that were written last at the end. `Receipts` owns this
+    _large     engine key -> size of the receipt, for those with large replies, in the same order. There is a
+               dict for each `_kind`
+    _large_bytes  the sum of the sizes in each of them
+    _lasting   engine key -> whether it still has a reply, for the lasting receipts
+    _forgets   whether old receipts are deleted
+    _next_ms   when to look for old receipts again
+    _marks     (the node's monotonic clock, the shard's time) at some moments when this node led. Receipts up
+               to that time are at least as old. The shard's time can jump, for instance when another node
+               begins to lead, so it cannot say how old a receipt is
+    """
+
+    __slots__ = ("_applied", "_forgets", "_large", "_large_bytes", "_lasting", "_marks", "_next_ms")
+
+    def __init__(self, applied: Mapping[bytes, bytes]) -> None:
+        self._applied = applied
+        self._forgets = True
+        self.reset()
+
+    def reset(self) -> None:
+        """All receipts are about to be replaced."""
+        self._lasting: dict[bytes, bool] = {}
+        self._next_ms = 0
+        self._large: list[dict[bytes, int]] = [{}, {}, {}]
+        self._large_bytes = [0, 0, 0]
+        self._marks: deque[tuple[int, int]] = deque()
+
+    def count(self, changes: Kept) -> None:
+        """These changes are about to be applied."""
+        applied, large, lasting = self._applied, self._large, self._lasting
+        for key, receipt in changes.items():
+            older = applied.get(key)
+            if older is not None and len(older) > _LARGE:
+                kind = _kind(key, older)
+                self._large_bytes[kind] -= large[kind].pop(key)
+            if receipt is not None and len(receipt) > _LARGE:
+                kind = _kind(key, receipt)
+                large[kind][key] = len(receipt)
+                self._large_bytes[kind] += len(receipt)
+            if lasting:
+                lasting.pop(key, None)
+            if receipt is not None and receipt.startswith(MARK, HEAD_SIZE):
+                holders, reply = Holders.split(receipt[HEAD_SIZE:])
+                if holders.have_changed:
+                    lasting[key] = reply not in (b"", _TOO_OLD)
+
+    def needs_renewal(self, receipt: bytes, now_ms: int) -> bool:
+        """Whether a pop that still waits should write its lasting receipt again."""
+        age_ms = FORGET_MS // 8 if len(self._lasting) > LASTING_MAX // 2 else LASTING_MS // 2
+        return stamp_of(receipt) < now_ms - age_ms
+
+    def outdated(self, now_ms: int, now_us: int, below: list[Kept]) -> Kept:
+        """The deletions of receipts that nobody needs any more, and of large replies if there are too many.
+        The next entry of the log must contain them. `now_us` is the node's monotonic clock. This leaves out
+        the places that the batches in flight change, because they may have newer receipts there."""
+        old: Kept = {}
+        if max(self._large_bytes) > LARGE_BYTES_MAX:
+            self._drop_large(old, set().union(*below))
+        if now_ms >= self._next_ms and self._forgets:
+            # Each look passes over all lasting receipts.
+            self._next_ms = now_ms + max(1000, len(self._lasting))
+            self._forget(old, now_ms, self._forget_before(now_ms, now_us), set().union(*below))
+        return old
+
+    def _forget(self, old: Kept, now_ms: int, before_ms: int, in_flight: set[bytes]) -> None:
+        """Put into `old` what becomes of the receipts up to the stamp `before_ms`. Ordinary ones are
+        deleted. Lasting ones lose their replies, and are deleted if they are too old or too many."""
+        most, shortened = len(old) + _FORGOTTEN_MAX, 0
+        surplus = len(self._lasting) - LASTING_MAX
+        # If the shard's time jumps ahead, `before_ms` follows late enough for waiting pops to renew theirs.
+        ended_ms = before_ms - LASTING_MS
+        for key, receipt in self._applied.items():
+            stamp_ms = stamp_of(receipt)
+            if stamp_ms > before_ms:
+                break
+            has_reply = self._lasting.get(key)
+            if key in in_flight:
+                surplus -= has_reply is not None  # That batch may delete it.
+                continue
+            if has_reply is None:
+                old[key] = None
+            elif surplus > 0 or stamp_ms < ended_ms:
+                old[key] = None
+                surplus -= 1
+            elif has_reply and shortened < _SHORTENED_MAX:
+                old[key] = with_reply(receipt, _TOO_OLD)
+                shortened += 1
+                self._next_ms = now_ms + 1000
+            if len(old) == most:
+                self._next_ms = now_ms
+                break
+
+    def without_replies(self, before_ms: int) -> Kept:
+        """Some of the receipts from before this time without their replies, which may contain deleted values.
+        They still say that their commands have run, so it does no harm if the time has jumped."""
+        old: Kept = {}
+        for key, receipt in self._applied.items():
+            if stamp_of(receipt) >= before_ms or len(old) == _FORGOTTEN_MAX:
+                break
+            if self._lasting.get(key) is False:
+                continue
+            if Holders.split(receipt[HEAD_SIZE:])[1] not in (_TOO_OLD, b"+OK\r\n"):
+                old[key] = with_reply(receipt, _TOO_OLD)
+        return old
+
+    def _drop_large(self, old: Kept, in_flight: set[bytes]) -> None:
+        for sizes, total in zip(self._large, self._large_bytes, strict=True):
+            left = total
+            for key, size in sizes.items():
+                if left <= LARGE_BYTES_MAX or len(old) == _FORGOTTEN_MAX:
+                    break
+                left -= size
+                if key not in in_flight:
+                    old[key] = with_reply(self._applied[key], TOO_LARGE)
+
+    def _forget_before(self, now_ms: int, now_us: int) -> int:
+        """Receipts up to this stamp have been here for FORGET_MS, whatever the clocks of the nodes say."""
+        marks = self._marks
+        if not marks or now_us >= marks[-1][0] + FORGET_MS * 125:
+            marks.append((now_us, now_ms))
+        old_us = now_us - FORGET_MS * 1000
+        while len(marks) > 1 and marks[1][0] <= old_us:
+            marks.popleft()
+        return marks[0][1] if marks[0][0] <= old_us else -1
+
+    def keep_for_ever(self) -> None:
+        """Delete no receipts because of their age. This is for nodes whose time passes faster than that of
+        their clients, who would understate the age of a repetition."""
+        self._forgets = False
+
+    def stop(self, stamp_ms: int) -> None:
+        """This node does not lead the shard any more. Other leaders' receipts may be younger than the times
+        that it saw, but their stamps are above `stamp_ms`, the last applied one."""
+        self._marks = deque([(now_us, min(seen_ms, stamp_ms)) for now_us, seen_ms in self._marks])
+        self._next_ms = 0
+
+
+def _kind(key: bytes, receipt: bytes) -> int:
+    """Which large replies this one competes with. A few of the largest ones, or one long pipeline, would
+    otherwise displace the jobs that other clients have just popped."""
+    if len(receipt) > REPLY_BYTES_MAX:
+        return 2
+    return int(0 < int.from_bytes(key[NAME_END:], "big") < BLOCKING_PLACES)
