@@ -1372,3 +1372,9 @@ def test_a_node_that_was_declared_dead_does_not_say_that_it_is_silent(tab, down)
         assert truth["rest"].startswith("n2 and n3 do not answer.")
     else:
         assert truth["say"] == "n1 was declared dead." and "not answer" not in truth["rest"]
+
+
+@pytest.mark.slow
+def test_the_advice_for_a_lost_disk_begins_with_auto_join(tab):
+    (text,) = tab(PAGE_OF, [large_frame(4, 1, down=(3,)), "NodeView", "n3"])
+    assert "If its data are lostWith auto_join, start it with an empty directory." in text

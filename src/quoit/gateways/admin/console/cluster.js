@@ -137,7 +137,7 @@ export function NodeView(f) {
       + 'If it still runs, check its log and the network, and restart it if it hangs.'),
     !n.up && !n.observer && cut && Task('If its data are lost', 'Leave it stopped, and keep the directories of the others. quoit status says more.'),
     !n.up && !n.observer && held > 0 && !cut && !f.all && f.record && Task('If its data are lost',
-      'Turn rebalance off, join a new node (quoit node token), decommission this one, and turn rebalance on again.', 'decommission',
+      'With auto_join, start it with an empty directory. Otherwise turn rebalance off, join a new node (quoit node token), decommission this one, and turn rebalance on again.', 'decommission',
       Act('Decommission', { action: 'decommission', node }, `Decommission ${node}`)),
     n.state === 'dead' && !cut && Task('To forget it', 'Do this only if it will not return.', 'remove'),
     n.up && f.here.length > 1 && Task('To take it out of service',
