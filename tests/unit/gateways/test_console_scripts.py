@@ -1378,3 +1378,23 @@ def test_a_node_that_was_declared_dead_does_not_say_that_it_is_silent(tab, down)
 def test_the_advice_for_a_lost_disk_begins_with_auto_join(tab):
     (text,) = tab(PAGE_OF, [large_frame(4, 1, down=(3,)), "NodeView", "n3"])
     assert "If its data are lostWith auto_join, start it with an empty directory." in text
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("begin", "end", "places"),
+    [(39, 100, ["60%"]), (58, 100, ["60%"]), (0, 100, ["0%", "60%"]), (39, 61, [])],
+)
+def test_an_unknown_time_covers_no_label_of_a_lane(tab, begin, end, places):
+    """The lane reaches from 0 to 100, and nothing is known from 40 to 60."""
+    script = """
+    const { Lane } = await import('./parts.js'), [from, to] = given.piece;
+    const rows = { t: [0, 20, 40, 60, 80], down: [0, 0, null, 0, 0] }, places = [];
+    const lane = Lane({ from: 0, rows, told: [], x: (t) => t }, 'n1', [{ from, to, text: 'live' }]);
+    JSON.stringify(lane, (_, part) => {
+      if (part?.props?.title && textOf(part).includes('live')) places.push(part.props.style.left);
+      return part;
+    });
+    say(places);
+    """
+    assert tab(CHRONICLE + script, {"frame": frame_at(100), "piece": [begin, end]}) == [places]

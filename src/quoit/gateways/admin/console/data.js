@@ -12,8 +12,8 @@ const Database = (db, take) => Field('Database', db, take, '0');
 export const database = () => +(ui.view === 'data' ? ui.form.search?.db ?? ui.id.split('.')[0] : ui.form.db) || 0;
 const past = () => ui.at !== null && 'Only the cluster has a past here: the data are those of now.';
 
-/** Buttons for a list of which only the next place is known. `places` are those that led here.
- * Unless `isCurrent`, `next` belongs to another page. A disabled Next would lose the focus. */
+// Buttons for a list of which only the next place is known. `places` are those that led here.
+// Unless `isCurrent`, `next` belongs to another page. A disabled Next would lose the focus.
 const Pager = (places, next, isCurrent, take) => (places.length > 0 || !!next) && html`<p class="pager">
   ${Button('Previous', () => take(places.slice(0, -1)), !places.length)}${Button('Next', () => isCurrent && take([...places, next]), !next)}</p>`;
 

@@ -87,9 +87,13 @@ function unseen({ rows: { t, down }, told }) {
     .filter((p) => started(p) || (p.from > t[0] && p.to <= t.at(-1) + 0.5));
 }
 
+/** Adds a gap, and cuts it out of the pieces so that it covers no label. Both parts of a piece keep its times in `uncut`. */
+const withGap = (pieces, gap) => [...pieces.flatMap((p) => (p.to > gap.from && p.from < gap.to
+  ? [{ uncut: p, ...p, to: gap.from }, { uncut: p, ...p, from: gap.to }].filter((part) => part.to > part.from) : p)), gap];
+
 /** Pieces of time, {from, to, text, look}, on the scale of the time bar. */
 export const Lane = (time, name, pieces) => html`<div class="lane"><span class="lane-name">${name}</span><span class="lane-track">
-  ${[...pieces, ...unseen(time)].filter((p) => p.to > time.from).map((p) => html`<i class="piece ${p.look}" title="${dated(p.from)} to ${dated(p.to)}: ${p.text}"
+  ${unseen(time).reduce(withGap, pieces).filter((p) => p.to > time.from).map((p) => html`<i class="piece ${p.look}" title="${dated((p.uncut ?? p).from)} to ${dated((p.uncut ?? p).to)}: ${p.text}"
     style=${place(time, p.from, p.to)}>${time.x(p.to) - time.x(p.from) > 9 && p.text}</i>`)}${Needle(time)}</span></div>`;
 /** Each change, {t, text, look}, lasts until the next one. */
 export const lasting = (time, changes) => changes.map((c, i) => ({ ...c, from: c.t, to: changes[i + 1]?.t ?? time.to }));
