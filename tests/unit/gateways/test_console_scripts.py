@@ -1398,3 +1398,23 @@ def test_an_unknown_time_covers_no_label_of_a_lane(tab, begin, end, places):
     say(places);
     """
     assert tab(CHRONICLE + script, {"frame": frame_at(100), "piece": [begin, end]}) == [places]
+
+
+@pytest.mark.slow
+def test_a_screen_reader_is_told_when_a_node_falls_silent(tab, tmp_path):
+    app = tmp_path / "app.js"
+    app.write_text(app.read_text().partition("let arrived")[0] + "export { App };")
+    script = """
+    const { App } = await import('./app.js');
+    await connect();
+    await visit('#/history');
+    for (const live of given) {
+      ui.live = prepare(live);
+      JSON.stringify(App(frame()), (_, part) => {
+        if (part?.props?.role === 'status' && textOf(part)) say(textOf(part));
+        return part;
+      });
+    }
+    """
+    said = tab(script, [large_frame(4, 1), large_frame(4, 1, down=(3,))])
+    assert said == ["The only shard has a leader.", "n3 does not answer."]

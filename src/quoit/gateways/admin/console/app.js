@@ -145,7 +145,7 @@ function App(f) {
     <main id="main" key=${view} class=${ui.silent ? 'stale' : null}>
       ${ui.silent && html`<p class="banner" role="alert"><b>${Glyph('bad')} ${me}, which serves this page, does not answer.</b> What you see is from ${dated(readAt())}.
         The page keeps trying.${aboutTls()}${others.length > 0 && html` Other nodes have a console, too:${others}`}</p>`}
-      <p class="note" role="status">${ui.note}</p>${VIEWS[view][0](f)}<p class="hidden" role="status">${ui.live.truth.say}</p></main>${Tape(f)}
+      <p class="note" role="status">${ui.note}</p>${VIEWS[view][0](f)}<p class="hidden" role="status">${(ui.live.truth.level === 'warn' && ui.live.truth.brief) || ui.live.truth.say}</p></main>${Tape(f)}
     ${d && html`<dialog key=${d} class=${d.kind} aria-label=${d.title ?? title(d.kind)} onclose=${() => { if (ui.dialog === d) change({ dialog: null }); }}>
       ${{ find: Find, help: Help, act: Action }[d.kind](d, f)}</dialog>`}`;
 }
