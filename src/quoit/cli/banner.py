@@ -134,7 +134,8 @@ def _data_and_note(
         and settings.password_file == ""
         and protection.has_stored("password", settings.password)
     ):
-        age = "new " if "password" in protection.new and not settings.join else ""
+        may_join = settings.join or settings.auto_join
+        age = "new " if "password" in protection.new and not may_join else ""
         needed = f"; programs need it, and the file {ca}" if tls is not None else ""
         notes.append(f"{age}password in {protection.home / 'password'}{needed}")
     watched = tls.secret_file if tls is not None and not settings.secret_file else ""

@@ -215,3 +215,12 @@ def test_only_the_first_word_of_a_secret_makes_the_password(tmp_path, rest):
 )
 def test_other_passwords_do_not_count_as_weak(tmp_path, flags):
     assert not securing.has_weak_password(started(tmp_path, host="db1.example.org", **flags)[0])
+
+
+def test_a_node_that_may_replace_a_lost_disk_does_not_call_the_password_new(tmp_path):
+    flags = {"host": "10.0.0.1", "node_id": 1, "secret": "s" * 64, "auto_join": True}
+    flags["peers"] = [*PEERS, "3=10.0.0.3:7401"]
+    before, _, _ = started(tmp_path / "lost", **flags)
+    after, _, text = started(tmp_path / "empty", **flags)
+    assert after.password == before.password
+    assert "password in" in text and "new password" not in text
