@@ -158,7 +158,10 @@ class _Process:
             if self.settings.auto_join and (
                 "quoit serve --join" in reason or EMPTIED in reason or WAS_REMOVED in reason
             ):
-                reason += ". But if its directory was empty, this node now joins again by itself (auto_join)"
+                reason += (
+                    ".\n  But if its directory was empty, do not replace it by hand: "
+                    "this node now joins again by itself (auto_join)"
+                )
             self._end(
                 f"the node stopped itself: {reason}",
                 lambda: self.driver.heals or replaces_lost_disk(self.settings),
