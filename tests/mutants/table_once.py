@@ -912,4 +912,14 @@ ONCE_MUTANTS = [
         test="tests/unit/gateways/test_pause_on_broken_connections.py"
         "::test_a_held_connection_cannot_be_silent_for_as_long_as_receipts_live",
     ),
+    Mutant(
+        id="xUnpinned",
+        what="a repetition's receipt is forgotten while its original is still on its way",
+        module="quoit.shard.repeats",
+        function="_pins",
+        old="if replica.host.has_room",
+        new="if False",
+        checks="DUR",
+        scenario="originals-after-minutes",
+    ),
 ]

@@ -47,6 +47,7 @@ LONG = [
     "record-out-for-long",
     "redisraft-mix",
     "removed-and-replaced",
+    "originals-after-minutes",
     "repeated-after-minutes",
     "restored-directory",
     "ring-in-a-storm",

@@ -1,13 +1,19 @@
 """How long receipts (receipts.py) and their replies stay. The leader decides that, and puts the deletions
 into the entries of later writes.
 
-An ordinary receipt stays for two minutes. But a shard without writes never forgets the copy that a split has
-given it, so a receipt whose holders have changed is *lasting*: it stays for a day, though without its reply.
-Otherwise, after a merge, the copy could hand out an element that has gone back.
+An ordinary receipt stays for two minutes. That is enough to recognize repetitions, because they state their
+age. Two kinds stay for a day, though without their replies:
+
+- If a repetition runs, its original may still wait in a proxy, a socket or a paused node, and an original has
+  no age. So the repetition leaves a *pin*, which keeps all receipts of its session in that shard, including
+  those that replace its own.
+- A receipt whose holders have changed is *lasting*. A shard without writes never forgets the copy that a
+  split has given it, and after a merge, that copy could hand out an element that has gone back.
 """
 
 from collections import deque
 from collections.abc import Mapping
+from itertools import islice
 
 from quoit.shard.holders import MARK, Holders
 from quoit.shard.receipt_format import (
@@ -17,6 +23,7 @@ from quoit.shard.receipt_format import (
     REPLY_BYTES_MAX,
     TOO_LARGE,
     Kept,
+    pin_key,
     stamp_of,
     with_reply,
 )
@@ -26,11 +33,13 @@ __all__ = ["FORGET_MS", "Forgetting"]
 FORGET_MS = 120_000
 """How long receipts are kept if nothing follows in their place. Repetitions come much earlier."""
 LASTING_MS = 86_400_000
-"""How long lasting receipts are kept, by the shard's time."""
+"""How long pins and lasting receipts are kept, by the shard's time."""
 LASTING_MAX = 10_000
 """If a shard has more lasting receipts than this, it forgets the oldest ones like ordinary receipts."""
+PINNED_MAX = 10_000
+"""The same for pinned receipts and their pins."""
 _SHORTENED_MAX = 200
-"""How many lasting receipts one entry of the log strips of their replies at most. Each takes more room in
+"""How many receipts one entry of the log strips of their replies at most. Each takes more room in
 the entry than a deletion."""
 LARGE_BYTES_MAX = 32 * 1024 * 1024
 """Above this size, a shard drops its oldest large replies. It still knows that these commands have run.
@@ -40,6 +49,7 @@ _FORGOTTEN_MAX = 2000
 """How many receipts one entry of the log deletes at most, and how many large replies. It must be more than a
 batch adds (limits.BATCH_COMMANDS_MAX)."""
 _TOO_OLD = b"-UNKNOWN this was applied long ago, and its reply is lost\r\n"
+_WITHOUT_DATA = (_TOO_OLD, b"+OK\r\n")
 
 
 class Forgetting:
@@ -104,38 +114,52 @@ class Forgetting:
         if max(self._large_bytes) > LARGE_BYTES_MAX:
             self._drop_large(old, set().union(*below))
         if now_ms >= self._next_ms and self._forgets:
-            # Each look passes over all lasting receipts.
-            self._next_ms = now_ms + max(1000, len(self._lasting))
             self._forget(old, now_ms, self._forget_before(now_ms, now_us), set().union(*below))
         return old
 
     def _forget(self, old: Kept, now_ms: int, before_ms: int, in_flight: set[bytes]) -> None:
         """Put into `old` what becomes of the receipts up to the stamp `before_ms`. Ordinary ones are
-        deleted. Lasting ones lose their replies, and are deleted if they are too old or too many."""
-        most, shortened = len(old) + _FORGOTTEN_MAX, 0
+        deleted. Pinned and lasting ones lose their replies, and go if they are too old or too many."""
+        most = len(old) + _FORGOTTEN_MAX
         surplus = len(self._lasting) - LASTING_MAX
         # If the shard's time jumps ahead, `before_ms` follows late enough for waiting pops to renew theirs.
         ended_ms = before_ms - LASTING_MS
+        lasting: list[bytes] = []
+        pinned: deque[bytes] = deque()
         for key, receipt in self._applied.items():
             stamp_ms = stamp_of(receipt)
             if stamp_ms > before_ms:
                 break
-            has_reply = self._lasting.get(key)
+            is_lasting = key in self._lasting
             if key in in_flight:
-                surplus -= has_reply is not None  # That batch may delete it.
-                continue
-            if has_reply is None:
-                old[key] = None
-            elif surplus > 0 or stamp_ms < ended_ms:
+                surplus -= is_lasting  # That batch may delete it.
+            elif is_lasting and (surplus > 0 or stamp_ms < ended_ms):
                 old[key] = None
                 surplus -= 1
-            elif has_reply and shortened < _SHORTENED_MAX:
-                old[key] = with_reply(receipt, _TOO_OLD)
-                shortened += 1
-                self._next_ms = now_ms + 1000
+            elif is_lasting:
+                lasting.append(key)
+            elif (pin := self._applied.get(pin_key(key))) is None or stamp_of(pin) < ended_ms:
+                old[key] = None
+            else:
+                pinned.append(key)
+                if len(pinned) > PINNED_MAX:
+                    old[pinned.popleft()] = None
             if len(old) == most:
                 self._next_ms = now_ms
-                break
+                return
+        shortened = list(islice(filter(self._has_reply, [*lasting, *pinned]), _SHORTENED_MAX))
+        for key in shortened[: most - len(old)]:
+            old[key] = with_reply(self._applied[key], _TOO_OLD)
+        # Each look passes over all receipts that stay.
+        staying = 0 if shortened else len(self._lasting) + len(pinned)
+        self._next_ms = now_ms + max(1000, staying)
+
+    def _has_reply(self, key: bytes) -> bool:
+        """Whether the receipt has a reply that may contain data."""
+        if key in self._lasting:
+            return self._lasting[key]
+        body = self._applied[key][HEAD_SIZE:]
+        return (Holders.split(body)[1] if body.startswith(MARK) else body) not in _WITHOUT_DATA
 
     def without_replies(self, before_ms: int) -> Kept:
         """Some of the receipts from before this time without their replies, which may contain deleted values.
@@ -144,9 +168,7 @@ class Forgetting:
         for key, receipt in self._applied.items():
             if stamp_of(receipt) >= before_ms or len(old) == _FORGOTTEN_MAX:
                 break
-            if self._lasting.get(key) is False:
-                continue
-            if Holders.split(receipt[HEAD_SIZE:])[1] not in (_TOO_OLD, b"+OK\r\n"):
+            if self._has_reply(key):
                 old[key] = with_reply(receipt, _TOO_OLD)
         return old
 

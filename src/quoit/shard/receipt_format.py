@@ -6,6 +6,9 @@
     stamp_ms  the shard's time when the write ran
 
 The reply of a blocking pop may begin with its holders (holders.py).
+
+A *pin* (forgetting.py) has the place 0xFFFF, which no command uses, the number 0 and the reply OK. Older
+releases take it for an ordinary receipt.
 """
 
 import struct
@@ -14,7 +17,7 @@ from quoit.shard.holders import Holders
 
 __all__ = [
     "BLOCKING_PLACES", "FIRST_PLACE", "HEAD", "HEAD_SIZE", "NAME_END", "REPLY_BYTES_MAX", "TOO_LARGE",
-    "Kept", "number_of", "stamp_of", "with_reply",
+    "Kept", "number_of", "pin_key", "stamp_of", "with_reply",
 ]  # fmt: skip
 
 REPLY_BYTES_MAX = 64 * 1024
@@ -44,6 +47,11 @@ def stamp_of(receipt: bytes) -> int:
     """The shard's time when the command ran."""
     stamp_ms: int = HEAD.unpack_from(receipt)[1]
     return stamp_ms
+
+
+def pin_key(key: bytes) -> bytes:
+    """The engine key of the pin for the session that has a receipt under `key`."""
+    return key[:NAME_END] + b"\xff\xff"
 
 
 def with_reply(receipt: bytes, reply: bytes) -> bytes:

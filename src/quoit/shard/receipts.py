@@ -36,6 +36,7 @@ from quoit.shard.receipt_format import (
     TOO_LARGE,
     Kept,
     number_of,
+    pin_key,
 )
 from quoit.storage.api import Engine
 
@@ -299,6 +300,11 @@ class Receipts:
                 self._got[key] = number, [owner]
             noted[key] = HEAD.pack(number, now_ms) + reply
         return noted
+
+    def pins(self, repetitions: Iterable[Once], now_ms: int) -> Kept:
+        """The pins for the sessions of these commands (forgetting.py)."""
+        pin = HEAD.pack(0, now_ms) + b"+OK\r\n"
+        return {pin_key(self._prefix + once.place): pin for once in repetitions}
 
     def skipped(self, once: Once, now_ms: int, below: Sequence[Kept]) -> Kept:
         """The receipt for a command that is answered UNCHANGED. A void one keeps its former holders."""

@@ -154,7 +154,13 @@ def _skip(replica: "Replica", items: list[Item], now_ms: int) -> None:
     for item in items:
         if item.once is not None:
             kept |= replica.receipts.skipped(item.once, now_ms, below)
+    kept |= _pins(replica, [item.once for item in items if item.once], now_ms)
     _answer_with(replica, kept, now_ms, items, UNCHANGED)
+
+
+def _pins(replica: "Replica", repetitions: list[Once], now_ms: int) -> Kept:
+    """What keeps the receipts of these commands for late originals. A full disk has no room for that."""
+    return replica.receipts.pins(repetitions, now_ms) if replica.host.has_room else {}
 
 
 def _answer_with(
@@ -186,6 +192,7 @@ def receipts_of(
     none, because they may run again. `prepares` says whether the entry has an intent."""
     below = [batch.effects.receipts for batch in replica.inflight]
     kept: list[tuple[Once, bytes, object]] = []
+    repeated: list[Once] = []
     void: Kept = {}
     popped: set[Once] = set()
     on_disk = replica.host.entry_bytes_max(ends=False)
@@ -208,6 +215,8 @@ def receipts_of(
         ):
             # The steps of transactions belong to no pipeline.
             kept.append((once, reply, None if item.spec is DECIDE else item.origin.owner))
+            if once.is_again:
+                repeated.append(once)
             if item.args.pops if item.spec is DECIDE else pops(item.spec, item.args):
                 popped.add(once)
         elif replica.runner.context.level >= HOLDERS_LEVEL:
@@ -225,7 +234,8 @@ def receipts_of(
     if on_disk < limits.ENTRY_BYTES_MAX:
         # The disk is nearly full. Large replies would use up the room that its log keeps for deletions.
         room = min(room, on_disk // 16)
-    return old | void | replica.receipts.note(kept, now_ms, below, room, popped)
+    noted = old | void | replica.receipts.note(kept, now_ms, below, room, popped)
+    return noted | _pins(replica, repeated, now_ms) if repeated else noted
 
 
 def _ends_its_number(once: Once, reply: bytes) -> bool:

@@ -159,6 +159,8 @@ class Options(msgspec.Struct, kw_only=True):
     """The number of additional repeaters that set and delete a key of their own (pipelines.py)."""
     abandoned_attempts: float = 0.0
     """The share of the repeaters' attempts whose replies nobody reads. Many reach their nodes late."""
+    abandoned_us: int = 0
+    """How late these attempts may arrive; 0 means a few seconds."""
     stalls: float = 0.0
     """The share of the repeaters' attempts that they send again after up to three minutes."""
     trailing_reads: bool = False

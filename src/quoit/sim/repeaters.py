@@ -103,7 +103,8 @@ class Repeats(Client):
         if self.known and node.commands.level >= LEVEL:
             share = self.workload.options.abandoned_attempts
             if share and self.rng.random() < share:
-                self._abandoned()._send_late(dict(self.sent), self.rng.choice(_LATE_US_MAX))
+                late_us = self.workload.options.abandoned_us or self.rng.choice(_LATE_US_MAX)
+                self._abandoned()._send_late(dict(self.sent), late_us)
                 patience_us = self.rng.randrange(2 * _PAUSE_US_MAX)
                 self.place.after(patience_us, self._time_out, self.ticket, self.name)
                 return

@@ -144,3 +144,29 @@ def test_a_leader_looks_through_many_lasting_receipts_less_often():
     kept.apply(kept.note([(pop(3000, 2), JOB, None)], 0))
     times_ms = (FORGET_MS - 1000, FORGET_MS, FORGET_MS + 2000)
     assert [left_at(kept, ms) for ms in times_ms] == [3001, 3001, 3000]
+
+
+def repeat(kept, clients, reply=b"+OK\r\n"):
+    """Each of these clients has repeated a write."""
+    for client in clients:
+        once = Once(b"%08d" % client + FIRST_PLACE, 1, is_again=True)
+        kept.apply(kept.note([(once, reply, None)], 0) | kept.pins([once], 0))
+
+
+def test_a_pin_keeps_the_receipts_of_its_session_for_a_day_but_not_their_replies():
+    kept = returned(0)
+    repeat(kept, [0], JOB)
+    kept.apply(kept.note([(pop(1, 2), JOB, None)], 0))
+    assert left_at(kept, FORGET_MS) == 2
+    assert not any(b"job" in receipt for receipt in kept.copy_for(1).values())
+    times = LASTING_MS, LASTING_MS + FORGET_MS, LASTING_MS + 2 * FORGET_MS
+    assert [left_at(kept, ms) for ms in times] == [2, 2, 0]
+
+
+def test_too_many_pinned_receipts_displace_only_the_oldest_pinned_ones(monkeypatch):
+    monkeypatch.setattr(forgetting, "PINNED_MAX", 4)
+    monkeypatch.setattr(forgetting, "LASTING_MAX", 1)
+    kept = returned(1)
+    repeat(kept, range(1, 6))
+    assert [left_at(kept, ms) for ms in (FORGET_MS - 1000, FORGET_MS)] == [11, 5]
+    assert [int(key[5:13]) for key in kept.copy_for(1)] == [0, 4, 4, 5, 5]
