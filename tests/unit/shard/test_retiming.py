@@ -88,11 +88,11 @@ def test_receipts_are_forgotten_in_time_after_a_merge(ahead_ms):
     giver, taker = Receipts(MemoryEngine(), 1), Receipts(MemoryEngine(), 2)
     write = Once(b"the name\0\0", 7, is_again=True)
     given = giver.note([(write, b"+OK\r\n", None)], NOW_MS + ahead_ms)
-    taker.outdated(NOW_MS - FORGET_MS, 0, [])  # This node has led the taker for as long.
+    taker.forgetting.outdated(NOW_MS - FORGET_MS, 0, [])  # This node has led the taker for as long.
     take = Take(1, 8192, 16383, 1, NOW_MS + ahead_ms, 7, {}, [], list(given.items()))
     wall_ms = min(NOW_MS, NOW_MS + ahead_ms)
     taker.apply(taker.merge(retimed(take, NOW_MS, wall_ms).receipts))
-    assert not taker.outdated(NOW_MS, FORGET_MS * 1000, [])
+    assert not taker.forgetting.outdated(NOW_MS, FORGET_MS * 1000, [])
     assert taker.answer(write, [], None) == (b"+OK\r\n", -1)
     later = [3 * FORGET_MS, 6 * FORGET_MS]
-    assert any(taker.outdated(NOW_MS + ms, (FORGET_MS + ms) * 1000, []) for ms in later)
+    assert any(taker.forgetting.outdated(NOW_MS + ms, (FORGET_MS + ms) * 1000, []) for ms in later)

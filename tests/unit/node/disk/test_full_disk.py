@@ -443,10 +443,10 @@ def test_a_voter_that_lacks_the_first_entry_of_a_serving_leader_still_names_it()
     assert Client(cluster, leader).ask("SET", "k", "v") == OK
     cluster.stop(leader)
     cluster.start(leader)
-    cluster.pass_s(6)
     announcements = cluster.members[late].announcements
     # After a split, an announcement does not prove that the leader serves.
-    announcements.known[0] = msgspec.structs.replace(announcements.known[0], epoch=1)
+    announcements._has_served = lambda replica: False
+    cluster.pass_s(6)
     assert announcements.is_stuck(0)
     assert not any(leaderless(member.status()) for member in cluster.members.values())
 
