@@ -1,5 +1,7 @@
 """A leader drops receipts at least as fast as its batches add them."""
 
+import pytest
+
 from quoit.base import limits
 from quoit.shard import forgetting
 from quoit.shard.forgetting import FORGET_MS, LASTING_MS
@@ -170,3 +172,34 @@ def test_too_many_pinned_receipts_displace_only_the_oldest_pinned_ones(monkeypat
     repeat(kept, range(1, 6))
     assert [left_at(kept, ms) for ms in (FORGET_MS - 1000, FORGET_MS)] == [11, 5]
     assert [int(key[5:13]) for key in kept.copy_for(1)] == [0, 4, 4, 5, 5]
+
+
+@pytest.mark.xfail(strict=True, reason="The day of a pin is measured by the shard's time")
+def test_a_pin_stays_when_the_time_jumps_by_days():
+    kept = returned(0)
+    repeat(kept, [0])
+    for ms in (FORGET_MS, 2 * FORGET_MS):
+        kept.apply(kept.forgetting.outdated(2 * LASTING_MS + ms, ms * 1000, []))
+    assert kept.answer(Once(b"00000000" + FIRST_PLACE, 1), [], None) is not None
+
+
+@pytest.mark.xfail(strict=True, reason="The limit of lasting receipts ignores pins")
+def test_a_pin_keeps_a_lasting_receipt_of_which_there_are_too_many(monkeypatch):
+    monkeypatch.setattr(forgetting, "LASTING_MAX", 0)
+    kept, again = returned(0), pop(0, 3)
+    kept.apply(kept.voided(again, 0, []))
+    kept.apply(kept.note([(again, JOB, None)], 0) | kept.pins([again], 0))
+    left_at(kept, FORGET_MS)
+    assert kept.answer(pop(0, 2), [], None) is not None
+
+
+@pytest.mark.xfail(strict=True, reason="The pins are the oldest receipts, so all of them go first")
+def test_a_few_pinned_receipts_too_many_do_not_displace_all(monkeypatch):
+    monkeypatch.setattr(forgetting, "PINNED_MAX", 30)
+    kept = returned(0)
+    repeat(kept, range(3))
+    for client in range(3):
+        pipeline = [Once(b"%08d\0%c" % (client, place), 2 + place) for place in range(10)]
+        kept.apply(kept.note([(once, b"+OK\r\n", None) for once in pipeline], 0))
+    left_at(kept, FORGET_MS)
+    assert left_at(kept, FORGET_MS + 1000) > 0
