@@ -37,7 +37,7 @@ LASTING_MS = 86_400_000
 LASTING_MAX = 10_000
 """If a shard has more lasting receipts than this, it forgets the oldest ones like ordinary receipts."""
 PINNED_MAX = 10_000
-"""The same for pinned receipts and their pins."""
+"""The same for pinned receipts, and for pins."""
 _SHORTENED_MAX = 200
 """How many receipts one entry of the log strips of their replies at most. Each takes more room in
 the entry than a deletion."""
@@ -125,25 +125,27 @@ class Forgetting:
         # If the shard's time jumps ahead, `before_ms` follows late enough for waiting pops to renew theirs.
         ended_ms = before_ms - LASTING_MS
         lasting: list[bytes] = []
+        pins: deque[bytes] = deque()
         pinned: deque[bytes] = deque()
         for key, receipt in self._applied.items():
             stamp_ms = stamp_of(receipt)
             if stamp_ms > before_ms:
                 break
             is_lasting = key in self._lasting
+            may_last = is_lasting and surplus <= 0 and stamp_ms >= ended_ms
+            surplus -= is_lasting
             if key in in_flight:
-                surplus -= is_lasting  # That batch may delete it.
-            elif is_lasting and (surplus > 0 or stamp_ms < ended_ms):
-                old[key] = None
-                surplus -= 1
-            elif is_lasting:
+                continue
+            if may_last:
                 lasting.append(key)
             elif (pin := self._applied.get(pin_key(key))) is None or stamp_of(pin) < ended_ms:
                 old[key] = None
             else:
-                pinned.append(key)
-                if len(pinned) > PINNED_MAX:
-                    old[pinned.popleft()] = None
+                # Pins are older than their receipts, so with one limit for both, all of them would go first.
+                kept = pins if key == pin_key(key) else pinned
+                kept.append(key)
+                if len(kept) > PINNED_MAX:
+                    old[kept.popleft()] = None
             if len(old) == most:
                 self._next_ms = now_ms
                 return
@@ -151,7 +153,7 @@ class Forgetting:
         for key in shortened[: most - len(old)]:
             old[key] = with_reply(self._applied[key], _TOO_OLD)
         # Each look passes over all receipts that stay.
-        staying = 0 if shortened else len(self._lasting) + len(pinned)
+        staying = 0 if shortened else len(self._lasting) + len(pins) + len(pinned)
         self._next_ms = now_ms + max(1000, staying)
 
     def _has_reply(self, key: bytes) -> bool:

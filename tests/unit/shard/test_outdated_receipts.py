@@ -166,7 +166,7 @@ def test_a_pin_keeps_the_receipts_of_its_session_for_a_day_but_not_their_replies
 
 
 def test_too_many_pinned_receipts_displace_only_the_oldest_pinned_ones(monkeypatch):
-    monkeypatch.setattr(forgetting, "PINNED_MAX", 4)
+    monkeypatch.setattr(forgetting, "PINNED_MAX", 2)
     monkeypatch.setattr(forgetting, "LASTING_MAX", 1)
     kept = returned(1)
     repeat(kept, range(1, 6))
@@ -183,7 +183,6 @@ def test_a_pin_stays_when_the_time_jumps_by_days():
     assert kept.answer(Once(b"00000000" + FIRST_PLACE, 1), [], None) is not None
 
 
-@pytest.mark.xfail(strict=True, reason="The limit of lasting receipts ignores pins")
 def test_a_pin_keeps_a_lasting_receipt_of_which_there_are_too_many(monkeypatch):
     monkeypatch.setattr(forgetting, "LASTING_MAX", 0)
     kept, again = returned(0), pop(0, 3)
@@ -193,13 +192,12 @@ def test_a_pin_keeps_a_lasting_receipt_of_which_there_are_too_many(monkeypatch):
     assert kept.answer(pop(0, 2), [], None) is not None
 
 
-@pytest.mark.xfail(strict=True, reason="The pins are the oldest receipts, so all of them go first")
 def test_a_few_pinned_receipts_too_many_do_not_displace_all(monkeypatch):
-    monkeypatch.setattr(forgetting, "PINNED_MAX", 30)
+    monkeypatch.setattr(forgetting, "PINNED_MAX", 29)
     kept = returned(0)
     repeat(kept, range(3))
     for client in range(3):
         pipeline = [Once(b"%08d\0%c" % (client, place), 2 + place) for place in range(10)]
         kept.apply(kept.note([(once, b"+OK\r\n", None) for once in pipeline], 0))
     left_at(kept, FORGET_MS)
-    assert left_at(kept, FORGET_MS + 1000) > 0
+    assert left_at(kept, FORGET_MS + 1000) == 29 + 3
