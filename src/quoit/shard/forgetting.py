@@ -106,18 +106,24 @@ class Forgetting:
         age_ms = FORGET_MS // 8 if len(self._lasting) > LASTING_MAX // 2 else LASTING_MS // 2
         return stamp_of(receipt) < now_ms - age_ms
 
-    def outdated(self, now_ms: int, now_us: int, below: list[Kept]) -> Kept:
+    def outdated(
+        self, now_ms: int, now_us: int, below: list[Kept], *, has_room: bool = True
+    ) -> Kept:
         """The deletions of receipts that nobody needs any more, and of large replies if there are too many.
         The next entry of the log must contain them. `now_us` is the node's monotonic clock. This leaves out
-        the places that the batches in flight change, because they may have newer receipts there."""
+        the places that the batches in flight change, because they may have newer receipts there. Unless the
+        disk `has_room`, pinned receipts keep short replies, which leaves the log's reserve to deletions."""
         old: Kept = {}
         if max(self._large_bytes) > LARGE_BYTES_MAX:
             self._drop_large(old, set().union(*below))
         if now_ms >= self._next_ms and self._forgets:
-            self._forget(old, now_ms, self._forget_before(now_ms, now_us), set().union(*below))
+            before_ms = self._forget_before(now_ms, now_us)
+            self._forget(old, now_ms, before_ms, set().union(*below), has_room=has_room)
         return old
 
-    def _forget(self, old: Kept, now_ms: int, before_ms: int, in_flight: set[bytes]) -> None:
+    def _forget(
+        self, old: Kept, now_ms: int, before_ms: int, in_flight: set[bytes], *, has_room: bool
+    ) -> None:
         """Put into `old` what becomes of the receipts up to the stamp `before_ms`. Ordinary ones are
         deleted. Pinned and lasting ones lose their replies, and go if they are too old or too many."""
         most = len(old) + _FORGOTTEN_MAX
@@ -149,7 +155,8 @@ class Forgetting:
             if len(old) == most:
                 self._next_ms = now_ms
                 return
-        shortened = list(islice(filter(self._has_reply, [*lasting, *pinned]), _SHORTENED_MAX))
+        worthwhile = [key for key in pinned if has_room or len(self._applied[key]) > _LARGE]
+        shortened = list(islice(filter(self._has_reply, lasting + worthwhile), _SHORTENED_MAX))
         for key in shortened[: most - len(old)]:
             old[key] = with_reply(self._applied[key], _TOO_OLD)
         # Each look passes over all receipts that stay.

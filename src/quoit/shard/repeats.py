@@ -227,7 +227,9 @@ def receipts_of(
                 void |= replica.receipts.voided(once, now_ms, below)
     if not (kept or void or changes):
         return {}
-    old = replica.receipts.forgetting.outdated(now_ms, now_us, below)
+    old = replica.receipts.forgetting.outdated(
+        now_ms, now_us, below, has_room=replica.host.has_room
+    )
     room = limits.ENTRY_BYTES_MAX - replica.runner.size
     if prepares:
         old |= replica.receipts.owed(min(room, on_disk) // (2 * _RECEIPT_BYTES), now_ms, below)

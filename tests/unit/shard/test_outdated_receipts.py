@@ -201,3 +201,12 @@ def test_a_few_pinned_receipts_too_many_do_not_displace_all(monkeypatch):
         kept.apply(kept.note([(once, b"+OK\r\n", None) for once in pipeline], 0))
     left_at(kept, FORGET_MS)
     assert left_at(kept, FORGET_MS + 1000) == 29 + 3
+
+
+def test_one_pinned_session_too_many_displaces_only_one(monkeypatch):
+    monkeypatch.setattr(forgetting, "PINNED_MAX", 2)
+    kept = returned(0)
+    repeat(kept, [0, 1], JOB)
+    assert left_at(kept, FORGET_MS) == 4
+    repeat(kept, [2], JOB)
+    assert [left_at(kept, times * FORGET_MS) for times in (2, 3)] == [4, 4]
