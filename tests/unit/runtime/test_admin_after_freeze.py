@@ -38,7 +38,7 @@ def test_a_node_that_was_frozen_runs_no_admin_request_that_waited_for_it(tmp_pat
         await until(lambda: cluster.state.nodes and admin.server.connections)
         clients += [socket.create_connection(place) for _ in range(30)]
         for client in clients:
-            client.sendall(_request(b'{"readonly_max_age_ms": 1111}'))
+            client.sendall(_request(b'{"rebalance_latency_ms": 1111}'))
         driver.pulse.was_frozen = lambda since_us: True
         driver._awake_us -= 2 * FROZEN_US
         if ticks_first:
@@ -52,7 +52,7 @@ def test_a_node_that_was_frozen_runs_no_admin_request_that_waited_for_it(tmp_pat
             client.close()
         await admin.cleanup()
         await driver.stop(0)
-        assert cluster.state.settings.readonly_max_age_ms != 1111
+        assert cluster.state.settings.rebalance_latency_ms != 1111
 
     run(main)
 
@@ -103,7 +103,7 @@ def test_a_node_that_was_busy_makes_changes_only_for_callers_that_still_wait(tmp
             cluster = driver.member.cluster
             for _ in range(others_possible() - 1):
                 with socket.create_connection(port.getsockname()) as gone:
-                    gone.sendall(_request(b'{"readonly_max_age_ms": 1111}'))
+                    gone.sendall(_request(b'{"rebalance_latency_ms": 1111}'))
             with socket.create_connection(port.getsockname()) as waiting:
                 waiting.sendall(_request(b'{"rebalance_moves": 7}'))
                 driver.pulse.was_frozen = lambda since_us: False
@@ -111,6 +111,28 @@ def test_a_node_that_was_busy_makes_changes_only_for_callers_that_still_wait(tmp
                 if ticks_first:
                     driver.wake()
                 await until(lambda: cluster.state.settings.rebalance_moves == 7)
-            assert cluster.state.settings.readonly_max_age_ms != 1111
+            assert cluster.state.settings.rebalance_latency_ms != 1111
+
+    run(main)
+
+
+@pytest.mark.slow
+@pytest.mark.xfail(strict=True, reason="a change runs if the node read its headers before a stall")
+def test_a_node_that_was_busy_drops_a_change_that_it_had_begun_to_read(tmp_path):
+    async def main():
+        async with _serving(tmp_path) as (driver, port):
+            cluster, body = driver.member.cluster, b'{"rebalance_latency_ms": 1111}'
+            checks, was_just_busy = [], driver.was_just_busy
+            driver.was_just_busy = lambda: checks.append(1) or was_just_busy()
+            with socket.create_connection(port.getsockname()) as gone:
+                gone.sendall(_request(body).removesuffix(body))
+                await until(lambda: checks)
+                gone.sendall(body)
+            driver.pulse.was_frozen = lambda since_us: False
+            driver._awake_us -= 2 * FROZEN_US
+            with socket.create_connection(port.getsockname()) as waiting:
+                waiting.sendall(_request(b'{"rebalance_moves": 7}'))
+                await until(lambda: cluster.state.settings.rebalance_moves == 7)
+            assert cluster.state.settings.rebalance_latency_ms != 1111
 
     run(main)
