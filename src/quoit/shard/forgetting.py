@@ -12,10 +12,11 @@ age. Two kinds stay for a day, though without their replies:
 """
 
 from collections import deque
-from collections.abc import Mapping
-from itertools import islice
+from collections.abc import Iterable, Mapping
+from itertools import chain, filterfalse, islice
 
 from quoit.shard.holders import MARK, Holders
+from quoit.shard.pinned import Pinned
 from quoit.shard.receipt_format import (
     BLOCKING_PLACES,
     HEAD_SIZE,
@@ -23,7 +24,6 @@ from quoit.shard.receipt_format import (
     REPLY_BYTES_MAX,
     TOO_LARGE,
     Kept,
-    pin_key,
     stamp_of,
     with_reply,
 )
@@ -36,8 +36,6 @@ LASTING_MS = 86_400_000
 """How long pins and lasting receipts are kept, by the shard's time."""
 LASTING_MAX = 10_000
 """If a shard has more lasting receipts than this, it forgets the oldest ones like ordinary receipts."""
-PINNED_MAX = 10_000
-"""The same for pinned receipts, and for pins."""
 _SHORTENED_MAX = 200
 """How many receipts one entry of the log strips of their replies at most. Each takes more room in
 the entry than a deletion."""
@@ -49,7 +47,7 @@ _FORGOTTEN_MAX = 2000
 """How many receipts one entry of the log deletes at most, and how many large replies. It must be more than a
 batch adds (limits.BATCH_COMMANDS_MAX)."""
 _TOO_OLD = b"-UNKNOWN this was applied long ago, and its reply is lost\r\n"
-_WITHOUT_DATA = (_TOO_OLD, b"+OK\r\n")
+_WITHOUT_DATA = (b"", _TOO_OLD, b"+OK\r\n")
 
 
 class Forgetting:
@@ -60,6 +58,7 @@ class Forgetting:
                dict for each `_kind`
     _large_bytes  the sum of the sizes in each of them
     _lasting   engine key -> whether it still has a reply, for the lasting receipts
+    _pinned    those that stay only because of a pin. They do not count as lasting
     _forgets   whether old receipts are deleted
     _next_ms   when to look for old receipts again
     _marks     (the node's monotonic clock, the shard's time) at some moments when this node led. Receipts up
@@ -67,7 +66,9 @@ class Forgetting:
                begins to lead, so it cannot say how old a receipt is
     """
 
-    __slots__ = ("_applied", "_forgets", "_large", "_large_bytes", "_lasting", "_marks", "_next_ms")
+    __slots__ = (
+        "_applied", "_forgets", "_large", "_large_bytes", "_lasting", "_marks", "_next_ms", "_pinned",
+    )  # fmt: skip
 
     def __init__(self, applied: Mapping[bytes, bytes]) -> None:
         self._applied = applied
@@ -77,6 +78,7 @@ class Forgetting:
     def reset(self) -> None:
         """All receipts are about to be replaced."""
         self._lasting: dict[bytes, bool] = {}
+        self._pinned = Pinned(self._applied)
         self._next_ms = 0
         self._large: list[dict[bytes, int]] = [{}, {}, {}]
         self._large_bytes = [0, 0, 0]
@@ -84,6 +86,7 @@ class Forgetting:
 
     def count(self, changes: Kept) -> None:
         """These changes are about to be applied."""
+        self._pinned.discard(changes)
         applied, large, lasting = self._applied, self._large, self._lasting
         for key, receipt in changes.items():
             older = applied.get(key)
@@ -126,16 +129,14 @@ class Forgetting:
     ) -> None:
         """Put into `old` what becomes of the receipts up to the stamp `before_ms`. Ordinary ones are
         deleted. Pinned and lasting ones lose their replies, and go if they are too old or too many."""
-        most = len(old) + _FORGOTTEN_MAX
+        pinned, most, steps = self._pinned, len(old) + _FORGOTTEN_MAX, 0
         surplus = len(self._lasting) - LASTING_MAX
         # If the shard's time jumps ahead, `before_ms` follows late enough for waiting pops to renew theirs.
         ended_ms = before_ms - LASTING_MS
         lasting: list[bytes] = []
-        pins: deque[bytes] = deque()
-        pinned: deque[bytes] = deque()
-        for key, receipt in self._applied.items():
-            stamp_ms = stamp_of(receipt)
-            if stamp_ms > before_ms:
+        for key in pinned.unnoted():
+            stamp_ms = stamp_of(self._applied[key])
+            if stamp_ms > before_ms or steps == _FORGOTTEN_MAX:
                 break
             is_lasting = key in self._lasting
             may_last = is_lasting and surplus <= 0 and stamp_ms >= ended_ms
@@ -144,29 +145,34 @@ class Forgetting:
                 continue
             if may_last:
                 lasting.append(key)
-            elif (pin := self._applied.get(pin_key(key))) is None or stamp_of(pin) < ended_ms:
-                old[key] = None
+                continue
+            steps += 1
+            if pinned.keeps(key, ended_ms):
+                self._lasting.pop(key, None)
+                pinned.note(key, has_reply=self._has_reply(key))
             else:
-                # Pins are older than their receipts, so with one limit for both, all of them would go first.
-                kept = pins if key == pin_key(key) else pinned
-                kept.append(key)
-                if len(kept) > PINNED_MAX:
-                    old[kept.popleft()] = None
-            if len(old) == most:
-                self._next_ms = now_ms
-                return
-        worthwhile = [key for key in pinned if has_room or len(self._applied[key]) > _LARGE]
-        shortened = list(islice(filter(self._has_reply, lasting + worthwhile), _SHORTENED_MAX))
-        for key in shortened[: most - len(old)]:
+                old[key] = None
+        ended = filterfalse(in_flight.__contains__, pinned.ended(ended_ms))
+        old.update(dict.fromkeys(islice(ended, most - len(old))))
+        if steps == _FORGOTTEN_MAX or len(old) == most:
+            self._next_ms = now_ms
+            return
+        keys = chain(filter(self._lasting.get, lasting), self._worth_shortening(has_room=has_room))
+        free = (key for key in keys if key not in old and key not in in_flight)
+        shortened = list(islice(free, min(_SHORTENED_MAX, most - len(old))))
+        for key in shortened:
             old[key] = with_reply(self._applied[key], _TOO_OLD)
         # Each look passes over all receipts that stay.
-        staying = 0 if shortened else len(self._lasting) + len(pins) + len(pinned)
+        staying = 0 if shortened else max(len(self._lasting), len(pinned) // 2)
         self._next_ms = now_ms + max(1000, staying)
+
+    def _worth_shortening(self, *, has_room: bool) -> Iterable[bytes]:
+        """The pinned receipts that should lose their replies."""
+        keys = self._pinned.with_replies
+        return keys if has_room else filter(keys.__contains__, chain(*self._large))
 
     def _has_reply(self, key: bytes) -> bool:
         """Whether the receipt has a reply that may contain data."""
-        if key in self._lasting:
-            return self._lasting[key]
         body = self._applied[key][HEAD_SIZE:]
         return (Holders.split(body)[1] if body.startswith(MARK) else body) not in _WITHOUT_DATA
 
@@ -177,7 +183,7 @@ class Forgetting:
         for key, receipt in self._applied.items():
             if stamp_of(receipt) >= before_ms or len(old) == _FORGOTTEN_MAX:
                 break
-            if self._has_reply(key):
+            if self._lasting.get(key) is not False and self._has_reply(key):
                 old[key] = with_reply(receipt, _TOO_OLD)
         return old
 

@@ -3,7 +3,7 @@
 import pytest
 
 from quoit.base import limits
-from quoit.shard import forgetting
+from quoit.shard import forgetting, pinned
 from quoit.shard.forgetting import FORGET_MS, LASTING_MS
 from quoit.shard.receipts import FIRST_PLACE, Once, Receipts
 from quoit.storage.memory import MemoryEngine
@@ -166,7 +166,7 @@ def test_a_pin_keeps_the_receipts_of_its_session_for_a_day_but_not_their_replies
 
 
 def test_too_many_pinned_receipts_displace_only_the_oldest_pinned_ones(monkeypatch):
-    monkeypatch.setattr(forgetting, "PINNED_MAX", 2)
+    monkeypatch.setattr(pinned, "PINNED_MAX", 2)
     monkeypatch.setattr(forgetting, "LASTING_MAX", 1)
     kept = returned(1)
     repeat(kept, range(1, 6))
@@ -193,7 +193,7 @@ def test_a_pin_keeps_a_lasting_receipt_of_which_there_are_too_many(monkeypatch):
 
 
 def test_a_few_pinned_receipts_too_many_do_not_displace_all(monkeypatch):
-    monkeypatch.setattr(forgetting, "PINNED_MAX", 29)
+    monkeypatch.setattr(pinned, "PINNED_MAX", 29)
     kept = returned(0)
     repeat(kept, range(3))
     for client in range(3):
@@ -204,9 +204,33 @@ def test_a_few_pinned_receipts_too_many_do_not_displace_all(monkeypatch):
 
 
 def test_one_pinned_session_too_many_displaces_only_one(monkeypatch):
-    monkeypatch.setattr(forgetting, "PINNED_MAX", 2)
+    monkeypatch.setattr(pinned, "PINNED_MAX", 2)
     kept = returned(0)
     repeat(kept, [0, 1], JOB)
     assert left_at(kept, FORGET_MS) == 4
     repeat(kept, [2], JOB)
     assert [left_at(kept, times * FORGET_MS) for times in (2, 3)] == [4, 4]
+
+
+def test_a_leader_does_not_read_pinned_receipts_at_each_look(monkeypatch):
+    kept, read = returned(0), []
+    repeat(kept, range(100))
+    left_at(kept, FORGET_MS)
+    for module in (forgetting, pinned):
+        monkeypatch.setattr(module, "stamp_of", lambda receipt: read.append(receipt) or 0)
+    assert left_at(kept, 2 * FORGET_MS) == 200
+    assert len(read) < 10
+
+
+@pytest.mark.parametrize("is_applied", [False, True])
+def test_a_new_receipt_in_the_place_of_a_pinned_one_is_left_alone(monkeypatch, is_applied):
+    kept = returned(0)
+    repeat(kept, [0], JOB)
+    kept.forgetting.outdated(FORGET_MS, FORGET_MS * 1000, [])  # This entry is never committed.
+    new = kept.note([(Once(b"00000000" + FIRST_PLACE, 2), JOB, None)], FORGET_MS + 1)
+    if is_applied:
+        kept.apply(new)
+    for most, now_ms in ((1, FORGET_MS + 1000), (0, FORGET_MS + 2000)):
+        monkeypatch.setattr(pinned, "PINNED_MAX", most)
+        old = kept.forgetting.outdated(now_ms, now_ms * 1000, [] if is_applied else [new])
+        assert not old.keys() & new.keys()
