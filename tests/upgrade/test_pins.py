@@ -1,0 +1,59 @@
+"""Pins (shard/forgetting.py) beside nodes that take them for ordinary receipts."""
+
+import pytest
+
+from quoit.shard.receipt_format import pin_key
+from quoit.shard.receipts import LEVEL, OVERTAKEN
+from tests.upgrade.releases import SHORT_LOGS, cluster_of
+from tests.upgrade.test_receipts import HALF, NEW, change, repeating
+
+
+def pins(cluster):
+    """How many pins each node has in shard 0."""
+    receipts = [node.replicas[0].receipts.copy_for(0) for node in cluster.nodes.values()]
+    return [sum(key == pin_key(key) for key in one) for one in receipts]
+
+
+def forget(cluster, leader):
+    """Let this node lead until ordinary receipts have ended."""
+    cluster.lead(leader)
+    for _ in range(3):
+        cluster.pass_ms(1000)
+        assert cluster.client(leader).ask("INCR", "busy").startswith(b":")
+
+
+@pytest.mark.slow
+def test_older_nodes_pass_a_pin_on_and_forget_it_after_the_way_back(old, new, monkeypatch):
+    if old.protocol < LEVEL or "quoit.shard.forgetting" in old.modules:
+        pytest.skip("needs a release with receipts, but without pins")
+    monkeypatch.setattr(new.part("shard.forgetting"), "FORGET_MS", 300)
+    releases = {1: old, 2: old, NEW: new}
+    cluster = cluster_of(releases, digest_interval_us=500_000, **SHORT_LOGS)
+    cluster.pass_ms(2000)
+    cluster.lead(NEW)
+    cluster.stop(1)
+    assert repeating(cluster, releases, 2).ask("INCR", "a") == b":1\r\n"
+    for count in range(40):
+        cluster.client(NEW).ask("SET", "filler", f"{count:2000}")
+    forget(cluster, NEW)
+    cluster.start(1)
+    cluster.pass_ms(1000)
+    assert cluster.nodes[1].counters["snapshots_installed"]
+    _, child = change(cluster, releases, "BeginSplit", 0, HALF)
+    assert change(cluster, releases, "BeginMerge", child) == [0]
+    for number, release in releases.items():
+        cluster.lead(number)
+        original, numbering = cluster.client(number), release.part("node.numbering")
+        original.session.numbering = numbering.Counted(numbering.Claim(b"a-client", 1), 1)
+        assert original.ask("INCR", "a") == OVERTAKEN
+    cluster.check_replicas()
+    counters = cluster.nodes[NEW].counters
+    assert counters["digests_compared"] and not counters["digests_differ"]
+
+    cluster.replace(NEW, old)
+    assert pins(cluster) == [1, 1, 1]
+    monkeypatch.setattr(old.part("shard.receipts"), "FORGET_MS", 300)
+    forget(cluster, NEW)
+    cluster.check_replicas()
+    assert pins(cluster) == [0, 0, 0]
+    assert cluster.client(1).ask("GET", "a") == b"$1\r\n1\r\n"
