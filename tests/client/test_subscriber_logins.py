@@ -10,8 +10,9 @@ from redis.asyncio.client import PubSub
 
 import quoit
 from quoit.client import numbers
+from quoit.client.careful_async import AsyncCareful
 from quoit.client.simulated import SimulatedCluster
-from tests.client.fake import HANG_UP, FakeNode
+from tests.client.fake import FakeNode
 from tests.client.plain import KINDS, Plain
 from tests.real.nodes import PATIENCE_S
 
@@ -105,77 +106,22 @@ def test_a_listener_waits_for_the_login_of_another_task(opener: str) -> None:
         asyncio.run(main(quoit.connect_async(f"redis://{node.address}")))
 
 
+@pytest.mark.slow
+@pytest.mark.xfail(strict=True, raises=TimeoutError, reason="the task waits for the login")
 def test_a_login_function_may_await_a_task_of_its_own() -> None:
     """In Python 3.11, `asyncio.wait_for` creates such a task."""
 
     async def log_in(connection: Any) -> None:
-        # The login of another client, as for a password, must not end this one.
-        async with quoit.connect_async(url) as other:
-            await other.set("a", 1)
         await asyncio.create_task(connection.on_connect())
 
     async def main() -> None:
         db = quoit.connect_async(url, redis_connect_func=log_in)
-        async with db, asyncio.timeout(PATIENCE_S):
+        async with db, asyncio.timeout(0.5):
             assert await db.set("b", 1)
 
     with closing(FakeNode()) as node:
         url = f"redis://{node.address}"
         asyncio.run(main())
-
-
-def test_a_subscriber_may_subscribe_again_in_a_task_of_its_own() -> None:
-    class Subscriber(PubSub):
-        async def execute_command(self, *args: Any) -> None:
-            await asyncio.create_task(super().execute_command(*args))
-
-    async def main(db: Any) -> None:
-        async with db, Subscriber(db.connection_pool) as subscriber, asyncio.timeout(PATIENCE_S):
-            await subscriber.subscribe("news")
-            assert await subscriber.get_message(timeout=None)
-
-    with closing(FakeNode(HANG_UP, SUBSCRIBED)) as node:
-        asyncio.run(main(quoit.connect_async(f"redis://{node.address}")))
-
-
-def leave_task_behind(*, starts_early: bool) -> None:
-    """Log in with a function that does not await its task, which sends a command."""
-    tasks = []
-
-    async def ask(connection: Any) -> Any:
-        await connection.send_command("GET", "a")
-        return await connection.read_response()
-
-    async def log_in(connection: Any) -> None:
-        await connection.on_connect()
-        tasks.append(asyncio.create_task(ask(connection)))
-        if starts_early:
-            await asyncio.sleep(0)
-
-    async def main(db: Any) -> None:
-        connection = db.connection_pool.make_connection()
-        async with asyncio.timeout(PATIENCE_S):
-            try:
-                await connection.connect()
-            finally:
-                replies = await asyncio.gather(*tasks, return_exceptions=True)
-                await connection.disconnect()
-        assert replies == [b"value"]
-
-    with closing(FakeNode(b"+value\r\n")) as node:
-        db = quoit.connect_async(f"redis://{node.address}", redis_connect_func=log_in, retry=None)
-        asyncio.run(main(db))
-
-
-def test_a_task_that_a_login_function_leaves_behind_waits_for_the_rest_of_the_login() -> None:
-    leave_task_behind(starts_early=False)
-
-
-@pytest.mark.xfail(
-    strict=True, reason="a login function must await its tasks that use the connection"
-)
-def test_a_task_that_starts_before_its_login_function_returns_waits_as_well() -> None:
-    leave_task_behind(starts_early=True)
 
 
 @pytest.mark.parametrize("action", ["subscribe", "listen", "check"])
@@ -231,3 +177,53 @@ def test_a_task_that_a_connect_callback_leaves_behind_may_ping() -> None:
 
     with closing(FakeNode(SUBSCRIBED)) as node:
         asyncio.run(main(quoit.connect_async(f"redis://{node.address}/1")))
+
+
+def test_a_task_of_a_connect_callback_waits_if_the_pool_gives_it_the_same_connection(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """With a login inside another one, the node would not recognize a write that comes again."""
+    # Before redis-py 8.2, the pool keeps the connection of a subscriber that is closed during a login.
+    monkeypatch.setattr(AsyncCareful, "is_failing", False)
+    tasks = []
+
+    class Subscriber(PubSub):
+        async def on_connect(self, connection: Any) -> None:
+            await self.aclose()
+            opening = connection._opening
+            tasks.append(asyncio.create_task(db.set("a", 1)))
+            await asyncio.sleep(0)
+            assert connection in db.connection_pool._in_use_connections
+            assert connection._opening is opening
+
+    async def main() -> None:
+        async with db, Subscriber(db.connection_pool) as subscriber, asyncio.timeout(PATIENCE_S):
+            await subscriber.connect()
+            connection = subscriber.connection
+            await connection.disconnect()
+            await connection.connect()
+            assert await tasks[0]
+
+    with closing(FakeNode()) as node:
+        db = quoit.connect_async(f"redis://{node.address}")
+        asyncio.run(main())
+
+
+def test_a_task_of_a_login_function_sends_nothing_before_the_database_is_selected() -> None:
+    tasks = []
+
+    async def log_in(connection: Any) -> None:
+        tasks.append(asyncio.create_task(connection.send_command("INCR", "a")))
+        await asyncio.sleep(0)
+        assert not tasks[0].done()
+        await connection.on_connect()
+
+    async def main(db: Any) -> None:
+        connection = db.connection_pool.make_connection()
+        await connection.connect()
+        await tasks[0]
+        await connection.disconnect()
+
+    with closing(FakeNode()) as node:
+        url = f"redis://{node.address}/1"
+        asyncio.run(main(quoit.connect_async(url, redis_connect_func=log_in)))

@@ -1045,28 +1045,6 @@ CLIENT_MUTANTS = [
         "test_a_listener_waits_for_the_login_of_another_task",
     ),
     Mutant(
-        id="xCleftlogin",
-        what="a task that a login function has left behind reads the reply to CLIENT ONCE",
-        module="quoit.client.careful_async",
-        function="_Opening.share",
-        old="self.login = None",
-        new="pass",
-        checks="test",
-        test="tests/client/test_subscriber_logins.py::"
-        "test_a_task_that_a_login_function_leaves_behind_waits_for_the_rest_of_the_login",
-    ),
-    Mutant(
-        id="xCearlysubscriber",
-        what="a task of a login function uses the subscriber in the middle of the login",
-        module="quoit.client.careful_async",
-        function="_Opening.share",
-        old="not has_subscriber(connection)",
-        new="True",
-        checks="test",
-        test="tests/client/test_subscriber_logins.py::"
-        "test_a_task_of_a_login_function_uses_the_subscriber_only_after_the_login",
-    ),
-    Mutant(
         id="xCgreenmask",
         what="the children of other greenlets inherit blocked signals while a directory's server starts",
         module="quoit.client.directory",

@@ -6,10 +6,7 @@ import copy
 import math
 import signal
 import socket
-from collections.abc import Awaitable
-from contextvars import ContextVar
 from typing import Any
-from weakref import WeakMethod
 
 import redis
 import redis.asyncio.retry
@@ -27,8 +24,6 @@ __all__ = ["AsyncCareful"]
 
 _TIMER_SLACK_S = 0.002
 """uvloop rounds to milliseconds, so its timers can end early."""
-_login: ContextVar[object] = ContextVar("quoit_login", default=None)
-"""Stands for the login that the present task runs, or that has created this task."""
 
 
 def _now_s() -> float:
@@ -79,8 +74,6 @@ class _Opening:
     ended  is set when they are over
     error  why they have failed, if they have
     policy  the connection's retry policy. Before redis-py 6.3, one without retries replaces it for the login
-    login  the value of `_login` while redis-py runs its part of an attempt; otherwise None
-    admits_subscriber  whether that part has reached the connect callbacks, or there is no subscriber
     """
 
     def __init__(self, policy: AsyncRetry) -> None:
@@ -89,40 +82,9 @@ class _Opening:
         self.loop = asyncio.get_running_loop()
         self.ended = asyncio.Event()
         self.error: redis.RedisError | None = None
-        self.login: object = None
-        self.admits_subscriber = True
 
-    async def share(self, steps: Awaitable[None], connection: Any) -> None:
-        """Await redis-py's part of a login, and let the tasks that it creates use the connection meanwhile.
-        The program's callbacks may wait for such a task, as `asyncio.wait_for` does in Python 3.11."""
-        first_callback = WeakMethod(self._admit_subscriber)
-        self.admits_subscriber = not has_subscriber(connection)
-        if not self.admits_subscriber:
-            connection._connect_callbacks.insert(0, first_callback)
-        self.login = object()
-        token = _login.set(self.login)
-        try:
-            await steps
-        finally:
-            self.login = None
-            connection._connect_callbacks = [
-                one for one in connection._connect_callbacks if one is not first_callback
-            ]
-            # The garbage collector ends the tasks of a closed loop in another context.
-            with contextlib.suppress(ValueError):
-                _login.reset(token)
-
-    def _admit_subscriber(self, connection: object) -> None:
-        self.admits_subscriber = True
-
-    def is_of_another_task(self, *, may_log_in: bool = False) -> bool:
-        """Whether the caller has to wait. The tasks of another event loop may never run again.
-
-        `may_log_in` tells that the caller sends or reads in the way of a login function. The commands and
-        reads of a subscriber must not come between those."""
-        is_child = self.login is not None and self.login is _login.get()
-        if is_child and (may_log_in or self.admits_subscriber):
-            return False
+    def is_of_another_task(self) -> bool:
+        """Whether the caller has to wait. The tasks of another event loop may never run again."""
         return self.loop is asyncio._get_running_loop() and self.task is not asyncio.current_task()
 
 
@@ -236,9 +198,9 @@ class AsyncCareful(Rule, AsyncConnectionBase):
             if self._writer is not None:
                 raise
 
-    async def _await_opening(self, *, may_log_in: bool = False) -> None:
+    async def _await_opening(self) -> None:
         """Wait while another task opens the connection, and raise its error if it fails."""
-        while (other := self._opening) and other.is_of_another_task(may_log_in=may_log_in):
+        while (other := self._opening) is not None and other.is_of_another_task():
             await other.ended.wait()
             if other.error is not None:
                 raise other.error
@@ -288,8 +250,7 @@ class AsyncCareful(Rule, AsyncConnectionBase):
         self._unread = 0
         self._logs_in = True
         try:
-            steps = super().connect_check_health(*args, **options)
-            await (steps if self._opening is None else self._opening.share(steps, self))
+            await super().connect_check_health(*args, **options)
             await self._introduce()
         except BaseException as error:
             await self.disconnect(nowait=True)
@@ -326,18 +287,12 @@ class AsyncCareful(Rule, AsyncConnectionBase):
         between two attempts, the connection may already serve other commands."""
 
         async def attempt() -> None:
-            await self._await_opening()
             if subscriber_of(self) is owner:
                 await self.send_command(*args, is_attempt=True, **kwargs)
 
         await owner._execute(owner.connection or self, attempt)
         if subscriber_of(self) is not owner:
             raise redis.ConnectionError(CLOSED)
-
-    def _serves_subscriber(self) -> bool:
-        """Whether the present command is a subscriber's, which may also come from a connect callback."""
-        is_admitted = self._opening is not None and self._opening.admits_subscriber
-        return (is_admitted or not self._logs_in) and has_subscriber(self)
 
     async def send_command(self, *args: Any, is_attempt: bool = False, **kwargs: Any) -> None:
         name = args[0]
@@ -351,7 +306,7 @@ class AsyncCareful(Rule, AsyncConnectionBase):
                     await self.disconnect(nowait=True)
                 self._next = kind_of(effective)
                 await super().send_command(*args, **kwargs)
-                if name == "PING" and self._serves_subscriber():
+                if name == "PING" and not self._logs_in and has_subscriber(self):
                     self._listen()
                 self._wait_longer(args)
             elif not self._is_for_nobody(words[0]):
@@ -367,7 +322,7 @@ class AsyncCareful(Rule, AsyncConnectionBase):
         if sending is Sent.PIPELINE and self._would_lose_change(command.names):
             await self.disconnect(nowait=True)
         if self._opening is not None:
-            await self._await_opening(may_log_in=True)
+            await self._await_opening()
         if self._must_connect():
             await self._connect_once()
         if check_health and self._may_check_health(sending):
@@ -409,9 +364,7 @@ class AsyncCareful(Rule, AsyncConnectionBase):
     async def read_response(
         self, disable_decoding: bool = False, timeout: float | None = None, **kwargs: Any
     ) -> Any:
-        if self._opening is not None and self._opening.is_of_another_task(
-            may_log_in=not kwargs.get("push_request")
-        ):
+        if self._opening is not None and self._opening.is_of_another_task():
             # A listener takes the connection for open during the login, and would read the replies to that.
             try:
                 async with asyncio.timeout(None if timeout == math.inf else timeout) as limit:
