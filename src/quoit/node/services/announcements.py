@@ -172,6 +172,8 @@ class Announcements(Service):
         replica, links = self.shards.replicas.get(shard), self.links
         if self.shards.config.quorum != "all" or replica is None or not self._is_opening(replica):
             return False
+        if links.own in replica.core.members.learners and self._has_served(replica):
+            return False  # It has no committed entry only because its copy has not ended.
         voters = replica.core.members.voters
         heard = {links.own, *links.connected} - links.silent
         is_minority = len(heard.intersection(voters)) < quorum_size(len(voters))

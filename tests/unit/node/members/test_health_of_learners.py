@@ -97,3 +97,15 @@ def test_it_names_the_leader_after_a_power_cut_has_left_it_only_the_planned_memb
     cluster.pass_s(6)
     assert LEARNER in cluster.nodes[LEARNER].replicas[0].core.members.voters
     assert not leaderless(cluster.members[LEARNER].status())
+
+
+def test_it_names_a_write_all_leader_that_serves_although_it_hears_no_other_voter():
+    cluster = _copying(**WRITE_ALL)
+    leader = cluster.leader()
+    followers = sorted({1, 2, 3} - {leader})
+    for node in followers:
+        cluster.disconnect(node, LEARNER)
+    _assert_ready(cluster, True)
+    for node in followers:
+        cluster.disconnect(node, leader)
+    _assert_ready(cluster, False)
