@@ -397,7 +397,7 @@ FEED_MUTANTS = [
         old="not _has_all_merges(live.state, merges)",
         new="False",
         checks="test",
-        test="tests/unit/node/test_feed_after_snapshots.py"
+        test="tests/unit/node/backups/test_feed_after_snapshots.py"
         "::test_a_node_that_has_missed_a_merge_names_no_start_before_it",
     ),
     Mutant(
@@ -408,7 +408,7 @@ FEED_MUTANTS = [
         old="first_moment(old.entry, after + 1, high) is None",
         new="False",
         checks="test",
-        test="tests/unit/node/test_feed_after_snapshots.py"
+        test="tests/unit/node/backups/test_feed_after_snapshots.py"
         "::test_a_consumer_does_not_pass_a_gap_that_no_node_can_fill",
     ),
 ]

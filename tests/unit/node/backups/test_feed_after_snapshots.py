@@ -6,10 +6,10 @@ import pytest
 from quoit.backup.archive import Archive
 from quoit.backup.place import open_place
 from quoit.node.services.history import SEEK
-from tests.unit.node.test_feed import Consumer, write
-from tests.unit.node.test_history import back_up, lose_history, restorable, state
-from tests.unit.node.test_old_segments import GONE, ask, small
-from tests.unit.node.test_splitting import merge, split
+from tests.unit.node.backups.test_feed import Consumer, write
+from tests.unit.node.backups.test_history import back_up, lose_history, restorable, state
+from tests.unit.node.backups.test_old_segments import GONE, ask, small
+from tests.unit.node.splits.test_splitting import merge, split
 
 pytestmark = pytest.mark.slow
 
