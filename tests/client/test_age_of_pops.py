@@ -8,7 +8,7 @@ import quoit
 from quoit.client.numbers import Numbers
 from quoit.client.retries import sync_retry
 from quoit.client.simulated import Pipe, SimulatedCluster
-from quoit.shard.receipts import Receipts
+from quoit.shard.forgetting import Forgetting
 from tests.unit.gateways.harness import encode
 
 pytestmark = pytest.mark.slow
@@ -19,7 +19,7 @@ _OUTAGE_S = 150
 @pytest.fixture
 def cluster(monkeypatch):
     """A cluster that forgets receipts, and whose clients measure and pause in virtual time."""
-    monkeypatch.setattr(Receipts, "keep_for_ever", lambda _: None)
+    monkeypatch.setattr(Forgetting, "keep_for_ever", lambda _: None)
     monkeypatch.setattr("quoit.client.simulated._Gateway.forgets_receipts", True)
     # The fixture `patience` has raised this for busy machines.
     monkeypatch.setattr("quoit.client.retries._PATIENCE_S", 3.0)

@@ -9,7 +9,7 @@ import quoit
 from quoit.client.retries import sync_retry
 from quoit.client.simulated import SimulatedCluster
 from quoit.client.simulated_lines import _Channel
-from quoit.shard.receipts import Receipts
+from quoit.shard.forgetting import Forgetting
 
 
 @pytest.fixture
@@ -79,7 +79,7 @@ def test_a_pop_loses_its_element_only_if_the_program_stalls_for_over_two_minutes
 ) -> None:
     """See "Writes that are sent again" in docs/reference/limits.md."""
     # Simulated nodes usually keep their receipts, because their clients measure ages in real time.
-    monkeypatch.setattr(Receipts, "keep_for_ever", lambda _: None)
+    monkeypatch.setattr(Forgetting, "keep_for_ever", lambda _: None)
     quoit_cluster.kill(1)
     quoit_cluster.restart(1)
     for clock in ("real_s", "_wall_s"):

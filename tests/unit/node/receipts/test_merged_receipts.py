@@ -100,6 +100,7 @@ def test_a_merge_keeps_the_receipt_of_a_job_for_which_a_repetition_has_waited_lo
 @pytest.mark.slow
 @pytest.mark.parametrize("is_full", [False, True], ids=["late repetition", "full disk"])
 def test_a_merge_brings_back_no_job_although_nothing_has_renewed_its_receipt(monkeypatch, is_full):
+    monkeypatch.setattr("quoit.shard.pinned.PINNED_MAX", 0)  # A pin would keep the receipt, too.
     monkeypatch.setattr(forgetting, "FORGET_MS", 2_000)
     monkeypatch.setattr(waiting, "_RECEIPT_US", 500_000)
     cluster = Cluster()
