@@ -58,7 +58,8 @@ class Forgetting:
                dict for each `_kind`
     _large_bytes  the sum of the sizes in each of them
     _lasting   engine key -> whether it still has a reply, for the lasting receipts
-    _pinned    those that stay only because of a pin. They do not count as lasting
+    _pinned    those that stay only because of a pin. They count as lasting only while their replies are
+               being dropped
     _forgets   whether old receipts are deleted
     _next_ms   when to look for old receipts again
     _marks     (the node's monotonic clock, the shard's time) at some moments when this node led. Receipts up
