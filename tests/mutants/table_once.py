@@ -407,8 +407,8 @@ ONCE_MUTANTS = [
         what="the receipt of a returned job is forgotten as soon as others, so a merge brings back its copy",
         module="quoit.shard.forgetting",
         function="Forgetting.count",
-        old="if holders.have_changed:",
-        new="if False:",
+        old="holders.have_changed",
+        new="False",
         checks="test",
         test="tests/unit/node/receipts/test_merged_receipts.py::"
         "test_a_merge_brings_back_no_job_although_nothing_has_renewed_its_receipt",

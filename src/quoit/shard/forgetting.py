@@ -23,6 +23,7 @@ from quoit.shard.receipt_format import (
     NAME_END,
     REPLY_BYTES_MAX,
     TOO_LARGE,
+    TOO_OLD,
     Kept,
     stamp_of,
     with_reply,
@@ -46,8 +47,7 @@ _LARGE = 1024
 _FORGOTTEN_MAX = 2000
 """How many receipts one entry of the log deletes at most, and how many large replies. It must be more than a
 batch adds (limits.BATCH_COMMANDS_MAX)."""
-_TOO_OLD = b"-UNKNOWN this was applied long ago, and its reply is lost\r\n"
-_WITHOUT_DATA = (b"", _TOO_OLD, b"+OK\r\n")
+_WITHOUT_DATA = (b"", TOO_OLD, b"+OK\r\n")
 
 
 class Forgetting:
@@ -58,8 +58,7 @@ class Forgetting:
                dict for each `_kind`
     _large_bytes  the sum of the sizes in each of them
     _lasting   engine key -> whether it still has a reply, for the lasting receipts
-    _pinned    those that stay only because of a pin. They count as lasting only while their replies are
-               being dropped
+    _pinned    those that stay only because of a pin. None of them is in `_lasting`
     _forgets   whether old receipts are deleted
     _next_ms   when to look for old receipts again
     _marks     (the node's monotonic clock, the shard's time) at some moments when this node led. Receipts up
@@ -87,7 +86,7 @@ class Forgetting:
 
     def count(self, changes: Kept) -> None:
         """These changes are about to be applied."""
-        self._pinned.discard(changes)
+        self._pinned.follow(changes)
         applied, large, lasting = self._applied, self._large, self._lasting
         for key, receipt in changes.items():
             older = applied.get(key)
@@ -102,8 +101,8 @@ class Forgetting:
                 lasting.pop(key, None)
             if receipt is not None and receipt.startswith(MARK, HEAD_SIZE):
                 holders, reply = Holders.split(receipt[HEAD_SIZE:])
-                if holders.have_changed:
-                    lasting[key] = reply not in (b"", _TOO_OLD)
+                if holders.have_changed and key not in self._pinned:
+                    lasting[key] = reply not in (b"", TOO_OLD)
 
     def needs_renewal(self, receipt: bytes, now_ms: int) -> bool:
         """Whether a pop that still waits should write its lasting receipt again."""
@@ -162,7 +161,7 @@ class Forgetting:
         free = (key for key in keys if key not in old and key not in in_flight)
         shortened = list(islice(free, min(_SHORTENED_MAX, most - len(old))))
         for key in shortened:
-            old[key] = with_reply(self._applied[key], _TOO_OLD)
+            old[key] = with_reply(self._applied[key], TOO_OLD)
         # Each look passes over all receipts that stay.
         staying = 0 if shortened else max(len(self._lasting), len(pinned) // 2)
         self._next_ms = now_ms + max(1000, staying)
@@ -185,7 +184,7 @@ class Forgetting:
             if stamp_of(receipt) >= before_ms or len(old) == _FORGOTTEN_MAX:
                 break
             if self._lasting.get(key) is not False and self._has_reply(key):
-                old[key] = with_reply(receipt, _TOO_OLD)
+                old[key] = with_reply(receipt, TOO_OLD)
         return old
 
     def _drop_large(self, old: Kept, in_flight: set[bytes]) -> None:

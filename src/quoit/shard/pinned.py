@@ -5,7 +5,7 @@ later looks for old receipts can skip them.
 from collections.abc import Iterator, Mapping
 from itertools import filterfalse
 
-from quoit.shard.receipt_format import pin_key, stamp_of
+from quoit.shard.receipt_format import TOO_OLD, Kept, pin_key, stamp_of, with_reply
 
 __all__ = ["Pinned"]
 
@@ -16,7 +16,7 @@ would go first, because they are older."""
 
 class Pinned:
     """Engine keys of receipts that are over two minutes old, the oldest first. Invariant: none of these
-    receipts has changed since it was noted.
+    receipts has changed since it was noted, except that it may have lost its reply.
 
     with_replies  those that still have their replies
     _applied      engine key -> receipt. `Receipts` owns this
@@ -34,6 +34,9 @@ class Pinned:
     def __len__(self) -> int:
         return len(self._pins) + len(self._others)
 
+    def __contains__(self, key: bytes) -> bool:
+        return key in self._others or key in self._pins
+
     def keeps(self, key: bytes, ended_ms: int) -> bool:
         """Whether the receipt has a pin, and neither of them is from before `ended_ms`."""
         pin = self._applied.get(pin_key(key))
@@ -45,12 +48,14 @@ class Pinned:
         if has_reply:
             self.with_replies[key] = None
 
-    def discard(self, changed: Mapping[bytes, object]) -> None:
-        """The receipts with these keys are about to be replaced or deleted."""
-        for noted in (self._pins, self._others, self.with_replies):
+    def follow(self, changes: Kept) -> None:
+        """These changes are about to be applied."""
+        for noted in (self._pins, self._others):
             if noted:
-                for key in filter(noted.__contains__, changed):
-                    del noted[key]
+                for key in filter(noted.__contains__, changes):
+                    self.with_replies.pop(key, None)
+                    if changes[key] != with_reply(self._applied[key], TOO_OLD):
+                        del noted[key]
 
     def unnoted(self) -> Iterator[bytes]:
         """The keys of all other receipts, the oldest first."""

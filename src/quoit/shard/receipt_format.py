@@ -7,8 +7,8 @@
 
 The reply of a blocking pop may begin with its holders (holders.py).
 
-A *pin* (forgetting.py) has the place 0xFFFF, which no command uses, the number 0 and the reply OK. Older
-releases take it for an ordinary receipt.
+A *pin* (forgetting.py) has the place 0xFFFF, which no command uses, and the reply OK. Its number is one below
+its repetition's, so a merge keeps the newer pin. Older releases take it for an ordinary receipt.
 """
 
 import struct
@@ -17,11 +17,12 @@ from quoit.shard.holders import Holders
 
 __all__ = [
     "BLOCKING_PLACES", "FIRST_PLACE", "HEAD", "HEAD_SIZE", "NAME_END", "REPLY_BYTES_MAX", "TOO_LARGE",
-    "Kept", "number_of", "pin_key", "stamp_of", "with_reply",
+    "TOO_OLD", "Kept", "number_of", "pin_key", "stamp_of", "with_reply",
 ]  # fmt: skip
 
 REPLY_BYTES_MAX = 64 * 1024
 TOO_LARGE = b"-UNKNOWN this was applied, but its reply was too large to be kept and is lost\r\n"
+TOO_OLD = b"-UNKNOWN this was applied long ago, and its reply is lost\r\n"
 NAME_END = 13
 """Length of the prefix, the shard's number and the session's name in an engine key."""
 

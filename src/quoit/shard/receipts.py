@@ -303,8 +303,11 @@ class Receipts:
 
     def pins(self, repetitions: Iterable[Once], now_ms: int) -> Kept:
         """The pins for the sessions of these commands (forgetting.py)."""
-        pin = HEAD.pack(0, now_ms) + b"+OK\r\n"
-        return {pin_key(self._prefix + once.place): pin for once in repetitions}
+        pins: Kept = {}
+        for once in repetitions:
+            head = HEAD.pack(max(0, once.number - 1), now_ms)
+            pins[pin_key(self._prefix + once.place)] = head + b"+OK\r\n"
+        return pins
 
     def skipped(self, once: Once, now_ms: int, below: Sequence[Kept]) -> Kept:
         """The receipt for a command that is answered UNCHANGED. A void one keeps its former holders."""

@@ -11,6 +11,7 @@ from quoit.shard.receipt_format import (
     HEAD,
     HEAD_SIZE,
     TOO_LARGE,
+    TOO_OLD,
     pin_key,
     stamp_of,
     with_reply,
@@ -85,7 +86,7 @@ class History:
             return
         assert self.true_ms - self.written[stamp_of(before)] >= FORGET_MS
         if after is not None:
-            assert before != after == with_reply(before, forgetting._TOO_OLD)
+            assert before != after == with_reply(before, TOO_OLD)
         elif self.is_of_today(before):
             if is_lasting(before):
                 assert forgetting.LASTING_MAX < PLENTY
@@ -190,9 +191,6 @@ def test_every_receipt_goes_but_none_too_early(monkeypatch, seed):
     assert not history.stored
 
 
-@pytest.mark.xfail(
-    strict=True, reason="a pinned receipt counts as lasting again when its reply goes"
-)
 def test_a_pinned_receipt_displaces_no_newer_lasting_one(monkeypatch):
     monkeypatch.setattr(forgetting, "LASTING_MAX", 1)
     history = History(Random(0))
@@ -205,9 +203,6 @@ def test_a_pinned_receipt_displaces_no_newer_lasting_one(monkeypatch):
     assert newer in history.stored
 
 
-@pytest.mark.xfail(
-    strict=True, reason="a pinned receipt does not count for two minutes after its reply has gone"
-)
 def test_the_limit_of_pinned_receipts_holds_while_new_ones_keep_coming(monkeypatch):
     monkeypatch.setattr(pinned, "PINNED_MAX", 2)
     history = History(Random(0))
@@ -220,4 +215,4 @@ def test_the_limit_of_pinned_receipts_holds_while_new_ones_keep_coming(monkeypat
             pin_key(key): HEAD.pack(0, history.now_ms) + b"+OK\r\n",
         }
         history.apply(history.outdated() | new)
-    assert sum(one.endswith(forgetting._TOO_OLD) for one in history.stored.values()) <= 2
+    assert sum(one.endswith(TOO_OLD) for one in history.stored.values()) <= 2

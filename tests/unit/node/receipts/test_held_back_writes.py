@@ -77,7 +77,6 @@ def test_it_does_not_run_after_its_repetition_was_skipped(cluster):
     assert counting(cluster, 1, depth=2).ask("DEL", "a") == OVERTAKEN
 
 
-@pytest.mark.xfail(strict=True, reason="A merge keeps the lower shard's pin, even if that is older")
 def test_a_merge_keeps_the_newer_pin_of_a_session(cluster, monkeypatch):
     monkeypatch.setattr(forgetting, "LASTING_MS", 8000)
     split(cluster)
