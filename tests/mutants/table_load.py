@@ -517,8 +517,8 @@ LOAD_MUTANTS = [
     Mutant(
         id="xLONGSTALL",
         what="a node that was busy for minutes runs a write that its client has repeated elsewhere",
-        module="quoit.runtime.driver",
-        function="Driver.wake",
+        module="quoit.runtime.stalls",
+        function="Stalls.wake",
         old="lost_us > ABSENT_US",
         new="False",
         checks="test",
@@ -539,9 +539,9 @@ LOAD_MUTANTS = [
     Mutant(
         id="xADMINBUSY",
         what="an admin request whose caller has given up at a busy node undoes a newer change",
-        module="quoit.runtime.driver",
-        function="Driver.was_just_busy",
-        old="self.gateway.doubts > 0",
+        module="quoit.runtime.stalls",
+        function="Stalls.was_just_busy",
+        old="self._gateway.doubts > 0",
         new="False",
         checks="test",
         test="tests/unit/runtime/test_admin_after_freeze.py"
@@ -550,9 +550,9 @@ LOAD_MUTANTS = [
     Mutant(
         id="xADMINTHAW",
         what="an admin request that has waited for a frozen node undoes a newer change",
-        module="quoit.runtime.driver",
-        function="Driver.has_just_thawed",
-        old="self.gateway.refuses",
+        module="quoit.runtime.stalls",
+        function="Stalls.has_just_thawed",
+        old="self._gateway.refuses",
         new="False",
         checks="test",
         test="tests/unit/runtime/test_admin_after_freeze.py"

@@ -229,7 +229,7 @@ class _Process:
             self.driver, settings.admin_host, settings.admin_port, settings.password,
             self.driver.sockets.get(settings.admin_port, ()), gateway.keepalive,
             self.driver.encryption, self.driver.audit, gateway.access.logins,
-            lambda: gateway.connect(self.driver), freezes=self.driver,
+            lambda: gateway.connect(self.driver), stalls=self.driver.stalls,
         )  # fmt: skip
 
     def _catch(self, loops_handler: Any, number: int, frame: object) -> None:

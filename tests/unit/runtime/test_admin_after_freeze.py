@@ -33,14 +33,14 @@ def test_a_node_that_was_frozen_runs_no_admin_request_that_waited_for_it(tmp_pat
         await driver.serve_clients(gateway, "127.0.0.1", 0)
         port = socket.create_server(("127.0.0.1", 0))
         place, cluster = port.getsockname(), driver.member.cluster
-        admin = await serve_admin(driver, *place, sockets=[port], freezes=driver)
+        admin = await serve_admin(driver, *place, sockets=[port], stalls=driver.stalls)
         clients = [socket.create_connection(place)]
         await until(lambda: cluster.state.nodes and admin.server.connections)
         clients += [socket.create_connection(place) for _ in range(30)]
         for client in clients:
             client.sendall(_request(b'{"rebalance_latency_ms": 1111}'))
         driver.pulse.was_frozen = lambda since_us: True
-        driver._awake_us -= 2 * FROZEN_US
+        driver.stalls.awake_us -= 2 * FROZEN_US
         if ticks_first:
             driver.wake()
         await until(lambda: all(hung_up([client.fileno()]) for client in clients))
@@ -63,7 +63,7 @@ async def _serving(tmp_path):
     await driver.start()
     await driver.serve_clients(RespGateway(RespSettings()), "127.0.0.1", 0)
     port = socket.create_server(("127.0.0.1", 0))
-    admin = await serve_admin(driver, *port.getsockname(), sockets=[port], freezes=driver)
+    admin = await serve_admin(driver, *port.getsockname(), sockets=[port], stalls=driver.stalls)
     try:
         await until(lambda: driver.member.cluster.state.nodes)
         yield driver, port
@@ -86,7 +86,7 @@ def test_a_command_repeats_only_a_question_after_a_freeze(tmp_path, monkeypatch,
             answer = driver.loop.run_in_executor(None, ask, address, "/v1/settings", change, 60)
             assert is_sent.wait(60)
             driver.pulse.was_frozen = lambda since_us: True
-            driver._awake_us -= 2 * FROZEN_US
+            driver.stalls.awake_us -= 2 * FROZEN_US
             driver.wake()
             is_awake.set()
             with pytest.raises(Unanswered) if change else nullcontext():
@@ -107,7 +107,7 @@ def test_a_node_that_was_busy_makes_changes_only_for_callers_that_still_wait(tmp
             with socket.create_connection(port.getsockname()) as waiting:
                 waiting.sendall(_request(b'{"rebalance_moves": 7}'))
                 driver.pulse.was_frozen = lambda since_us: False
-                driver._awake_us -= 2 * FROZEN_US
+                driver.stalls.awake_us -= 2 * FROZEN_US
                 if ticks_first:
                     driver.wake()
                 await until(lambda: cluster.state.settings.rebalance_moves == 7)
@@ -122,14 +122,14 @@ def test_a_node_that_was_busy_drops_a_change_that_it_had_begun_to_read(tmp_path)
     async def main():
         async with _serving(tmp_path) as (driver, port):
             cluster, body = driver.member.cluster, b'{"rebalance_latency_ms": 1111}'
-            checks, was_just_busy = [], driver.was_just_busy
-            driver.was_just_busy = lambda: checks.append(1) or was_just_busy()
+            checks, was_just_busy = [], driver.stalls.was_just_busy
+            driver.stalls.was_just_busy = lambda: checks.append(1) or was_just_busy()
             with socket.create_connection(port.getsockname()) as gone:
                 gone.sendall(_request(body).removesuffix(body))
                 await until(lambda: checks)
                 gone.sendall(body)
             driver.pulse.was_frozen = lambda since_us: False
-            driver._awake_us -= 2 * FROZEN_US
+            driver.stalls.awake_us -= 2 * FROZEN_US
             with socket.create_connection(port.getsockname()) as waiting:
                 waiting.sendall(_request(b'{"rebalance_moves": 7}'))
                 await until(lambda: cluster.state.settings.rebalance_moves == 7)

@@ -699,7 +699,7 @@ async def old_commands(tmp_path, frozen):
     left.close()
     fresh = connected()
     fresh.send(b"INCR n\r\n")
-    driver._awake_us -= 2 * FROZEN_US
+    driver.stalls.awake_us -= 2 * FROZEN_US
     driver.gateway.late_ns = 0
     replies = [await reply(waits), await reply(fresh)]
     while driver.gateway.refuses:
@@ -730,7 +730,7 @@ def test_a_node_that_was_frozen_serves_none_of_many_clients_that_connected_meanw
             client.send(b"INCR n\r\n")
             client.setblocking(False)
         driver.pulse.was_frozen = lambda since_us: True
-        driver._awake_us = 0
+        driver.stalls.awake_us = 0
         assert driver.wake()
         replies = set()
         for client in clients:
@@ -757,7 +757,7 @@ async def after_freeze(tmp_path, act):
             await asyncio.sleep(0.001)
         (connection,) = gateway.clients.values()
         driver.pulse.was_frozen = lambda since_us: True
-        driver._awake_us = gateway.late_ns = 0
+        driver.stalls.awake_us = gateway.late_ns = 0
         act(driver, connection)
     await driver.stop(0)
 
@@ -974,7 +974,7 @@ def test_a_busy_node_runs_no_command_of_clients_that_came_and_went_meanwhile(
         driver.pulse.was_frozen = lambda since_us: False
         # The event loop may accept some of them before anything notices how late it is.
         driver._timer.cancel()
-        driver._awake_us -= 2 * FROZEN_US
+        driver.stalls.awake_us -= 2 * FROZEN_US
         driver.gateway.late_ns = 0
         for _ in range(passes):
             await asyncio.sleep(0)

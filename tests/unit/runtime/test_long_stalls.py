@@ -24,7 +24,7 @@ def test_a_write_does_not_outlast_its_receipt_at_a_busy_node(tmp_path, stall_ms,
         await until(lambda: driver.node.serving)
         connection = Client(driver, gateway).connection
         driver.pulse.was_frozen = lambda since_us: False
-        driver._awake_us -= stall_ms * 1000
+        driver.stalls.awake_us -= stall_ms * 1000
         gateway.late_ns = 0
         connection.data_received(encode("INCR", "n"))
         await until(lambda: not connection.busy)
@@ -46,7 +46,7 @@ def test_a_busy_node_runs_no_long_pipeline_of_a_client_that_has_left(tmp_path):
             await until(lambda: driver.node.serving and gateway.clients)
             client.send(encode("INCR", "n") + encode("ECHO", "x" * 10**7), socket.MSG_DONTWAIT)
         driver.pulse.was_frozen = lambda since_us: False
-        driver._awake_us -= 10_000_000
+        driver.stalls.awake_us -= 10_000_000
         driver.wake()
         await until(lambda: not gateway.clients)
         reply = await Asker(driver).ask("EXISTS", "n")

@@ -629,7 +629,7 @@ async def test_a_frozen_node_does_not_serve_who_connected_before_and_speaks_only
         reader, writer = await asyncio.open_connection("127.0.0.1", driver.port)
         await until(lambda: driver.encryption._entrances["clients"]._waiting)
         driver.pulse.was_frozen = lambda since_us: True
-        driver._awake_us -= 2 * FROZEN_US
+        driver.stalls.awake_us -= 2 * FROZEN_US
         assert driver.wake()
         await until(lambda: not driver.gateway.refuses)
         writer.write(b"PING\r\n")

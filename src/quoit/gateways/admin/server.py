@@ -58,6 +58,7 @@ from quoit.runtime.erasure import Erasure
 from quoit.runtime.keepalive import Keepalive
 from quoit.runtime.options import NodeOptions
 from quoit.runtime.ports import Port, Refused, listen
+from quoit.runtime.stalls import Stalls
 
 __all__ = ["all_routes", "serve_admin"]
 
@@ -89,21 +90,6 @@ class Host(Protocol):
         ...
 
 
-class Freezes(Protocol):
-    """What notices that the process was frozen or busy (runtime/driver.py)."""
-
-    on_frozen: Callable[[], None]
-    admin_servers: list[Port]
-
-    def has_just_thawed(self) -> bool:
-        """Whether a request that arrives now may have waited during a freeze."""
-        ...
-
-    def was_just_busy(self) -> bool:
-        """Whether it may have waited for seconds while the node was busy."""
-        ...
-
-
 async def serve_admin(
     host: Host,
     address: str,
@@ -115,7 +101,7 @@ async def serve_admin(
     audit: Audit | None = None,
     logins: Logins | None = None,
     connect: Connect | None = None,
-    freezes: Freezes | None = None,
+    stalls: Stalls | None = None,
 ) -> web.AppRunner:
     """Listen on `address:port`, or on `sockets` if the port is open already. Unless the address is a loopback
     address, all requests but health checks need a user of `logins`, or without these `password`.
@@ -147,10 +133,9 @@ async def serve_admin(
     http = cast(web.Server, runner.server)
     http.request_factory = partial(_make_request, http.request_factory)
     http.request_handler = _in_turns(partial(_without_unpacking_the_rest, http.request_handler))
-    if freezes is not None:
-        freezes.on_frozen = partial(_close_connections, http, servers)
-        freezes.admin_servers = servers
-        http.request_handler = partial(_unless_old, freezes, http.request_handler)
+    if stalls is not None:
+        stalls.guard_admin(servers, partial(_close_connections, http, servers))
+        http.request_handler = partial(_unless_old, stalls, http.request_handler)
     accept: Callable[[], Any] = partial(_accept, http)
     if encryption is not None:
         accept = encryption.guarded("local admin" if local else "admin", accept)
@@ -230,16 +215,16 @@ def _close_connections(http: web.Server, ports: list[Port]) -> None:
 
 
 async def _unless_old(
-    freezes: Freezes,
+    stalls: Stalls,
     handle: Callable[[web.BaseRequest], Awaitable[web.StreamResponse]],
     request: web.BaseRequest,
 ) -> web.StreamResponse:
     """Refuses a change that the event loop has accepted or read before anything noticed a freeze, or whose
     caller has given up while the node was busy."""
     if request.method not in ("GET", "HEAD"):
-        if freezes.has_just_thawed():
+        if stalls.has_just_thawed():
             return _error(503, "NOT_YET", "this node was frozen; nothing was changed, try again")
-        if freezes.was_just_busy() and _has_hung_up(request.transport):
+        if stalls.was_just_busy() and _has_hung_up(request.transport):
             return _error(503, "NOT_YET", "this node was busy; nothing was changed, try again")
     return await handle(request)
 
