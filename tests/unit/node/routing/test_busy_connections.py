@@ -109,8 +109,9 @@ def test_dropped_write_all_reads_do_not_delay_the_last_write_of_a_client_that_ha
 
 @pytest.mark.only("paxos")
 @pytest.mark.xfail(strict=True, reason="a refused write-all read holds up its whole connection")
-def test_a_refused_write_all_read_does_not_delay_writes_to_other_shards():
-    cluster = Cluster(4, shards=4, replication_factor=3, quorum="all")
+@pytest.mark.parametrize("later_writes", ["own", "another client's"])
+def test_a_refused_write_all_read_does_not_delay_writes_to_other_shards(later_writes):
+    cluster = Cluster(4, shards=4, replication_factor=3, quorum="all", pipelined_commands_min=4)
     cluster.pass_ms(500, tick_ms=50)
     member = cluster.members[1]
     shard_of, members_of = member.commands.router.shard, member.announcements.members_of
@@ -120,8 +121,11 @@ def test_a_refused_write_all_read_does_not_delay_writes_to_other_shards():
     healthy = next(key for key in keys if away not in members_of(shard_of(0, key.encode())).voters)
     cluster.stop(away)
     client = Client(cluster, leader)
-    for _ in range(12):
-        client.send("SET", "{k}other", "1")
+    writer = client if later_writes == "own" else Client(cluster, leader)
+    client.send("SET", "{k}other", "1")
+    keep_reading(client, 150)
+    for _ in range(6):
+        writer.send("SET", "{k}other", "1")
         ticket = client.send("INCR", healthy)
         keep_reading(client, 25)
         assert ticket in client.replies
