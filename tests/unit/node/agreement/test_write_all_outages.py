@@ -1,0 +1,38 @@
+"""Which reads go on while a write-all replica is away."""
+
+import pytest
+
+from tests.unit.node.harness import Client, Cluster
+
+pytestmark = [pytest.mark.slow, pytest.mark.only("paxos")]
+
+ONE = b"$1\r\n1\r\n"
+
+
+@pytest.mark.xfail(strict=True, reason="the deletion of an expired key stays open")
+def test_a_key_that_expires_unread_does_not_stop_the_reads_of_other_keys():
+    cluster = Cluster(quorum="all")
+    client, followers = Client(cluster, cluster.leader()), cluster.followers()
+    client.ask("SET", "k", "1")
+    client.ask("SET", "brief", "1", "PX", "1000")
+    for follower in followers:
+        cluster.stop(follower)
+        cluster.pass_s(2)
+    assert client.ask("GET", "k") == ONE
+    for follower in followers:
+        cluster.start(follower)
+    cluster.pass_s(3)
+    assert not cluster.members[client.number].expiry.has_due(cluster.clock.wall_ms())
+
+
+@pytest.mark.xfail(strict=True, reason="a parked read joins the batch of a later write")
+def test_a_read_does_not_fail_with_a_later_write_of_its_connection():
+    cluster = Cluster(quorum="all")
+    client = Client(cluster, cluster.leader())
+    client.ask("SET", "k", "1")
+    cluster.stop(cluster.follower())
+    client.send("SCAN", "0")
+    ticket = client.send("GET", "k")
+    client.send("SET", "other", "1")
+    cluster.pass_s(5)
+    assert client.replies[ticket] == ONE
