@@ -118,6 +118,29 @@ def test_keys_expire_although_another_shard_cannot_commit():
     assert replicas[fine].state.counts == {}
 
 
+@pytest.mark.slow
+@pytest.mark.xfail(strict=True, reason="each pass reads the overdue keys of all shards, slowly")
+def test_many_overdue_keys_of_a_shard_without_a_quorum_delay_no_other_shard(monkeypatch):
+    cluster = Cluster(5, shards=5)
+    node, client = cluster.nodes[1], Client(cluster, 1)
+    fine = next(iter(node.serving.values()))
+    voters = set(fine.core.members.voters)
+    stuck = next(one for one in node.replicas.values() if set(one.core.members.voters) != voters)
+    tags = {node.commands.router.shard(0, b"%d" % tag): f"{{{tag}}}" for tag in range(50)}
+    for number in range(400):
+        client.send("SET", f"{tags[stuck.id]}{number}", "v", "PX", "500")
+    cluster.pass_ms(200)
+    for voter in sorted(set(stuck.core.members.voters) - {1}):
+        cluster.stop(voter)
+    monkeypatch.setattr(expiry, "_READS_MIN", 5)
+    monkeypatch.setattr(expiry, "_READS_MAX", 5)
+    cluster.pass_s(1)
+    for _ in range(2):
+        assert client.ask("SET", tags[fine.id], "v", "PX", "10") == OK
+        cluster.pass_ms(500)
+        assert fine.state.counts == {}
+
+
 def test_a_follower_deletes_nothing_by_itself():
     cluster = Cluster()
     leader, cut_off = cluster.leader(), cluster.follower()
