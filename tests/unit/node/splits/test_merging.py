@@ -6,6 +6,7 @@ from quoit.base import limits
 from quoit.base.slots import slot_of
 from quoit.data.keys import physical_key, shard_ranges
 from quoit.data.scripts.library import libraries_range
+from quoit.node.numbering import Claim, Counted
 from quoit.node.services.snapshot_sending import SnapshotChunk
 from quoit.node.services.splitting import Splitting
 from quoit.runtime.lost import Loss, LossyEngine, marks_of
@@ -565,3 +566,23 @@ def test_lost_keys_still_get_an_error_after_a_replayed_split_and_merge():
     assert list(cluster.nodes[1].replicas) == [0]
     assert Client(cluster, 1).ask("GET", "{a}lost")[:5] == b"-LOST"
     assert Client(cluster, 1).ask("GET", "{a}kept") == b"$1\r\nv\r\n"
+
+
+_KEEPS_RECEIPTS = pytest.mark.xfail(strict=True, reason="only writes remove old receipts")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("writes", [True, pytest.param(False, marks=_KEEPS_RECEIPTS)])
+def test_a_shard_merges_some_minutes_after_its_large_jobs_were_popped(monkeypatch, writes):
+    monkeypatch.setattr(limits, "BATCH_BYTES_MAX", 20_000)
+    cluster = Cluster(1, shards=2)
+    client, consumer = Client(cluster, 1), Client(cluster, 1)
+    consumer.session.numbering = Counted(Claim(b"consumer", 1), 1)
+    assert slot_of(b"a") >= HALF
+    client.ask("RPUSH", "a", "j" * 15_000)
+    consumer.ask("LPOP", "a")
+    for _ in range(18):
+        cluster.pass_ms(10_000, 500)
+        if writes:
+            client.ask("INCR", "a")
+    give(cluster, 1, 0)
