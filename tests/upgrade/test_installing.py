@@ -48,7 +48,8 @@ def test_a_node_loads_nothing_after_its_start(tmp_path):
                 assert client.eval("return cjson.encode({1})", 0) == b"[1]"
                 client.execute_command("ACL SETUSER", "bob", ">long enough")
                 assert client.auth("long enough", "bob")
-            urlopen(f"http://127.0.0.1:{admin}/", timeout=PATIENCE_S).close()
+            for path in ("", "metrics", "v1/openapi.json", "v1/overview", "v1/settings/described"):
+                urlopen(f"http://127.0.0.1:{admin}/{path}", timeout=PATIENCE_S).close()
         finally:
             node.terminate()
         assert [line for line in node.stdout if line.startswith("late:")] == []

@@ -5,12 +5,14 @@ import re
 from collections.abc import Collection
 
 from quoit.cli.config import ServeConfig
-from quoit.runtime.described import Described, described
+from quoit.runtime.described import Described, described, keep_source
 
 __all__ = ["shown_settings"]
 
 _SECRET = re.compile(r"(.*_)?(key|secret|password|token|command)")
 """A rule instead of a list, so that it also covers the next secret. A command may contain one."""
+
+keep_source(ServeConfig)
 
 
 def shown_settings(

@@ -3,12 +3,13 @@
 import ast
 import inspect
 import re
+import sys
 from functools import cache
 from typing import Any
 
 import msgspec
 
-__all__ = ["Described", "described", "field_docs"]
+__all__ = ["Described", "described", "field_docs", "keep_source"]
 
 
 class Described(msgspec.Struct):
@@ -30,15 +31,23 @@ class Described(msgspec.Struct):
 
 
 @cache
+def keep_source(struct: type) -> str:
+    """The source of the class's module at the first call, or "" if there is none. A node calls this at its
+    start, because another release may be installed before somebody asks for `field_docs`."""
+    try:
+        return inspect.getsource(sys.modules[struct.__module__])
+    except (OSError, TypeError):  # A bundled program's modules may have no files at all.
+        return ""
+
+
+@cache
 def field_docs(struct: type) -> dict[str, str]:
     """Field -> the docstring under it, in one line. Empty if the program was installed without its source."""
-    try:
-        body = ast.parse(inspect.getsource(struct)).body[0]
-    except OSError:
-        return {}
+    module = ast.parse(keep_source(struct))
+    bodies = {one.name: one.body for one in module.body if isinstance(one, ast.ClassDef)}
     found: dict[str, str] = {}
     last = ""
-    for one in getattr(body, "body", []):
+    for one in bodies.get(struct.__name__, []):
         if isinstance(one, ast.AnnAssign) and isinstance(one.target, ast.Name):
             last = one.target.id
             found[last] = ""

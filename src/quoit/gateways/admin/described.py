@@ -6,9 +6,10 @@ import msgspec
 from aiohttp import web
 
 from quoit.cluster.member import Member
+from quoit.cluster.state import Settings
 from quoit.gateways.admin.answers import as_json
 from quoit.gateways.admin.routes import Route
-from quoit.runtime.described import Described, described
+from quoit.runtime.described import Described, described, keep_source
 from quoit.runtime.options import NodeOptions
 
 __all__ = ["described_routes"]
@@ -34,6 +35,7 @@ class AllSettings(msgspec.Struct):
 
 def described_routes(host: Host) -> list[Route]:
     """The route."""
+    keep_source(Settings)
 
     async def described_settings(request: web.Request) -> web.Response:
         cluster = described(host.member.cluster.state.settings)
