@@ -423,6 +423,28 @@ WAITING_MUTANTS = [
         scenario="pops-at-a-former-leader",
     ),
     Mutant(
+        id="xUnpinnedEmpty",
+        what="a node's repetition that finds nothing leaves no pin, so its late original takes a job",
+        module="quoit.shard.repeats",
+        function="receipts_of",
+        old="None))\n                repeated.append(once)",
+        new="None))",
+        checks="test",
+        test="tests/unit/node/blocking/test_held_back_pops.py::"
+        "test_a_pop_that_a_node_has_numbered_takes_nothing",
+    ),
+    Mutant(
+        id="xUnpinnedVoid",
+        what="a client's repetition that finds nothing leaves no pin, so its late original takes a job",
+        module="quoit.shard.repeats",
+        function="receipts_of",
+        old="voided\n                repeated.append(once)",
+        new="voided",
+        checks="test",
+        test="tests/unit/node/blocking/test_held_back_pops.py::"
+        "test_a_first_attempt_takes_nothing_after_the_receipt_of_its_repetition_was_replaced",
+    ),
+    Mutant(
         id="xLATE3",
         what="a repetition that waits behind others never looks for its receipt",
         module=_WAITING,

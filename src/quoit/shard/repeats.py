@@ -223,8 +223,11 @@ def receipts_of(
             if _ends_its_number(once, reply):
                 is_short = len(reply) <= min(_NOTHING_BYTES_MAX, on_disk // 32)
                 kept.append((once, reply if is_short else resp.NULL_ARRAY2, None))
-            else:
-                void |= replica.receipts.voided(once, now_ms, below)
+                repeated.append(once)
+            elif voided := replica.receipts.voided(once, now_ms, below):
+                # It lasts by itself, but the receipt that replaces it does not.
+                void |= voided
+                repeated.append(once)
     if not (kept or void or changes):
         return {}
     old = replica.receipts.forgetting.outdated(
