@@ -11,14 +11,18 @@ from quoit.base import limits
 from quoit.base.errors import PeerFault
 from quoit.cluster.fields import NODE_ID_MAX
 from quoit.runtime.descriptors import others_possible
-from quoit.runtime.pulse import ABSENT_US
 from quoit.runtime.seams import RealClock
 from quoit.runtime.transport import HANDSHAKE_S, TLS_START, PeerEvents, check_certificate, tune
+from quoit.shard.forgetting import FORGET_MS
 from quoit.wire import handshake
 from quoit.wire.fence import Fence
 from quoit.wire.frames import FrameReader, frame
 
 __all__ = ["Accepted", "Acceptor"]
+
+_SILENT_US_MAX = FORGET_MS * 1000 // 4
+"""A repetition may have used up two thirds of its receipt's life when a peer forwards it (node/numbering.py),
+and must arrive within the rest."""
 
 _encode = msgspec.msgpack.Encoder().encode
 _clock = RealClock()
@@ -115,7 +119,7 @@ class Acceptor(asyncio.Protocol):
         """Raise PeerFault if the bytes that arrive now may be older than receipts. A peer that freezes in the
         middle of a turn sends that turn's frames before it notices the freeze."""
         now_us = _clock.now_us()
-        if now_us - self._heard_us > ABSENT_US:
+        if now_us - self._heard_us > _SILENT_US_MAX:
             raise PeerFault("the connection was silent for so long that its commands must not run")
         self._heard_us = now_us
 

@@ -2,6 +2,7 @@
 
 import pytest
 
+from quoit.node.numbering import _BEGIN_MS_MAX
 from quoit.runtime.seams import RealClock
 from quoit.shard.forgetting import FORGET_MS
 from quoit.wire.frames import frame
@@ -19,11 +20,12 @@ def clock(monkeypatch):
 
 
 @pytest.mark.parametrize("sent_before", [0, 10])
+@pytest.mark.parametrize("age_ms", [0, _BEGIN_MS_MAX], ids=["original", "repetition"])
 @in_loop
-async def test_a_frame_that_may_be_older_than_receipts_is_not_read(clock, sent_before):
+async def test_a_frame_that_may_be_older_than_receipts_is_not_read(clock, sent_before, age_ms):
     events, acceptor, pipe = accepting()
     acceptor.data_received(frame(introduce(acceptor, pipe)) + WRITE[:sent_before])
-    clock.us += FORGET_MS * 1000
+    clock.us += (FORGET_MS - age_ms) * 1000
     acceptor.data_received(WRITE[sent_before:])
     assert pipe.aborted and not events.frames
 
@@ -36,7 +38,7 @@ async def test_a_frame_that_may_be_older_than_receipts_is_not_read(clock, sent_b
 async def test_shorter_silences_do_not_add_up(clock):
     events, acceptor, pipe = accepting()
     acceptor.data_received(frame(introduce(acceptor, pipe)))
-    for _ in range(3):
-        clock.us += FORGET_MS * 500
+    for _ in range(6):
+        clock.us += FORGET_MS * 200
         acceptor.data_received(WRITE)
-    assert len(events.frames) == 3 and not pipe.aborted
+    assert len(events.frames) == 6 and not pipe.aborted

@@ -10,7 +10,7 @@ from tests.unit.node.receipts.test_late_originals import connection
 
 
 @pytest.mark.slow
-@pytest.mark.xfail(strict=True, reason="a link can hold a repetition until the receipt is gone")
+@pytest.mark.xfail(strict=True, reason="a link that trickles can outlast the receipt")
 def test_a_repetition_that_a_link_has_held_back_does_not_run(monkeypatch):
     monkeypatch.setattr(forgetting, "FORGET_MS", 300)
     cluster = Cluster()
