@@ -478,6 +478,17 @@ MEMBER_MUTANTS = [
         "::test_a_new_node_is_not_removed_while_its_operator_repairs_the_port",
     ),
     Mutant(
+        id="xJOINONLY",
+        what="a joining node is removed with the only copy of a shard",
+        module="quoit.cluster.decide",
+        function="_give_up_joining",
+        old=" and not seen.silent",
+        new="",
+        checks="test",
+        test="tests/unit/cluster/test_joining_with_replicas.py"
+        "::test_it_can_return_with_the_only_copy_although_the_record_does_not_know_of_that",
+    ),
+    Mutant(
         id="xCLOSEDOBS",
         what="a node stays live although only an observer reaches it",
         module="quoit.cluster.rebalancer",

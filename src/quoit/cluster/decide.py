@@ -126,7 +126,10 @@ def _declare_dead(state: ClusterState, seen: Observed, out: Decision) -> None:
 
 def _give_up_joining(state: ClusterState, seen: Observed, out: Decision) -> None:
     """Remove a node that got a number but did not connect within `dead_after_s`. Until then, it can be
-    started again under the same number."""
+    started again under the same number.
+
+    It may have reached other nodes, and an operator may have moved replicas to it. Then it is dead like any
+    other. It may also have the only copy of a shard whose leader does not report."""
     for node in state.nodes:
         away = seen.away_us.get(node.id, 0)
         if (
@@ -134,8 +137,20 @@ def _give_up_joining(state: ClusterState, seen: Observed, out: Decision) -> None
             and node.id not in seen.connected
             and away >= state.settings.dead_after_s * 1_000_000
         ):
-            out.propose(state, SetState(node.id, REMOVED))
-            return
+            if node.id in _occupied(state, seen):
+                out.propose(state, SetState(node.id, DEAD))
+            elif seen.complete and not seen.silent:
+                out.propose(state, SetState(node.id, REMOVED))
+
+
+def _occupied(state: ClusterState, seen: Observed) -> set[int]:
+    """The nodes that have a replica according to the reports or the record, or take part in an operation."""
+    occupied = {node for report in seen.shards.values() for node in report.members.everyone}
+    occupied |= {node for shard in state.shards for node in shard.replicas}
+    occupied |= {
+        node for request in seen.under_way().values() for node in (request.node, request.source)
+    }
+    return occupied
 
 
 def _remove_empty(state: ClusterState, seen: Observed, out: Decision) -> None:
@@ -156,11 +171,7 @@ def _remove_empty(state: ClusterState, seen: Observed, out: Decision) -> None:
         for id in (META_SHARD, *(shard.id for shard in state.shards))
         if id not in seen.shards or id in seen.silent
     ]
-    occupied = {node for report in seen.shards.values() for node in report.members.everyone}
-    occupied |= {node for shard in state.shards for node in shard.replicas}
-    occupied |= {
-        node for request in seen.under_way().values() for node in (request.node, request.source)
-    }
+    occupied = _occupied(state, seen)
     for node in going:
         if node in occupied:
             able, factor = len(holders(state)), state.settings.replication_factor

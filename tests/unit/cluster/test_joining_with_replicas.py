@@ -1,0 +1,59 @@
+"""A new node stays `joining` while it has no link to the record's leader. An operator may then move replicas
+to it by hand."""
+
+import pytest
+
+from quoit.base.slots import META_SHARD
+from quoit.cluster.changes import Join
+from quoit.cluster.state import DEAD, JOINING, LIVE, NodeRecord
+from tests.unit.cluster.site import Site
+
+pytestmark = pytest.mark.slow
+
+NEW = 4
+
+
+def _moved_to_joining_node(factor):
+    """The site, and the shard of which the new node has got a replica."""
+    site = Site(4, shards=3, replication_factor=factor)
+    cluster = site.cluster
+    site.settings(rebalance=False, split=False)
+    site.wait(2)
+    leader = cluster.members[cluster.leader(META_SHARD)]
+    own = leader.config.node_id
+    # With another address or version in the record, its peers would report the node.
+    new = NodeRecord(id=NEW, name="n4", version=leader.config.version)
+    leader.cluster.propose(Join(new), lambda outcome: None)
+    site.until(lambda: site.state.node(NEW))
+    cluster.start(NEW)
+    cluster.disconnect(NEW, own)
+    site.wait(1)
+    shard = next(one for one in range(3) if cluster.leader(one) != own)
+    source = min(site.members_of(shard), key=lambda one: one == cluster.leader(shard))
+    site.operate("move", shard, NEW, source)
+    site.wait(7)
+    site.settings(dead_after_s=3)
+    assert site.state.node(NEW).state == JOINING
+    return site, shard
+
+
+def test_its_replicas_are_rebuilt_when_it_dies():
+    site, shard = _moved_to_joining_node(3)
+    assert NEW in site.state.shard(shard).replicas
+    site.cluster.stop(NEW)
+    site.wait(15)
+    site.settings(rebalance=True)
+    site.until(lambda: NEW not in site.members_of(shard), 15)
+    assert site.state.node(NEW).state == DEAD
+    site.cluster.start(NEW)
+    site.until(lambda: site.state.node(NEW).state == LIVE, 15)
+    site.check_whole()
+
+
+def test_it_can_return_with_the_only_copy_although_the_record_does_not_know_of_that():
+    site, _ = _moved_to_joining_node(1)
+    site.cluster.stop(NEW)
+    site.wait(15)
+    assert site.state.node(NEW).state == JOINING
+    site.cluster.start(NEW)
+    site.check_whole()
