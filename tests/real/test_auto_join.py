@@ -104,7 +104,8 @@ def test_a_machine_returns_each_time_that_it_loses_its_disk(machines: Machines) 
         machines.lose(2)
         machines.start(2)
         machines.wait_whole(1, number, 3)
-        assert "do not replace it by hand" in (machines.place / "m2.log").read_text()
+        log = (machines.place / "m2.log").read_text()
+        assert "do not replace it by hand" in log and "--join" not in log
     machines.kill(1, 2)
     machines.start(2)
     assert sure(lambda: machines.client(2).get("key")) == b"value"

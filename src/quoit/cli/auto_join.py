@@ -26,7 +26,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
-from quoit.base.errors import BadRequest
+from quoit.base.errors import BadRequest, QuoitError
 from quoit.base.words import url_host
 from quoit.cli.admin_client import AdminError, ask, download
 from quoit.cli.config import ServeConfig, parse_peer, typed
@@ -45,13 +45,13 @@ from quoit.runtime.paths import matching
 from quoit.storage.peer_marks import read_peer_marks
 from quoit.wire.handshake import STRONG_SECRET_BYTES, secrets_in
 
-__all__ = ["EMPTIED", "find_refusal", "placed", "replaces_lost_disk"]
+__all__ = ["explain_failure", "find_refusal", "placed", "replaces_lost_disk"]
 
 _ASIDE = "refused-"
 _IDENTITY = "node.json*"
 _MARKS = "peers.json"
 _RECORD = "record.json*"
-EMPTIED = "was emptied or replaced"
+_EMPTIED = "was emptied or replaced"
 """Part of the refusal of a peer that knows another directory with this node's number."""
 _OF_A_NODE = (
     "log",
@@ -123,7 +123,21 @@ def replaces_lost_disk(config: ServeConfig) -> bool:
     # A node that has never met the lost disk may have sent entries, or the record, before the refusal came.
     if not matching(directory, _RECORD):
         return True
-    return EMPTIED in marks.refused and not has_served(directory)
+    return _EMPTIED in marks.refused and not has_served(directory)
+
+
+def explain_failure(config: ServeConfig, message: str) -> str:
+    """The message of a node that stops itself. If it is about to join again, this replaces the advice of the
+    peer that has refused it, which does not know its settings. Only a refusal makes this read the disk."""
+    cause = next((one for one in (_EMPTIED, WAS_REMOVED) if one in message), "")
+    with suppress(QuoitError, OSError):
+        if cause and replaces_lost_disk(config):
+            return (
+                f"{message.partition(cause)[0]}{cause}. This node now joins again by itself (auto_join), so "
+                "do not replace it by hand. That needs a majority of the nodes with their data. Without one, "
+                "see docs/how-to/run-a-cluster.md#when-two-of-three-disks-are-lost"
+            )
+    return message
 
 
 def _check_identity(directory: Path) -> None:
@@ -176,7 +190,7 @@ def _refusal_at(admin: str, config: ServeConfig, directory: int) -> str:
         if status.get("consensus", "").endswith("/all"):
             # With write-all, that node elects itself, and is ready for a moment each time.
             download(admin, "/healthz/cluster")
-        return f"node {own}'s data directory {EMPTIED}"
+        return f"node {own}'s data directory {_EMPTIED}"
     return ""
 
 

@@ -16,7 +16,7 @@ from typing import Any, NoReturn
 import structlog
 
 from quoit.base.errors import DiskFault, QuoitError
-from quoit.cli.auto_join import EMPTIED, find_refusal, replaces_lost_disk
+from quoit.cli.auto_join import explain_failure, find_refusal, replaces_lost_disk
 from quoit.cli.banner import banner
 from quoit.cli.config import WORKER, ServeConfig
 from quoit.cli.join import find_others, say_if_spare, warn_of_one_copy
@@ -25,7 +25,6 @@ from quoit.cli.ready import remove_ready_file, say_ready, say_stopping
 from quoit.cli.securing import Protection, has_weak_password
 from quoit.cli.shared import FAILED, OK
 from quoit.cli.stop_wait import wait_while_needed
-from quoit.cluster.record import WAS_REMOVED
 from quoit.gateways.admin.health import LEADERS_CHECK, RECORD_CHECK, readiness
 from quoit.gateways.admin.log_in import setting_is_ignored
 from quoit.gateways.admin.server import serve_admin
@@ -91,6 +90,7 @@ class _Process:
         self.settings = settings
         self.output = output
         self.driver = Driver(options, sockets)
+        self.driver.explain = partial(explain_failure, settings)
         self.asked = 0
         self.caught = False
         self.stop = asyncio.Event()
@@ -154,16 +154,8 @@ class _Process:
         hand over or flush anything."""
         if self.driver.failed.done():
             remove_ready_file(self.settings.ready_file)
-            reason = self.driver.failed.result()
-            if self.settings.auto_join and (
-                "quoit serve --join" in reason or EMPTIED in reason or WAS_REMOVED in reason
-            ):
-                reason += (
-                    ".\n  But if its directory was empty, do not replace it by hand: "
-                    "this node now joins again by itself (auto_join)"
-                )
             self._end(
-                f"the node stopped itself: {reason}",
+                f"the node stopped itself: {self.driver.failed.result()}",
                 lambda: self.driver.heals or replaces_lost_disk(self.settings),
             )
 

@@ -89,7 +89,8 @@ def _lost(last: int, known: int) -> str:
 def _refusal(peer: int, what: str) -> str:
     return (
         f"node {peer}'s data directory {what}. It may have lost writes that it acknowledged, so the node is "
-        "refused. Start a new node instead (quoit settings rebalance off; quoit serve --join ANY_NODE, "
+        "refused. With auto_join, it replaces itself if it starts with an empty directory. Otherwise "
+        "start a new node instead (quoit settings rebalance off; quoit serve --join ANY_NODE, "
         f"with an empty directory), then give it node {peer}'s replicas (quoit node decommission {peer}; "
         "quoit settings rebalance on). That needs a "
         "majority of the nodes with their data. Without one, bring back a lost disk, or begin a new cluster "

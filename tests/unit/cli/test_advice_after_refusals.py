@@ -1,0 +1,94 @@
+"""The logs tell an operator to replace a refused node only if `auto_join` does not do it."""
+
+import asyncio
+from pathlib import Path
+from unittest.mock import MagicMock
+
+import msgspec
+import pytest
+from structlog.testing import capture_logs
+
+from quoit.cli import process
+from quoit.cli.config import ServeConfig
+from quoit.cluster.fields import NODE_ID_MAX
+from quoit.cluster.record import ClusterRecord
+from quoit.cluster.state import REMOVED, ClusterState, NodeRecord
+from quoit.node.rollback_guard import RollbackGuard, Standing
+from quoit.runtime.disk import RealDisk
+from quoit.runtime.record_file import write_record
+from quoit.storage.peer_marks import PeerMark, PeerMarks, write_peer_marks
+from quoit.wire.handshake import HELLO_BYTES_MAX, Welcome
+from tests.unit.runtime.test_driver import options
+
+_GUARD = RollbackGuard(Standing(1, 1, 0), {2: PeerMark(2, 2, 9)})
+EMPTIED = _GUARD.refusal(2, Standing(3, 3, 0))
+OLDER = _GUARD.refusal(2, Standing(2, 3, 5))
+_RECORD = ClusterState(nodes=(NodeRecord(id=2, name="n2", state=REMOVED),))
+GONE = ClusterRecord.refuses(MagicMock(state=_RECORD), 2)
+
+
+def reason_after(refusal: str, directory: Path, *, auto_join: bool = True) -> str:
+    """What the event `node_failed` says. The last message of the process must say the same."""
+    write_peer_marks(RealDisk(str(directory)), PeerMarks(refused=refusal))
+    settings = ServeConfig(data_dir=str(directory), auto_join=auto_join)
+
+    async def fail() -> str:
+        node = process._Process(options(directory), settings, {}, MagicMock())
+        node._end = node.driver.connections = MagicMock()
+        node.driver.directory = MagicMock(named=str)
+        node.driver.runner = MagicMock(ended=False)
+        node.driver.failed = asyncio.Future()
+        node.driver.fail(f"refused by node 1: {refusal}")
+        node._end_if_failed()
+        return node._end.call_args.args[0]
+
+    with capture_logs() as logs:
+        last = asyncio.run(fail())
+    (reason,) = (line["reason"] for line in logs if line["event"] == "node_failed")
+    assert last == f"the node stopped itself: {reason}"
+    return reason
+
+
+@pytest.mark.parametrize(
+    ("refusal", "cause"),
+    [
+        (EMPTIED, "node 2's data directory was emptied or replaced"),
+        (GONE, "node 2 (n2) was removed from the cluster"),
+    ],
+    ids=["emptied", "removed"],
+)
+def test_a_node_that_joins_again_recommends_no_commands(
+    tmp_path: Path, refusal: str, cause: str
+) -> None:
+    reason = reason_after(refusal, tmp_path)
+    assert reason.startswith(f"refused by node 1: {cause}. This node now joins again by itself")
+    assert "--join" not in reason and "quoit node" not in reason
+
+
+@pytest.mark.parametrize("refusal", [OLDER, GONE], ids=["older", "removed"])
+def test_a_node_that_keeps_its_data_does_not_promise_to_join(tmp_path: Path, refusal: str) -> None:
+    write_record(RealDisk(str(tmp_path)), _RECORD)
+    assert reason_after(refusal, tmp_path).endswith(refusal)
+
+
+def test_without_the_setting_the_advice_stays(tmp_path: Path) -> None:
+    assert reason_after(EMPTIED, tmp_path, auto_join=False).endswith(EMPTIED)
+
+
+def test_a_node_stops_although_it_cannot_read_its_directory(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("quoit.cli.auto_join.read_peer_marks", MagicMock(side_effect=OSError))
+    assert reason_after(EMPTIED, tmp_path).endswith(EMPTIED)
+
+
+def test_the_peers_name_both_ways_because_they_do_not_know_the_setting() -> None:
+    assert "auto_join" in EMPTIED and "quoit serve --join" in EMPTIED
+
+
+def test_the_longest_refusal_fits_into_the_handshake() -> None:
+    most = 2**64 - 1
+    guard = RollbackGuard(Standing(1, 1, 0), {NODE_ID_MAX: PeerMark(2, 2, most)})
+    refusal = guard.refusal(NODE_ID_MAX, Standing(2, 3, most - 1))
+    welcome = Welcome(bytes(64), bytes(64), (most, most, most), refusal)
+    assert refusal and len(msgspec.msgpack.encode(welcome)) < HELLO_BYTES_MAX
