@@ -475,7 +475,8 @@ class _Door(asyncio.Protocol):
             # Closing while the other side still sends would reset the connection, and lose the answer.
             self._refused = True
             transport.write(self._entrance.refusal)
-            transport.write_eof()
+            with suppress(OSError):  # asyncio's own loop raises this after a reset.
+                transport.write_eof()
             return
         self._entrance.passed(self, plain=True)
         protocol = self._make()

@@ -648,7 +648,8 @@ class RespConnection(Outlet):
             # Closing while the client still sends would reset the connection, and the client would lose the
             # last replies.
             self._linger_bytes = limits.BULK_BYTES_MAX
-            self._transport.write_eof()
+            with suppress(OSError):  # asyncio's own loop raises this after a reset.
+                self._transport.write_eof()
             self._close_later()
             self.unsubscribe()
             if self._reading_paused:
