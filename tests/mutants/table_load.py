@@ -10,6 +10,17 @@ _FREEZES = "tests/unit/node/routing/test_freezes.py"
 
 LOAD_MUTANTS = [
     Mutant(
+        id="xLATEUSER",
+        what="a change of users that has waited for a hanging disk undoes a newer one",
+        module="quoit.gateways.resp.commands.acl",
+        function="_drop_if_gone",
+        old="return connection.session.given_up",
+        new="return False",
+        checks="test",
+        test="tests/unit/runtime/test_late_changes.py"
+        "::test_no_user_is_changed_long_after_the_client_may_have_given_up",
+    ),
+    Mutant(
         id="xH1",
         what="a leader that works on a long command counts as dead",
         module=_CORE,

@@ -33,6 +33,7 @@ from quoit.data.users import (
 from quoit.gateways.passwords import hashed_modifiers
 from quoit.gateways.resp.own import own, plain, wrong_arity
 from quoit.node.numbering import Numbering
+from quoit.runtime.pulse import FROZEN_US
 from quoit.wire import resp
 
 if TYPE_CHECKING:
@@ -72,6 +73,7 @@ _SUBCOMMANDS = {
     "LOG": -2, "SAVE": 2, "SETUSER": -3, "USERS": 2, "WHOAMI": 2,
 }  # fmt: skip
 _FAILED = "ERR this node could not prepare the change, and its log says why; nothing was changed"
+_GIVEN_UP = "ERR this connection is being closed; nothing was changed"
 _MAYBE = (
     "UNKNOWN maybe applied: the outcome of this change was not learned in time; look at ACL LIST"
 )
@@ -205,6 +207,7 @@ def _change(connection: "RespConnection", ticket: int, plan: Callable[[], _Plan]
     _refuse_repetition(connection.session.numbering, ticket)
     # Without a record, the node has let the client in by its settings. The record may overrule them.
     is_provisional = not (is_owner or users.has_record)
+    began_us = users.clock.now_us()
 
     def begin(outcome: str) -> None:
         if outcome:
@@ -242,6 +245,8 @@ def _change(connection: "RespConnection", ticket: int, plan: Callable[[], _Plan]
         elif not is_owner and (denial := _denial(by, access.logins.user(by), change)):
             # Hashing can take long, and whoever took the right away meanwhile has not waited for it.
             answer(resp.error(f"NOPERM {denial.text(by)}"))
+        elif users.clock.now_us() - began_us > FROZEN_US and _drop_if_gone(connection):
+            answer(resp.error(_GIVEN_UP))
         else:
             users.change(change, lambda outcome: answer(_reply(outcome, success)))
         connection.kick()
@@ -259,6 +264,16 @@ def _change(connection: "RespConnection", ticket: int, plan: Callable[[], _Plan]
     access.changing.add(connection)
     users.catch_up(begin)
     connection.kick()
+
+
+def _drop_if_gone(connection: "RespConnection") -> bool:
+    """Run no more commands of a client that may have given up, because the audit log's disk hung or the node
+    was frozen. Its change could undo a newer one. Returns whether this is such a client."""
+    if connection.session.closed:
+        return True
+    connection.gateway.on_late()
+    connection.gateway.drop_gone([connection])
+    return connection.session.given_up
 
 
 def _refuse_repetition(numbering: Numbering | None, ticket: int) -> None:

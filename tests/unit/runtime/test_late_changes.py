@@ -1,0 +1,150 @@
+"""A change waits for its line in the audit log. Its caller may give up meanwhile, and make a newer change
+through another node."""
+
+import asyncio
+import threading
+from contextlib import asynccontextmanager
+
+import pytest
+
+from quoit.gateways.resp.gateway import RespGateway, RespSettings
+from quoit.runtime.descriptors import hung_up
+from quoit.runtime.driver import Driver
+from quoit.runtime.pulse import FROZEN_US
+from quoit.runtime.seams import RealClock
+from quoit.wire.handshake import PROTOCOL
+from tests.unit.runtime.test_driver import OK, options, run, until
+
+pytestmark = pytest.mark.slow
+
+
+class SlowNode:
+    """A node whose audit log hangs until `disk_answers` is set.
+
+    lines  the kinds of the lines that it has begun to write
+    """
+
+    def __init__(self, tmp_path, monkeypatch):
+        self.ahead_us, now_us = 0, RealClock.now_us
+        monkeypatch.setattr(RealClock, "now_us", lambda clock: now_us(clock) + self.ahead_us)
+        self.driver = Driver(options(tmp_path))
+        self.gateway = RespGateway(RespSettings(has_threads=True))
+        self.disk_answers = threading.Event()
+        self.lines = []
+        self.writers = []
+
+    def _record(self, what, by, **facts):
+        self.lines.append(what)
+        assert self.disk_answers.wait(120)
+
+    @asynccontextmanager
+    async def serving(self):
+        driver = self.driver
+        await driver.start()
+        driver.audit.record = self._record
+        self.gateway.access.logins.audit = driver.audit
+        await driver.serve_clients(self.gateway, "127.0.0.1", 0)
+        try:
+            await until(lambda: driver.member.cluster.state.level == PROTOCOL)
+            yield
+        finally:
+            self.disk_answers.set()
+            for writer in self.writers:
+                writer.close()
+            await driver.stop(0)
+
+    async def send(self, data, port=None):
+        port = port or self.driver.client_servers[0].sockets[0]
+        reader, writer = await asyncio.open_connection(*port.getsockname())
+        self.writers.append(writer)
+        writer.write(data)
+        return reader, writer
+
+    def wait_long(self):
+        """Let time pass while the event loop runs."""
+        for _ in range(10):
+            self.ahead_us += FROZEN_US // 5
+            self.driver.wake()
+
+    def freeze(self):
+        self.ahead_us += 2 * FROZEN_US
+
+
+@pytest.fixture
+def node(tmp_path, monkeypatch):
+    return SlowNode(tmp_path, monkeypatch)
+
+
+@pytest.mark.parametrize("fault", ["hang-up", "closed", "freeze"])
+def test_no_user_is_changed_long_after_the_client_may_have_given_up(node, fault):
+    async def main():
+        async with node.serving():
+            _, writer = await node.send(b"ACL SETUSER shop on\r\nSET k old\r\n")
+            await until(lambda: node.lines)
+            (client,) = node.gateway.clients.values()
+            if fault == "hang-up":
+                writer.close()
+                await until(lambda: hung_up([client.descriptor()]))
+            elif fault == "closed":
+                client.abort()
+                await until(lambda: not node.gateway.clients)
+            (node.freeze if fault == "freeze" else node.wait_long)()
+            node.disk_answers.set()
+            await until(lambda: not node.gateway.access.changing and not node.gateway.refuses)
+            assert not node.driver.member.users.all
+            await until(lambda: not node.gateway.clients)
+            reader, _ = await node.send(b"EXISTS k\r\n")
+            assert await reader.readline() == b":0\r\n"
+
+    run(main)
+
+
+def test_a_slow_audit_log_only_delays_a_client_that_still_waits(node):
+    async def main():
+        async with node.serving():
+            reader, _ = await node.send(b"ACL SETUSER shop on\r\n")
+            await until(lambda: node.lines)
+            node.wait_long()
+            node.disk_answers.set()
+            assert await reader.readline() == OK
+
+    run(main)
+
+
+@pytest.mark.xfail(strict=True, reason="first log-ins wait for the audit line of a change of users")
+def test_passwords_are_checked_in_another_thread_than_the_one_that_waits_for_the_disk(node):
+    async def main():
+        async with node.serving():
+            threads = []
+            node.driver.audit.record = lambda *_, **facts: threads.append(threading.get_ident())
+            await node.send(b"ACL SETUSER shop on\r\n")
+            node.gateway.access.logins.offload(threading.get_ident, threads.append)
+            await until(lambda: len(threads) == 2)
+            assert threads[0] != threads[1]
+
+    run(main)
+
+
+@pytest.mark.xfail(strict=True, reason="a change of users that was prepared runs after a freeze")
+@pytest.mark.parametrize("is_queued", [False, True])
+def test_no_prepared_change_of_users_runs_after_a_freeze(node, is_queued):
+    async def main():
+        async with node.serving():
+            await node.send(b"ACL SETUSER shop on\r\n")
+            await until(lambda: node.lines)
+            member = node.driver.member
+            owner, name = (member.cluster, "propose") if is_queued else (member.users, "change")
+            step = getattr(owner, name)
+
+            def freeze_after(*args):
+                setattr(owner, name, step)
+                result = step(*args)
+                node.freeze()
+                return result
+
+            setattr(owner, name, freeze_after)
+            node.disk_answers.set()
+            await until(lambda: not node.gateway.access.changing)
+            assert not member.users.all
+
+    run(main)
