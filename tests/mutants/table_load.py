@@ -10,6 +10,17 @@ _FREEZES = "tests/unit/node/routing/test_freezes.py"
 
 LOAD_MUTANTS = [
     Mutant(
+        id="xLATEADMIN",
+        what="an admin change that has waited for a hanging disk undoes a newer one",
+        module="quoit.runtime.stalls",
+        function="Stalls.is_long_ago",
+        old="self._now_us() - began_us > FROZEN_US",
+        new="False",
+        checks="test",
+        test="tests/unit/runtime/test_late_admin_changes.py"
+        "::test_a_change_that_has_waited_for_its_line_needs_its_caller",
+    ),
+    Mutant(
         id="xLATEUSER",
         what="a change of users that has waited for a hanging disk undoes a newer one",
         module="quoit.gateways.resp.commands.acl",

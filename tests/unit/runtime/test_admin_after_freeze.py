@@ -114,25 +114,3 @@ def test_a_node_that_was_busy_makes_changes_only_for_callers_that_still_wait(tmp
             assert cluster.state.settings.rebalance_latency_ms != 1111
 
     run(main)
-
-
-@pytest.mark.slow
-@pytest.mark.xfail(strict=True, reason="a change runs if the node read its headers before a stall")
-def test_a_node_that_was_busy_drops_a_change_that_it_had_begun_to_read(tmp_path):
-    async def main():
-        async with _serving(tmp_path) as (driver, port):
-            cluster, body = driver.member.cluster, b'{"rebalance_latency_ms": 1111}'
-            checks, was_just_busy = [], driver.stalls.was_just_busy
-            driver.stalls.was_just_busy = lambda: checks.append(1) or was_just_busy()
-            with socket.create_connection(port.getsockname()) as gone:
-                gone.sendall(_request(body).removesuffix(body))
-                await until(lambda: checks)
-                gone.sendall(body)
-            driver.pulse.was_frozen = lambda since_us: False
-            driver.stalls.awake_us -= 2 * FROZEN_US
-            with socket.create_connection(port.getsockname()) as waiting:
-                waiting.sendall(_request(b'{"rebalance_moves": 7}'))
-                await until(lambda: cluster.state.settings.rebalance_moves == 7)
-            assert cluster.state.settings.rebalance_latency_ms != 1111
-
-    run(main)

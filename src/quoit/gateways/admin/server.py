@@ -119,7 +119,7 @@ async def serve_admin(
     trust = Trust(host, encryption, logins, protected=not local)
     guard = Guard(logins, trust, Relay(host, encryption), local=local)
     app = web.Application(
-        middlewares=[_guard(guard)],
+        middlewares=[_guard(guard, stalls)],
         client_max_size=_REQUEST_BYTES_MAX,
     )
     add_routes(app, audited(all_routes(host, trust, guard, connect), audit, logins))
@@ -282,10 +282,24 @@ def all_routes(
     ]  # fmt: skip
 
 
-def _guard(guard: Guard) -> Any:
+async def _refusal_after_wait(
+    guard: Guard, stalls: Stalls, began_us: int, request: web.Request
+) -> web.Response | None:
+    """The guard's refusal, or that of a change whose caller has given up while it waited, as for a hanging
+    disk. It could undo a newer change."""
+    refusal = await guard.refusal(request)
+    if refusal is None and stalls.is_long_ago(began_us) and _has_hung_up(request.transport):
+        return _error(503, "NOT_YET", "this node took too long; nothing was changed, try again")
+    return refusal
+
+
+def _guard(guard: Guard, stalls: Stalls | None) -> Any:
     @web.middleware
     async def check(request: web.Request, handler: Handler) -> web.StreamResponse:
         request[REFUSAL] = guard.refusal
+        if stalls is not None and request.method not in ("GET", "HEAD"):
+            began_us = stalls.awake_us
+            request[REFUSAL] = lambda same: _refusal_after_wait(guard, stalls, began_us, same)
         try:
             with _limited_wait_for_body(request):
                 refusal = await guard.refusal(request)
