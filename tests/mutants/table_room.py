@@ -348,6 +348,17 @@ ROOM_MUTANTS = [
         "test_the_length_of_a_sparse_file_does_not_count_as_reserved",
     ),
     Mutant(
+        id="xOpenTables",
+        what="the engine's tables take the descriptors that the node needs for new files",
+        module="quoit.runtime.descriptors",
+        function="tables_possible",
+        old="_reserved() // 2",
+        new="_limit()",
+        checks="test",
+        test="tests/unit/runtime/test_open_tables.py::"
+        "test_tables_and_clients_together_do_not_use_up_a_low_limit",
+    ),
+    Mutant(
         id="xGstk1",
         what="the entries of a stuck shard are written again although the disk has no room for them",
         module="quoit.node.disk",

@@ -23,6 +23,7 @@ __all__ = [
     "others_possible",
     "raise_limit",
     "shortened",
+    "tables_possible",
 ]
 
 _SIOCOUTQNSD = 0x894B
@@ -43,6 +44,11 @@ def raise_limit() -> None:
 def clients_possible() -> int:
     """The largest number of clients that leaves the node enough descriptors."""
     return _limit() - _reserved()
+
+
+def tables_possible() -> int:
+    """How many of its tables the engine may keep open."""
+    return _reserved() // 2
 
 
 def others_possible() -> int:

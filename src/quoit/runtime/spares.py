@@ -35,6 +35,7 @@ import structlog
 from quoit.base.errors import DiskFault, DiskFull, EngineDamaged
 from quoit.base.slots import META_SLOT
 from quoit.data.keys import shard_ranges
+from quoit.runtime.descriptors import tables_possible
 from quoit.runtime.disk import RealDisk, is_io_error, patiently, survived
 from quoit.runtime.engine_messages import EngineMessages
 from quoit.runtime.paths import exists, matching
@@ -96,7 +97,9 @@ class SparedEngine(RocksEngine):
     ) -> None:
         self._path = Path(path)
         forget_options(self._path)
-        super().__init__(path, free_bytes, time.monotonic, is_paced=is_paced)
+        super().__init__(
+            path, free_bytes, time.monotonic, is_paced=is_paced, open_max=tables_possible()
+        )
         self._messages = EngineMessages(self._path)
         self._spare = RealDisk(str(self._path / _DIRECTORY))
         self._copied = dict.fromkeys(self._spare.list(), -1)

@@ -48,7 +48,9 @@ class Rocks:
     interrupted  whether its work in the background was cancelled
     """
 
-    def __init__(self, path: str, room: int, *, read_only: bool, is_paced: bool) -> None:
+    def __init__(
+        self, path: str, room: int, *, read_only: bool, is_paced: bool, open_max: int
+    ) -> None:
         """`room` is the size of the tables plus the free space. For the other arguments, see RocksEngine."""
         options = Options(raw_mode=True)
         options.create_if_missing(not read_only)
@@ -63,7 +65,7 @@ class Rocks:
         options.set_bytes_per_sync(_SYNC_BYTES)
         # With `set_max_log_file_size`, the process would crash if RocksDB could not create the next `LOG`.
         options.set_keep_log_file_num(2)
-        options.set_max_open_files(256)
+        options.set_max_open_files(min(256, open_max))
         # Otherwise the end of a long scan, such as that of a snapshot, deletes the files that only the scan
         # still needed. That would block the event loop for seconds, and the node would lose its leaderships.
         options.set_avoid_unnecessary_blocking_io(True)
@@ -75,7 +77,7 @@ class Rocks:
         table_bytes = min(_TABLE_BYTES, max(room // _LARGER_TABLES, small))
         self.step_tables = _LARGE_STEP_TABLES
         if table_bytes < _TABLE_BYTES:
-            options.set_max_open_files(_LARGER_TABLES)
+            options.set_max_open_files(min(_LARGER_TABLES, open_max))
             options.set_max_bytes_for_level_base(4 * table_bytes)
             self.step_tables = STEP_TABLES
         options.set_target_file_size_base(table_bytes)
