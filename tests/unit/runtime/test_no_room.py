@@ -7,7 +7,8 @@ from contextlib import closing
 import pytest
 
 from quoit.base.errors import DiskFull
-from quoit.runtime.disk import RealDisk, fault
+from quoit.runtime.disk import RealDisk, RealFile, fault
+from quoit.storage.engine import RocksEngine
 from quoit.storage.log import Log
 from tests.unit.storage.helpers import SEGMENT_BYTES, entries, update, write
 
@@ -61,3 +62,35 @@ def test_the_length_of_a_sparse_file_does_not_count_as_reserved(tmp_path, monkey
         fill_xfs(monkeypatch)
         with pytest.raises(DiskFull):
             file.allocate(1 << 20)
+
+
+@pytest.mark.xfail(strict=True, raises=DiskFull, reason="the reserve does not cover shared blocks")
+def test_the_log_goes_on_if_a_copy_shares_its_blocks_on_a_full_xfs(tmp_path, monkeypatch):
+    """After `cp`, XFS needs a new block for each one that had data and is written again."""
+    pwrite = RealFile.pwrite
+
+    def write_shared(file, offset, data):
+        if any(file.pread(offset - offset % 4096, 4096)):
+            raise DiskFull("the disk is full")
+        pwrite(file, offset, data)
+
+    log, _ = Log.open(RealDisk(str(tmp_path)), SEGMENT_BYTES)
+    with closing(log):
+        monkeypatch.setattr(RealFile, "pwrite", write_shared)
+        write(log, update(0, entries(1, 2)))
+
+
+@pytest.mark.xfail(
+    strict=True, raises=pytest.fail.Exception, reason="the free space does not show a user's quota"
+)
+def test_the_engine_begins_no_flush_when_a_quota_is_used_up(tmp_path, monkeypatch):
+    """RocksDB refuses all writes after a flush without room, so the node would stop."""
+
+    def reserve(descriptor, offset, size):
+        raise OSError(errno.EDQUOT, os.strerror(errno.EDQUOT))
+
+    with closing(RocksEngine(str(tmp_path), RealDisk(str(tmp_path)).free_bytes)) as engine:
+        monkeypatch.setattr(os, "posix_fallocate", reserve)
+        engine.fill({b"mkey": b"value"})
+        with pytest.raises(DiskFull):
+            engine.flush()

@@ -68,6 +68,22 @@ def test_a_crash_while_it_is_set_aside_changes_nothing(tmp_path, crash):
     assert not (tmp_path / "data").exists()
 
 
+@pytest.mark.xfail(strict=True, raises=DiskFault, reason="overlayfs renames no folder of an image")
+def test_a_damaged_engine_from_a_container_image_is_set_aside(tmp_path, monkeypatch):
+    rename = Path.rename
+
+    def rename_unless_lower(old, new):
+        if old == tmp_path / "data":
+            raise OSError(errno.EXDEV, "Invalid cross-device link")
+        return rename(old, new)
+
+    fill(tmp_path)
+    monkeypatch.setattr(Path, "rename", rename_unless_lower)
+    opened(tmp_path).found(EngineDamaged("block 7"), 1000)
+    opened(tmp_path).repair(lambda: Recovery({}), 1)
+    assert kept(tmp_path) == "one"
+
+
 def test_damage_while_the_data_are_rebuilt_keeps_what_was_there_first(tmp_path):
     fill(tmp_path)
     for text in ("half", "half again"):
