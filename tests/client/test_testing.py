@@ -670,9 +670,6 @@ def test_a_pop_goes_on_if_minutes_pass_while_its_client_reconnects(turns):
 
 
 @pytest.mark.slow
-@pytest.mark.xfail(
-    strict=True, raises=AssertionError, reason="the pauses of several tasks add up in virtual time"
-)
 def test_a_lock_survives_the_death_of_a_node_under_many_commands() -> None:
     cluster = SimulatedCluster()
 

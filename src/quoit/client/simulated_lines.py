@@ -6,11 +6,12 @@ They choose nodes and retry like those in nodes.py and careful.py, but they wait
 import asyncio
 import math
 import sys
+from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING, Any
 
 import redis
 from redis.asyncio.connection import Connection as AsyncConnection
-from redis.backoff import AbstractBackoff
+from redis.backoff import AbstractBackoff, NoBackoff
 from redis.connection import Connection
 
 from quoit.client.careful import AsyncRetry, Retry
@@ -299,9 +300,36 @@ class _Pause(AbstractBackoff):
         self.cluster.run(_PAUSE_S)
         return 0.0
 
+    async def wait(self) -> None:
+        """Pause a task. Others that have failed with it begin their pauses before any time passes."""
+        end_s = self.cluster.now + _PAUSE_S
+        await asyncio.sleep(0)
+        self.cluster.run(max(0.0, end_s - self.cluster.now))
+
     def __deepcopy__(self, memo: object) -> "_Pause":
         # Each connection copies its retry policy, but the copies must share the cluster.
         return self
+
+
+class _AsyncRetry(AsyncRetry):
+    """Pauses before each further attempt. A backoff cannot let other tasks run, so their pauses would add
+    up."""
+
+    pause: _Pause
+
+    async def call_with_retry(
+        self, do: Callable[[], Awaitable[Any]], *args: Any, **options: Any
+    ) -> Any:
+        has_tried = False
+
+        async def attempt() -> Any:
+            nonlocal has_tried
+            if has_tried:
+                await self.pause.wait()
+            has_tried = True
+            return await do()
+
+        return await super().call_with_retry(attempt, *args, **options)
 
 
 def _common(cluster: "SimulatedCluster", nodes: list[int]) -> dict[str, Any]:
@@ -326,6 +354,7 @@ def pool(cluster: "SimulatedCluster", nodes: list[int], options: dict[str, Any])
 
 def async_pool(cluster: "SimulatedCluster", nodes: list[int], options: dict[str, Any]) -> AsyncPool:
     """Like `pool`, for asyncio."""
-    retry = AsyncRetry(_Pause(cluster), _RETRIES)
+    retry = _AsyncRetry(NoBackoff(), _RETRIES)
+    retry.pause = _Pause(cluster)
     mine = {"connection_class": AsyncSimulatedConnection, "retry": retry}
     return AsyncPool(**{**ASYNC_OPTIONS, **_common(cluster, nodes), **mine, **_suitable(options)})
