@@ -685,6 +685,18 @@ def test_a_lock_survives_the_death_of_a_node_under_many_commands() -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.xfail(
+    strict=True, raises=quoit.OutcomeUnknown, reason="a simulated client has only ten retries"
+)
+def test_a_waiting_pop_survives_many_restarts() -> None:
+    cluster = SimulatedCluster(nodes=1)
+    for second in range(4, 48, 4):
+        cluster.after(second, cluster.kill, 1)
+        cluster.after(second + 0.1, cluster.restart, 1)
+    assert cluster.client().blpop("jobs", 5) is None
+
+
+@pytest.mark.slow
 def test_a_connection_keeps_its_time_out_if_a_task_logs_in_beside_a_listener() -> None:
     cluster = SimulatedCluster()
 
