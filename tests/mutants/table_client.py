@@ -247,6 +247,16 @@ CLIENT_MUTANTS = [
         test=_TEST_CAREFUL + "test_a_refusal_says_nothing_about_the_first_attempt_of_a_pipeline",
     ),
     Mutant(
+        id="xStopLate",
+        what="a pipeline discards its first replies when its server stops",
+        module=_RULE,
+        function="Rule._refused",
+        old=" and self._is_first_of_pipeline()",
+        new="",
+        checks="test",
+        test="tests/client/test_stopping_servers.py::test_a_pipeline_that_has_begun_keeps_its_replies",
+    ),
+    Mutant(
         id="xA2",
         what="a forked process writes to its copy of a store in memory",
         module=_STORE,

@@ -103,6 +103,11 @@ class Numbers:
         self._due_s = math.inf
         self._pause_s = _ASK_AGAIN_S
 
+    @property
+    def count(self) -> int:
+        """How many commands were sent last."""
+        return self._count
+
     def lose_count(self) -> None:
         """An unknown number of commands is about to be sent. The node would take later numbers for old ones,
         so it is told none until the next login, which a pool causes before it hands out the connection."""

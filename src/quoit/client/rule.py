@@ -40,6 +40,8 @@ _UNKNOWN = ("UNKNOWN maybe applied", "UNKNOWN this ")
 _PROVE_NOTHING = ("UNKNOWN maybe applied", "BUSY ", "DISKFULL")
 """What nodes answer if they did not run a write, or do not know. Earlier attempts may have been applied. The
 same holds for CLUSTERDOWN, but redis-py removes that word from the text."""
+_STOPPING = ("the server is closing this connection;", "this server is about to end;")
+"""How a directory's server that stops refuses a command, in this release and in older ones."""
 _BEFORE_RECEIPTS = (
     "NOPERM ", "insufficient ACL permissions", "Protocol error", "unknown command", "this node does not know",
     "shards are splitting or merging",
@@ -449,12 +451,20 @@ class Rule(_Connection):
             if text.startswith("UNKNOWN maybe applied"):
                 numbers.stop_waiting(gave_up=True)
                 numbers.doubt = error
+            elif is_down and text.startswith(_STOPPING) and self._is_first_of_pipeline():
+                # Go on as if the server had hung up. Later in a pipeline, that would discard replies which
+                # the repetition may not bring back.
+                numbers.doubt = numbers.doubt or error
             if numbers.doubt is not None and (is_down or text.startswith(_PROVE_NOTHING)):
                 self.avoid(is_lost=False)
                 return redis.ConnectionError(text)
             if numbers.doubt is not None and _ignores_receipts(error):
                 return unknown(error)
         return _refused(self._sent, error, self._unread)
+
+    def _is_first_of_pipeline(self) -> bool:
+        """Whether the reply that was just read is the first one to a pipeline with writes."""
+        return self._sent is Sent.PIPELINE and self._unread == self.numbers.count - 1
 
     def _is_for_nobody(self, name: str) -> bool:
         """Whether `name` needs no server, because it ends what ended with its connection. Raises WatchError
