@@ -670,9 +670,6 @@ def test_a_pop_goes_on_if_minutes_pass_while_its_client_reconnects(turns):
 
 
 @pytest.mark.slow
-@pytest.mark.xfail(
-    strict=True, raises=AssertionError, reason="the pauses of several tasks add up in virtual time"
-)
 def test_a_lock_survives_the_death_of_a_node_under_many_commands() -> None:
     cluster = SimulatedCluster()
 
@@ -685,6 +682,18 @@ def test_a_lock_survives_the_death_of_a_node_under_many_commands() -> None:
             return await db.get("lock")
 
     assert asyncio.run(main()) == b"mine"
+
+
+@pytest.mark.slow
+@pytest.mark.xfail(
+    strict=True, raises=quoit.OutcomeUnknown, reason="a simulated client has only ten retries"
+)
+def test_a_waiting_pop_survives_many_restarts() -> None:
+    cluster = SimulatedCluster(nodes=1)
+    for second in range(4, 48, 4):
+        cluster.after(second, cluster.kill, 1)
+        cluster.after(second + 0.1, cluster.restart, 1)
+    assert cluster.client().blpop("jobs", 5) is None
 
 
 @pytest.mark.slow
