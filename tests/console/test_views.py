@@ -193,3 +193,22 @@ def test_a_queue_that_the_user_may_not_read_is_not_called_empty(window, cluster)
     window.open(cluster.nodes[0], "queues")
     window.says("mail", "th")
     assert window.page.inner_text("h1") == "1 queue cannot be read."
+
+
+def test_the_late_failure_of_an_action_is_visible_on_a_scrolled_page(window, cluster):
+    page, held = window.page, []
+    page.set_viewport_size({"width": 1200, "height": 600})
+    page.route("**/v1/settings", lambda route: held.append(route))
+    window.open(cluster.nodes[0], "settings")
+    window.button("Change dead_after_s").click()
+    page.get_by_label("New value").fill("111")
+    window.says("dead_after_s 111", "dialog")
+    window.button("Do it").click()
+    window.button("Close").click()
+    page.locator("dialog").wait_for(state="detached")
+    while not held:
+        page.wait_for_timeout(10)
+    held[0].abort()
+    window.says("did not answer", ".note")
+    assert page.evaluate("scrollY") > 200
+    assert page.locator(".note").bounding_box()["y"] >= 0
