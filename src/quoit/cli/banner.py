@@ -33,7 +33,7 @@ def banner(
     redis, admin = _addresses(settings, own.host, own.resp_port, protection, plain)
     rows = [
         ("redis", redis),
-        ("admin", f"{admin}/v1/status   metrics /metrics   health /livez /readyz"),
+        ("admin", f"{admin} (web console)   metrics /metrics   health /livez /readyz"),
         *_data_and_note(settings, protection, plain, needs_password(settings)),
         _next(settings, own.host, own.resp_port, protection, plain),
     ]
@@ -57,7 +57,7 @@ def machine_banner(
         peer = own.get(worker.node_id)
         host, port = (peer.host, peer.resp_port) if peer else (worker.host, worker.resp_port)
         redis, admin = _addresses(worker, host, port, protection, plain)
-        rows.append((worker.name, f"{redis}   admin {admin}/v1/status"))
+        rows.append((worker.name, f"{redis}   admin {admin} (web console)"))
     if len(workers) > WORKERS_SHOWN:
         rows.append(("", f"and {len(workers) - WORKERS_SHOWN} more, to {workers[-1].name}"))
     first = workers[0]

@@ -155,3 +155,11 @@ def test_a_worker_counts_before_the_first_one_has_heard_of_it(tmp_path: Path) ->
     first, second = (load({"data_dir": str(tmp_path), "node_id": one}, {}) for one in (1, 2))
     config = node_options(first).node
     assert " 2 nodes" in machine_banner(view_of(config, config.nodes), [first, second], first)
+
+
+def test_it_names_the_console_at_an_address_that_the_option_admin_takes(tmp_path: Path) -> None:
+    settings = load({"data_dir": str(tmp_path)}, {})
+    config = node_options(settings).node
+    view = view_of(config, config.nodes)
+    for text in banner(view, settings), machine_banner(view, [settings], settings):
+        assert " http://127.0.0.1:7400 (web console)" in text
