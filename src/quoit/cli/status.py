@@ -132,7 +132,7 @@ def _disk_text(status: dict[str, Any]) -> str:
 
 
 def _silent_nodes(status: dict[str, Any]) -> list[str]:
-    """A line of advice for each silent node. Empty while a shard has no leader, because a replacement
+    """Advice for each silent node. Empty while a shard has no leader, because a replacement
     needs one; the summary then names the nodes to bring back."""
     if not all(shard["leader"] for shard in every_shard(status)):
         return []
@@ -165,10 +165,12 @@ def _advice_about(silent: dict[str, Any], status: dict[str, Any]) -> str:
                 f"If it replaces {name}, {finish} Otherwise start {name} at another address."
             )
     return (
-        f"{name} does not answer. Check its process, log and network, and start it with the same data. "
-        "If those are lost, replace it. With `auto_join`, just start it with an empty directory. "
-        "Otherwise run `quoit settings rebalance off`, join a new node (`quoit node token`) "
-        f"unless you have one, and then {finish}"
+        f"{name} does not answer. Check its process, log and network, and start it with the same data.\n"
+        "  If those are lost, replace it (docs/how-to/change-a-cluster.md).\n"
+        "  With `auto_join`, just start it with an empty directory. Otherwise:\n"
+        "  1. Run `quoit settings rebalance off`.\n"
+        "  2. Unless you have a new node, join one (`quoit node token`) with an empty directory.\n"
+        f"  3. Then {finish}"
     )
 
 

@@ -206,6 +206,7 @@ def test_status_says_what_to_do_about_a_node_that_does_not_answer(
     monkeypatch.setattr(status, "security_lines", lambda *_: [])
     said = warnings(_status("live", state, "live"))
     assert said.startswith("n2 does not answer.")
+    assert max(map(len, said.splitlines())) <= 100
     assert "`quoit node decommission n2`" in said
     # A fourth node would split the data, although one of the four is dead.
     assert said.index("rebalance off") < said.index("node token") < said.index("rebalance on")
