@@ -224,13 +224,20 @@ def _attempt(
             f"{certificate_advice(error, advice)}"
         ) from None
     except (OSError, http.client.HTTPException) as error:
-        if may_be_applied:
+        if may_be_applied and not _is_another_protocol(error):
             raise Unanswered(str(error)) from error
         if not isinstance(error, http.client.HTTPException):
             raise
         raise WrongPort(f"{admin} does not speak the admin API") from error
     finally:
         connection.close()
+
+
+def _is_another_protocol(error: Exception) -> bool:
+    """Whether the answer began with a whole line that is not HTTP. A part of a line proves nothing, because
+    a node may have died while it answered."""
+    line = str(error) if isinstance(error, http.client.BadStatusLine) else ""
+    return line.endswith("\n") and not line.startswith("HTTP/")
 
 
 def _error_of(data: bytes) -> dict[str, Any]:

@@ -128,6 +128,9 @@ def certificate_advice(error: Exception, how_to_trust: str = HOW_TO_TRUST_URL) -
     _, refused, reason = str(error).partition("CERTIFICATE_VERIFY_FAILED")
     if "has expired" in reason or "not yet valid" in reason:
         return "replace the certificate (a node's tls_cert_file), or correct this machine's clock"
+    if f"is not valid for '{ANY_NODE}'" in reason:
+        # The ports for clients always have this name, whichever host the user has written.
+        return "this may be a peer port; by default, the admin port is 7400 and the Redis port 7379"
     if "is not valid for" in reason:
         return "use a name that the certificate has; tls_names adds names to one that quoit makes"
     return how_to_trust if refused else ""

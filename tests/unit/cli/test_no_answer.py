@@ -1,10 +1,14 @@
 """What commands advise when the admin port gives no answer."""
 
 import http.client
+import io
+import ssl
+from unittest.mock import Mock
 
 import pytest
 
 from quoit.cli import node, shard, status, top
+from quoit.runtime.tls import ANY_NODE
 
 
 @pytest.mark.parametrize(
@@ -29,3 +33,45 @@ def test_the_advice_fits_the_reason(command, words, admin, error, advice, monkey
     assert advice in said
     assert type(error).__name__ not in said
     assert ("quoit serve" in said) == isinstance(error, ConnectionRefusedError)
+
+
+@pytest.mark.parametrize(
+    ("reply", "is_another_protocol"),
+    [
+        (b"-ERR this port needs TLS\r\n", True),
+        (b"SSH-2.0-OpenSSH\r\n", True),
+        (b"", False),
+        (b"HT", False),
+        (b"HTTP/1.1 2", False),
+        (b"HTTP/1.1 odd\r\n", False),
+    ],
+)
+def test_a_change_is_in_doubt_unless_another_protocol_answers(
+    reply, is_another_protocol, monkeypatch, capsys
+):
+    connections = []
+
+    def connect(connection):
+        connections.append(connection)
+        connection.sock = Mock(makefile=lambda _: io.BytesIO(reply))
+
+    monkeypatch.setattr(http.client.HTTPConnection, "connect", connect)
+    assert node.main(["drain", "n2", "--admin", "127.0.0.1:1"]) == 3
+    said = capsys.readouterr().err
+    assert ("7400 by default" in said) == is_another_protocol
+    assert ("may have been applied" in said) != is_another_protocol
+    assert len(connections) == 1
+
+
+@pytest.mark.parametrize(
+    ("name", "advice"), [(ANY_NODE, "peer port"), ("db1.example.org", "tls_names")]
+)
+def test_the_certificate_of_a_peer_port_is_not_blamed_on_the_host_name(
+    name, advice, monkeypatch, capsys
+):
+    reason = f"Hostname mismatch, certificate is not valid for '{name}'."
+    error = ssl.SSLCertVerificationError(1, f"[SSL: CERTIFICATE_VERIFY_FAILED] {reason}")
+    error.verify_message = reason
+    monkeypatch.setattr(http.client.HTTPConnection, "connect", Mock(side_effect=error))
+    assert status.main(["--admin", "127.0.0.1:1"]) == 7
+    assert advice in capsys.readouterr().err
