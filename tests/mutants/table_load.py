@@ -21,6 +21,28 @@ LOAD_MUTANTS = [
         "::test_a_change_that_has_waited_for_its_line_needs_its_caller",
     ),
     Mutant(
+        id="xTHAWEDUSER",
+        what="a change of users is proposed after a freeze",
+        module="quoit.cluster.users",
+        function="Users.drop_abandoned",
+        old="one.given_up = True",
+        new="pass",
+        checks="test",
+        test="tests/unit/runtime/test_late_changes.py"
+        "::test_no_prepared_change_of_users_runs_after_a_freeze",
+    ),
+    Mutant(
+        id="xQUEUEDUSER",
+        what="a change of users that was queued before a freeze runs after it",
+        module="quoit.cluster.users",
+        function="Users.drop_abandoned",
+        old="one.proposal.give_up()",
+        new="pass",
+        checks="test",
+        test="tests/unit/runtime/test_late_changes.py"
+        "::test_no_prepared_change_of_users_runs_after_a_freeze",
+    ),
+    Mutant(
         id="xLATEUSER",
         what="a change of users that has waited for a hanging disk undoes a newer one",
         module="quoit.gateways.resp.commands.acl",

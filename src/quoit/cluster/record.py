@@ -122,6 +122,10 @@ class Proposal(Origin):
         self.version, self.number = change_result(reply)
         self.meta.applied(self)
 
+    def give_up(self) -> None:
+        """Let the change fail if it has not begun. Its outcome is still reported."""
+        self.session.given_up = True
+
     def end(self, outcome: str) -> None:
         """Report the outcome to the caller of `propose`."""
         self.outcome = outcome

@@ -19,11 +19,13 @@ from quoit.cluster.state import ALL_CHANNELS_LEVEL
 from quoit.data.users import User
 from quoit.node.links import Links
 from quoit.node.service import Service, reader
+from quoit.node.session import Session
 
-__all__ = ["AclChange", "UserChange", "Users"]
+__all__ = ["GIVEN_UP", "AclChange", "UserChange", "Users"]
 
 AclChange = ChangeUser | DeleteUsers | SetAllChannels
 
+GIVEN_UP = "ERR this connection is being closed; nothing was changed"
 _PATIENCE_US = 5_000_000
 _AGAIN_US = 50_000
 _NO_CHANGE = DeleteUsers(())
@@ -50,17 +52,26 @@ class UserChange:
 
     done        is called once, with "" or with the outcome of the `Proposal` that failed
     allowed_at  the version of the record whose rules have allowed the change
+    client      the session that has asked for the change, if any
+    given_up    whether no further attempt may begin
     proposal    the latest attempt; None while the next one waits
     missing     the nodes that have not confirmed the change; None until it is in the record
     """
 
     def __init__(
-        self, change: AclChange, done: Callable[[str], None], allowed_at: int, until_us: int
+        self,
+        change: AclChange,
+        done: Callable[[str], None],
+        allowed_at: int,
+        until_us: int,
+        client: Session | None,
     ) -> None:
         self.change = change
         self.done = done
         self.allowed_at = allowed_at
         self.until_us = until_us
+        self.client = client
+        self.given_up = False
         self.proposal: Proposal | None = None
         self.missing: list[int] | None = None
 
@@ -114,15 +125,26 @@ class Users(Service):
         self.cluster.users_changed = changed
         self.is_drained = is_drained
 
-    def change(self, change: AclChange, done: Callable[[str], None]) -> None:
+    def change(
+        self, change: AclChange, done: Callable[[str], None], client: Session | None = None
+    ) -> None:
         """Make the change. `done` is called in a later turn."""
         until_us = self.clock.now_us() + _PATIENCE_US
-        self.changes.append(UserChange(change, done, self.cluster.state.version, until_us))
+        self.changes.append(UserChange(change, done, self.cluster.state.version, until_us, client))
         self._next_us = 0
 
     def catch_up(self, done: Callable[[str], None]) -> None:
         """Bring this node's copy up to date, by a change without effect. `done` is called as by `change`."""
         self.change(_NO_CHANGE, done)
+
+    def drop_abandoned(self) -> None:
+        """The node has stood still. Drop the changes that have not begun if their clients are gone, because
+        they could undo newer ones."""
+        for one in self.changes:
+            if one.client is not None and (one.client.given_up or one.client.closed):
+                one.given_up = True
+                if one.proposal is not None:
+                    one.proposal.give_up()
 
     @property
     def in_a_hurry(self) -> bool:
@@ -137,6 +159,8 @@ class Users(Service):
         for one in list(self.changes):
             if one.missing is not None:
                 self._ask(one, now_us)
+            elif one.given_up and one.proposal is None:
+                self._end(one, GIVEN_UP)
             elif (
                 isinstance(one.change, SetAllChannels)
                 and self.cluster.state.level < ALL_CHANNELS_LEVEL

@@ -125,7 +125,6 @@ def test_passwords_are_checked_in_another_thread_than_the_one_that_waits_for_the
     run(main)
 
 
-@pytest.mark.xfail(strict=True, reason="a change of users that was prepared runs after a freeze")
 @pytest.mark.parametrize("is_queued", [False, True])
 def test_no_prepared_change_of_users_runs_after_a_freeze(node, is_queued):
     async def main():
@@ -146,5 +145,29 @@ def test_no_prepared_change_of_users_runs_after_a_freeze(node, is_queued):
             node.disk_answers.set()
             await until(lambda: not node.gateway.access.changing)
             assert not member.users.all
+
+    run(main)
+
+
+@pytest.mark.parametrize("fault", [None, "hang-up", "closed"])
+def test_a_prepared_change_of_users_needs_its_client_after_busy_seconds(node, fault):
+    async def main():
+        async with node.serving():
+            _, writer = await node.send(b"ACL SETUSER shop on\r\n")
+            await until(lambda: node.lines)
+            (client,) = node.gateway.clients.values()
+            if fault == "hang-up":
+                writer.close()
+                await until(lambda: hung_up([client.descriptor()]))
+            elif fault == "closed":
+                client.abort()
+                await until(lambda: not node.gateway.clients)
+            users = node.driver.member.users
+            change = users.change
+            users.change = lambda *args: (change(*args), node.freeze())
+            node.driver.pulse.was_frozen = lambda since_us: False
+            node.disk_answers.set()
+            await until(lambda: not node.gateway.access.changing)
+            assert ("shop" in users.all) == (fault is None)
 
     run(main)

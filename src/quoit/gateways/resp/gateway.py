@@ -384,6 +384,8 @@ class RespGateway:
                     client.drop()
             clients = [client for client in clients if client.trusted]
         self.drop_gone(clients)
+        if self.access.users is not None:
+            self.access.users.drop_abandoned()
 
     def drop_gone(self, clients: list[RespConnection]) -> None:
         """Run no more commands of those among these clients that have hung up."""

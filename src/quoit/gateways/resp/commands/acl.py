@@ -9,7 +9,7 @@ from quoit.base import limits
 from quoit.base.errors import QuoitError
 from quoit.cluster.changes import ChangeUser, DeleteUsers, SetAllChannels
 from quoit.cluster.record import UNKNOWN
-from quoit.cluster.users import AclChange
+from quoit.cluster.users import GIVEN_UP, AclChange
 from quoit.data.categories import ADMIN_PORT, CATEGORIES, categories, parts
 from quoit.data.commands.parse import integer
 from quoit.data.errors import CommandError
@@ -73,7 +73,6 @@ _SUBCOMMANDS = {
     "LOG": -2, "SAVE": 2, "SETUSER": -3, "USERS": 2, "WHOAMI": 2,
 }  # fmt: skip
 _FAILED = "ERR this node could not prepare the change, and its log says why; nothing was changed"
-_GIVEN_UP = "ERR this connection is being closed; nothing was changed"
 _MAYBE = (
     "UNKNOWN maybe applied: the outcome of this change was not learned in time; look at ACL LIST"
 )
@@ -246,9 +245,11 @@ def _change(connection: "RespConnection", ticket: int, plan: Callable[[], _Plan]
             # Hashing can take long, and whoever took the right away meanwhile has not waited for it.
             answer(resp.error(f"NOPERM {denial.text(by)}"))
         elif users.clock.now_us() - began_us > FROZEN_US and _drop_if_gone(connection):
-            answer(resp.error(_GIVEN_UP))
+            answer(resp.error(GIVEN_UP))
         else:
-            users.change(change, lambda outcome: answer(_reply(outcome, success)))
+            users.change(
+                change, lambda outcome: answer(_reply(outcome, success)), connection.session
+            )
         connection.kick()
 
     def answer(reply: bytes) -> None:
