@@ -8,6 +8,7 @@ from contextlib import asynccontextmanager
 import pytest
 
 from quoit.gateways.resp.gateway import RespGateway, RespSettings
+from quoit.runtime.audit import NotAudited
 from quoit.runtime.descriptors import hung_up
 from quoit.runtime.driver import Driver
 from quoit.runtime.pulse import FROZEN_US
@@ -30,12 +31,15 @@ class SlowNode:
         self.driver = Driver(options(tmp_path))
         self.gateway = RespGateway(RespSettings(has_threads=True))
         self.disk_answers = threading.Event()
+        self.disk_fails = False
         self.lines = []
         self.writers = []
 
     def _record(self, what, by, **facts):
         self.lines.append(what)
         assert self.disk_answers.wait(120)
+        if self.disk_fails:
+            raise NotAudited("AUDIT cannot be written")
 
     @asynccontextmanager
     async def serving(self):
@@ -75,8 +79,11 @@ def node(tmp_path, monkeypatch):
     return SlowNode(tmp_path, monkeypatch)
 
 
+@pytest.mark.parametrize("disk_fails", [False, True])
 @pytest.mark.parametrize("fault", ["hang-up", "closed", "freeze"])
-def test_no_user_is_changed_long_after_the_client_may_have_given_up(node, fault):
+def test_no_user_is_changed_long_after_the_client_may_have_given_up(node, fault, disk_fails):
+    node.disk_fails = disk_fails
+
     async def main():
         async with node.serving():
             _, writer = await node.send(b"ACL SETUSER shop on\r\nSET k old\r\n")

@@ -237,15 +237,16 @@ def _change(connection: "RespConnection", ticket: int, plan: Callable[[], _Plan]
         return change
 
     def propose(success: bytes, change: AclChange | bytes | None) -> None:
-        if change is None:
+        # Even if the change has failed, the rest of its pipeline must not run late.
+        if users.clock.now_us() - began_us > FROZEN_US and _drop_if_gone(connection):
+            answer(resp.error(GIVEN_UP))
+        elif change is None:
             answer(resp.error(_FAILED))
         elif isinstance(change, bytes):
             answer(change)
         elif not is_owner and (denial := _denial(by, access.logins.user(by), change)):
             # Hashing can take long, and whoever took the right away meanwhile has not waited for it.
             answer(resp.error(f"NOPERM {denial.text(by)}"))
-        elif users.clock.now_us() - began_us > FROZEN_US and _drop_if_gone(connection):
-            answer(resp.error(GIVEN_UP))
         else:
             users.change(
                 change, lambda outcome: answer(_reply(outcome, success)), connection.session
