@@ -38,7 +38,7 @@ def test_work_that_gets_no_thread_has_no_result_and_never_runs(monkeypatch):
         raise RuntimeError("can't start new thread")
 
     ran = []
-    logins._thread.cache_clear()
+    logins._threads.clear()
     with monkeypatch.context() as patch:
         patch.setattr(threading.Thread, "start", start)
         assert result_of(lambda: ran.append(1)) is None

@@ -9,7 +9,6 @@ import asyncio
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
-from functools import cache
 from hmac import compare_digest
 from typing import Any, Protocol
 
@@ -23,15 +22,17 @@ __all__ = ["AuditLog", "Logins", "on_a_thread"]
 _OF_SETTINGS = "*"
 """Stands for the hash of the password in the node's settings."""
 
-
-@cache
-def _thread() -> ThreadPoolExecutor:
-    return ThreadPoolExecutor(1, "quoit-passwords")
+_threads: dict[str, ThreadPoolExecutor] = {}
 
 
-def on_a_thread(work: Callable[[], Any], done: Callable[[Any], None]) -> None:
-    """The Offload of a node with an event loop. One thread is enough, and leaves the other cores alone."""
+def on_a_thread(
+    work: Callable[[], Any], done: Callable[[Any], None], name: str = "passwords"
+) -> None:
+    """The Offload of a node with an event loop. One thread for each `name` is enough, and leaves the other
+    cores alone."""
     loop = asyncio.get_running_loop()
+    if name not in _threads:
+        _threads[name] = ThreadPoolExecutor(1, f"quoit-{name}")
 
     def failed(error: BaseException) -> None:
         import structlog  # This is slow to import, and stores in memory seldom need it.
@@ -46,9 +47,9 @@ def on_a_thread(work: Callable[[], Any], done: Callable[[Any], None]) -> None:
             failed(error)
 
     try:
-        loop.run_in_executor(_thread(), work).add_done_callback(ended)
+        loop.run_in_executor(_threads[name], work).add_done_callback(ended)
     except RuntimeError as error:  # The thread could not be started.
-        _thread.cache_clear()  # The next thread must not find this work in its queue.
+        del _threads[name]  # The next thread must not find this work in its queue.
         loop.call_soon(failed, error)
 
 
@@ -76,14 +77,18 @@ class Logins:
     first   the user `default` while the record has none
     lacks_password  whether this process stands in for a stopped node whose settings have a password
     audit   the node's audit log; its process sets this
+    offload_audit  runs what waits for that log, so that a hanging disk holds up no log-in
     expects_news  whether the node has just started, and may not have the cluster's newest users yet
     on_change  functions that get the former users when `stored` has been replaced
     _acting  for each change that runs at the admin port, its user's name and that user when it began
     """
 
-    def __init__(self, password: bytes, offload: Offload) -> None:
+    def __init__(
+        self, password: bytes, offload: Offload, offload_audit: Offload | None = None
+    ) -> None:
         self.password = password
         self.offload = offload
+        self.offload_audit = offload_audit or offload
         self.stored: dict[str, User] = {}
         hashes = (_OF_SETTINGS,) if password else ()
         self.first = User(True, not password, hashes, (EVERYTHING,))

@@ -118,7 +118,6 @@ def test_a_slow_audit_log_only_delays_a_client_that_still_waits(node):
     run(main)
 
 
-@pytest.mark.xfail(strict=True, reason="first log-ins wait for the audit line of a change of users")
 def test_passwords_are_checked_in_another_thread_than_the_one_that_waits_for_the_disk(node):
     async def main():
         async with node.serving():

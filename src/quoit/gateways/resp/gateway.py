@@ -4,6 +4,7 @@ import os
 import time
 from collections import defaultdict
 from collections.abc import Callable
+from functools import partial
 from hashlib import sha1
 from typing import Protocol
 
@@ -296,7 +297,8 @@ class RespGateway:
         self.settings = settings
         self.clients: dict[int, RespConnection] = {}
         offload = on_a_thread if settings.has_threads else at_once
-        self.access = Access(Logins(settings.password, offload), self.clients)
+        offload_audit = partial(on_a_thread, name="audit") if settings.has_threads else at_once
+        self.access = Access(Logins(settings.password, offload, offload_audit), self.clients)
         self.keepalive = Keepalive()
         self.room = Room(settings.all_bytes_max)
         self.calls: defaultdict[str, int] = defaultdict(int)

@@ -30,6 +30,7 @@ from quoit.data.users import (
     with_all_channels,
     with_passwords_of,
 )
+from quoit.gateways.logins import AuditLog
 from quoit.gateways.passwords import hashed_modifiers
 from quoit.gateways.resp.own import own, plain, wrong_arity
 from quoit.node.numbering import Numbering
@@ -216,25 +217,14 @@ def _change(connection: "RespConnection", ticket: int, plan: Callable[[], _Plan]
             answer(resp.error(_NO_RECORD))
             return
         prepare, success = plan()
-        access.logins.offload(partial(audited, prepare), partial(propose, success))
+        access.logins.offload(partial(_or_error, prepare), partial(write_line, success))
 
-    def audited(prepare: Callable[[], AclChange]) -> AclChange | bytes:
-        try:
-            change = prepare()
-            if isinstance(change, ChangeUser):
-                words = (one[:1] if one[:1] in "#!" else readable(one) for one in change.modifiers)
-                user, rules = readable(change.name), " ".join(words)
-                audit.record("acl.setuser", by, address=address, user=user, rules=rules)
-            elif isinstance(change, SetAllChannels):
-                audit.record("acl.default", by, address=address, all_channels=change.on)
-            else:
-                names = " ".join(map(readable, change.names))
-                audit.record("acl.deluser", by, address=address, users=names)
-        except RuleError as error:
-            return _error(f"ERR {error}")
-        except QuoitError as error:
-            return resp.error(str(error))
-        return change
+    def write_line(success: bytes, change: AclChange | bytes | None) -> None:
+        if isinstance(change, AclChange):
+            write = partial(_audited, change, audit, by, address)
+            access.logins.offload_audit(partial(_or_error, write), partial(propose, success))
+        else:
+            propose(success, change)
 
     def propose(success: bytes, change: AclChange | bytes | None) -> None:
         # Even if the change has failed, the rest of its pipeline must not run late.
@@ -266,6 +256,30 @@ def _change(connection: "RespConnection", ticket: int, plan: Callable[[], _Plan]
     access.changing.add(connection)
     users.catch_up(begin)
     connection.kick()
+
+
+def _or_error(step: Callable[[], AclChange]) -> AclChange | bytes:
+    """The result of `step`, or the reply that says why it has failed."""
+    try:
+        return step()
+    except RuleError as error:
+        return _error(f"ERR {error}")
+    except QuoitError as error:
+        return resp.error(str(error))
+
+
+def _audited(change: AclChange, audit: AuditLog, by: str, address: str) -> AclChange:
+    """Write the change's line, and return the change. Blocks. Raises QuoitError."""
+    if isinstance(change, ChangeUser):
+        words = (one[:1] if one[:1] in "#!" else readable(one) for one in change.modifiers)
+        user, rules = readable(change.name), " ".join(words)
+        audit.record("acl.setuser", by, address=address, user=user, rules=rules)
+    elif isinstance(change, SetAllChannels):
+        audit.record("acl.default", by, address=address, all_channels=change.on)
+    else:
+        names = " ".join(map(readable, change.names))
+        audit.record("acl.deluser", by, address=address, users=names)
+    return change
 
 
 def _drop_if_gone(connection: "RespConnection") -> bool:
