@@ -17,6 +17,7 @@ __all__ = [
     "COPY_PIECE_BYTES",
     "COPY_PIECE_ELEMENTS",
     "DISK_RESERVE_BYTES",
+    "DISK_WAITS_MAX",
     "ENTRY_BYTES_MAX",
     "FORWARDED_REPLY_BYTES_MAX",
     "FRAME_BYTES_MAX",
@@ -236,6 +237,9 @@ CHRONICLE_SCENE_BYTES_MAX = 8 * 1024 * 1024
 """What the chronicle keeps in memory. The oldest records go. Each file of scenes has that size, too."""
 CHRONICLE_FILE_BYTES_MAX = 2 * 1024 * 1024
 """The size of the chronicle's other files."""
+DISK_WAITS_MAX = 200
+"""Administrative requests of one kind that wait for a hanging disk. Further ones are refused. This exceeds
+the connections of the admin port, which therefore reaches it only if callers give up."""
 CHRONICLE_WRITES_MAX = 64
 """Writes of the chronicle that wait for the disk. Further records stay only in memory."""
 CHRONICLE_POINTS_MAX = 2000

@@ -1,9 +1,12 @@
 """Like test_late_changes.py, for the admin port."""
 
+import asyncio
 import socket
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
+from quoit.base import limits
 from quoit.gateways.admin.server import serve_admin
 from tests.unit.runtime.test_admin_after_freeze import _request
 from tests.unit.runtime.test_driver import run, until
@@ -44,25 +47,51 @@ def test_a_change_that_has_waited_for_its_line_needs_its_caller(tmp_path, monkey
     run(main)
 
 
+def _get(path):
+    return b"GET %s HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n" % path
+
+
 @pytest.mark.slow
-@pytest.mark.xfail(strict=True, reason="a closed connection counts while its request waits")
-def test_changes_that_wait_for_the_disk_keep_out_no_health_check(tmp_path, monkeypatch):
+@pytest.mark.parametrize("path", [None, b"/v1/audit", b"/v1/audit/file", b"/v1/at-rest"])
+def test_requests_that_wait_for_the_disk_hold_up_nothing_else(tmp_path, monkeypatch, path):
     monkeypatch.setattr("quoit.gateways.admin.server.others_possible", lambda: 1)
+    monkeypatch.setattr(limits, "DISK_WAITS_MAX", 1)
+    request = _get(path) if path else _request(b'{"rebalance_moves": 7}')
 
     async def main():
+        asyncio.get_running_loop().set_default_executor(ThreadPoolExecutor(1))
         node = SlowNode(tmp_path, monkeypatch)
         async with node.serving():
             driver, port = node.driver, socket.create_server(("127.0.0.1", 0))
             admin = await serve_admin(
                 driver, *port.getsockname(), sockets=[port], audit=driver.audit
             )
-            _, writer = await node.send(_request(b'{"rebalance_moves": 7}'), port)
-            await until(lambda: node.lines)
-            writer.close()
-            await until(lambda: not any(one.transport for one in admin.server.connections))
+
+            async def hang_up(writer):
+                writer.close()
+                await until(lambda: not any(one.transport for one in admin.server.connections))
+
+            async def status(data):
+                reader, writer = await node.send(data, port)
+                line = await reader.readline()
+                await hang_up(writer)
+                return int(line.split()[1])
+
+            if path:
+                driver.audit.files = driver.audit.read = lambda *_: driver.audit.record("read", "")
+                monkeypatch.setattr("quoit.gateways.admin.at_rest.is_encrypted", driver.audit.read)
             try:
-                reader, _ = await node.send(b"GET /livez HTTP/1.1\r\nHost: localhost\r\n\r\n", port)
-                assert b"200" in await reader.readline()
+                _, writer = await node.send(request, port)
+                await until(lambda: node.lines)
+                await hang_up(writer)
+                # Certificates are renewed in this executor.
+                await asyncio.wait_for(asyncio.to_thread(int), 20)
+                assert await status(_get(b"/livez")) == 200
+                assert await status(request) == 503
+                assert path or await status(_get(b"/v1/audit")) == 200
+                node.disk_answers.set()
+                await until(lambda: not admin.server.connections)
+                assert await status(request) == 200
             finally:
                 node.disk_answers.set()
                 await admin.cleanup()

@@ -1,6 +1,5 @@
 """The route that says how this node protects the data on its disk."""
 
-import asyncio
 from pathlib import Path
 from typing import Protocol
 
@@ -8,6 +7,7 @@ import msgspec
 from aiohttp import web
 
 from quoit.gateways.admin.answers import as_json
+from quoit.gateways.admin.disk_queue import READS
 from quoit.gateways.admin.routes import Route
 from quoit.runtime.erasure import Erasure
 from quoit.runtime.options import NodeOptions
@@ -45,7 +45,8 @@ def at_rest_routes(host: Host) -> list[Route]:
     """The route."""
 
     async def at_rest(request: web.Request) -> web.Response:
-        encrypted = await asyncio.to_thread(is_encrypted, Path(host.options.data_dir))
+        place = Path(host.options.data_dir)
+        encrypted = await request.app[READS].run(request, lambda: is_encrypted(place))
         erasure = host.erasure
         return as_json(AtRest("fscrypt" if encrypted else "", erasure.begun_ms, erasure.problem))
 

@@ -4,7 +4,6 @@ A request gets a line before it runs, and is refused if that cannot be written. 
 Refused requests for the secrets are only counted: anybody may send them, and could otherwise flush the log.
 """
 
-import asyncio
 import contextlib
 import functools
 import json
@@ -17,6 +16,7 @@ from aiohttp import web
 from quoit.cluster.state import Settings
 from quoit.data.users import DEFAULT
 from quoit.gateways.admin.answers import as_json, error
+from quoit.gateways.admin.disk_queue import READS, WRITES
 from quoit.gateways.admin.routes import Handler, Route, errors
 from quoit.gateways.logins import Logins
 from quoit.runtime.audit import Audit, NotAudited
@@ -75,14 +75,15 @@ def audit_routes(host: Host) -> list[Route]:
     @unless_closed
     async def audit_files(request: web.Request) -> web.Response:
         try:
-            return as_json(AuditFiles(await asyncio.to_thread(host.audit.files)))
+            return as_json(AuditFiles(await request.app[READS].run(request, host.audit.files)))
         except OSError as reason:
             return _unreadable(reason)
 
     @unless_closed
     async def audit_file(request: web.Request) -> web.Response:
+        name = request.match_info["file"]
         try:
-            data = await asyncio.to_thread(host.audit.read, request.match_info["file"])
+            data = await request.app[READS].run(request, lambda: host.audit.read(name))
         except FileNotFoundError:
             return error(404, "NOT_FOUND", "there is no such file; GET /v1/audit lists them")
         except OSError as reason:
@@ -130,9 +131,7 @@ def _audited_if_granted(handler: Handler, audit: Audit) -> Handler:
             audit.count("login.failed", "unknown", address=request.remote)
             return response
         try:
-            await asyncio.to_thread(
-                audit.record, what, "anonymous", address=request.remote, path=request.path
-            )
+            await _write_line(request, audit, what, "anonymous", {})
         except NotAudited as reason:
             return error(507, "AUDIT", str(reason))
         return response
@@ -147,24 +146,30 @@ def _audited(handler: Handler, audit: Audit, logins: Logins) -> Handler:
     async def handle(request: web.Request) -> web.StreamResponse:
         by, path = str(request.get(USER, "anonymous")), request.path
         facts = _facts(await request.read())
-        # The sync takes place in another thread, so that the node goes on serving clients.
         try:
-            await asyncio.to_thread(
-                audit.record, what, by, address=request.remote, path=path, **facts
-            )
+            await _write_line(request, audit, what, by, facts)
         except NotAudited as reason:
             return error(507, "AUDIT", str(reason))
         # The sync can take long, and whoever took the right away meanwhile has not waited for it.
         refusal = await request[REFUSAL](request)
         with logins.acting(request.get(USER, DEFAULT)):
             response = await handler(request) if refusal is None else refusal
+        write = functools.partial(
+            audit.record, "admin.answered", by, path=path, status=response.status
+        )
         with contextlib.suppress(NotAudited):  # The change cannot be taken back.
-            await asyncio.to_thread(
-                audit.record, "admin.answered", by, path=path, status=response.status
-            )
+            await request.app[WRITES].run(request, write, may_refuse=False)
         return response
 
     return handle
+
+
+async def _write_line(
+    request: web.Request, audit: Audit, what: str, by: str, facts: dict[str, object]
+) -> None:
+    """Write the line of a request. Raises NotAudited or DiskHangs."""
+    facts = {"address": request.remote, "path": request.path, **facts}
+    await request.app[WRITES].run(request, lambda: audit.record(what, by, **facts))
 
 
 def _facts(body: bytes) -> dict[str, object]:

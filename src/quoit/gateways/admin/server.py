@@ -26,6 +26,7 @@ from quoit.gateways.admin.audit import REFUSAL, audit_routes, audited
 from quoit.gateways.admin.data import data_routes
 from quoit.gateways.admin.data_client import Connect, DataClients
 from quoit.gateways.admin.described import described_routes
+from quoit.gateways.admin.disk_queue import READS, WRITES, DiskHangs, DiskQueue
 from quoit.gateways.admin.guard import Guard
 from quoit.gateways.admin.health import (
     divided,
@@ -122,6 +123,7 @@ async def serve_admin(
         middlewares=[_guard(guard, stalls)],
         client_max_size=_REQUEST_BYTES_MAX,
     )
+    app[READS], app[WRITES] = DiskQueue("quoit-admin-reads"), DiskQueue("quoit-admin-writes")
     add_routes(app, audited(all_routes(host, trust, guard, connect), audit, logins))
     add_page(app)
     app.on_shutdown.append(close)
@@ -136,7 +138,7 @@ async def serve_admin(
     if stalls is not None:
         stalls.guard_admin(servers, partial(_close_connections, http, servers))
         http.request_handler = partial(_unless_old, stalls, http.request_handler)
-    accept: Callable[[], Any] = partial(_accept, http)
+    accept: Callable[[], Any] = partial(_accept, http, app)
     if encryption is not None:
         accept = encryption.guarded("local admin" if local else "admin", accept)
     try:
@@ -236,10 +238,12 @@ def _has_hung_up(transport: asyncio.Transport | None) -> bool:
     return bool(hung_up([descriptor]) or transport.get_extra_info("quoit_ended"))
 
 
-def _accept(server: web.Server, /) -> asyncio.BaseProtocol:
+def _accept(server: web.Server, app: web.Application, /) -> asyncio.BaseProtocol:
     """The protocol object for a new connection. Connections that nobody uses must not take the files that the
     node needs for its data."""
-    return server() if len(server.connections) < others_possible() else Refused()
+    # aiohttp lists a closed connection until its request has ended.
+    count = len(server.connections) - app[READS].abandoned - app[WRITES].abandoned
+    return server() if count < others_possible() else Refused()
 
 
 def all_routes(
@@ -304,6 +308,11 @@ def _guard(guard: Guard, stalls: Stalls | None) -> Any:
             with _limited_wait_for_body(request):
                 refusal = await guard.refusal(request)
                 response = await handler(request) if refusal is None else refusal
+        except DiskHangs:
+            text = (
+                "too many requests wait for this node's disk; nothing was changed, ask another node"
+            )
+            return _error(503, "NOT_YET", text)
         except _LateBody:
             text = f"the request body has not arrived within {_BODY_S:g} s; nothing was changed"
             return _error(408, "TOO_SLOW", text)
