@@ -7,6 +7,7 @@ from contextlib import asynccontextmanager
 
 import pytest
 
+from quoit.base import limits
 from quoit.gateways.resp.gateway import RespGateway, RespSettings
 from quoit.runtime.audit import NotAudited
 from quoit.runtime.descriptors import hung_up
@@ -175,5 +176,27 @@ def test_a_prepared_change_of_users_needs_its_client_after_busy_seconds(node, fa
             node.disk_answers.set()
             await until(lambda: not node.gateway.access.changing)
             assert ("shop" in users.all) == (fault is None)
+
+    run(main)
+
+
+def test_changes_of_users_pile_up_only_to_a_limit_while_the_disk_hangs(node, monkeypatch):
+    monkeypatch.setattr(limits, "DISK_WAITS_MAX", 1)
+
+    async def main():
+        async with node.serving():
+            logins, queued = node.gateway.access.logins, []
+            offload = logins.offload_audit
+            logins.offload_audit = lambda *job: queued.append(offload(*job))
+            burst = [await node.send(b"ACL SETUSER shop on\r\n") for _ in range(2)]
+            await until(lambda: len(queued) == 2)
+            node.wait_long()
+            reader, writer = await node.send(b"ACL SETUSER late on\r\n")
+            assert (await asyncio.wait_for(reader.readline(), 20)).startswith(b"-AUDIT")
+            node.disk_answers.set()
+            assert [await one.readline() for one, _ in burst] == [OK, OK]
+            assert "late" not in node.driver.member.users.all
+            writer.write(b"ACL SETUSER late on\r\n")
+            assert await reader.readline() == OK
 
     run(main)

@@ -6,6 +6,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import TYPE_CHECKING
 
+from quoit.base import limits
 from quoit.base.seams import Clock
 from quoit.data.commands.streams.reading import FEED_NAME
 from quoit.data.rights import LISTS_KEYS, Denial, Rights, rights_of
@@ -19,6 +20,7 @@ from quoit.gateways.resp.splice import elements
 from quoit.node.services.channels import PATTERN
 from quoit.node.services.feed import reads_changes
 from quoit.node.session import Session
+from quoit.runtime.pulse import FROZEN_US
 from quoit.wire import resp
 
 if TYPE_CHECKING:
@@ -52,6 +54,7 @@ class Access:
                earlier commands have ended. A later change must not give these more time
     _gone      session of a disconnected client, while its commands still run -> the users who sent them
     _awaited   such a session, if the rights of one of these users have changed -> when to give it up
+    _auditing  client -> since when its change of users waits for the audit log, oldest first
     _has_record  whether the node knew the users when the clients logged in
     """
 
@@ -60,6 +63,7 @@ class Access:
         self.users: Users | None = None
         self.changing: set[RespConnection] = set()
         self._clients = clients
+        self._auditing: dict[RespConnection, int] = {}
         self._draining: dict[RespConnection, dict[int, int]] = {}
         self._gone: dict[Session, set[str]] = {}
         self._awaited: dict[Session, int] = {}
@@ -72,6 +76,19 @@ class Access:
             self.logins.expects_news = lambda: users.expects_news
             users.follow(self._users_changed, self._is_drained)
             self._users_changed(False)
+
+    def admit_to_audit(self, client: "RespConnection", now_us: int) -> bool:
+        """Whether the client's change may wait for the audit log, until `end_audit`. While the disk hangs,
+        clients that give up and try again would otherwise fill `maxclients`."""
+        since_us = next(iter(self._auditing.values()), now_us)
+        if len(self._auditing) >= limits.DISK_WAITS_MAX and now_us - since_us > FROZEN_US:
+            return False
+        self._auditing[client] = now_us
+        return True
+
+    def end_audit(self, client: "RespConnection") -> None:
+        """Note that the client's change does not wait for the audit log."""
+        self._auditing.pop(client, None)
 
     # Logging in
 

@@ -74,6 +74,10 @@ _SUBCOMMANDS = {
     "LOG": -2, "SAVE": 2, "SETUSER": -3, "USERS": 2, "WHOAMI": 2,
 }  # fmt: skip
 _FAILED = "ERR this node could not prepare the change, and its log says why; nothing was changed"
+_DISK_HANGS = (
+    "AUDIT cannot be written, because too many changes wait for this node's disk, so nothing was changed; "
+    "send the change to another node"
+)
 _MAYBE = (
     "UNKNOWN maybe applied: the outcome of this change was not learned in time; look at ACL LIST"
 )
@@ -220,13 +224,16 @@ def _change(connection: "RespConnection", ticket: int, plan: Callable[[], _Plan]
         access.logins.offload(partial(_or_error, prepare), partial(write_line, success))
 
     def write_line(success: bytes, change: AclChange | bytes | None) -> None:
-        if isinstance(change, AclChange):
+        if not isinstance(change, AclChange):
+            propose(success, change)
+        elif access.admit_to_audit(connection, users.clock.now_us()):
             write = partial(_audited, change, audit, by, address)
             access.logins.offload_audit(partial(_or_error, write), partial(propose, success))
         else:
-            propose(success, change)
+            propose(success, resp.error(_DISK_HANGS))
 
     def propose(success: bytes, change: AclChange | bytes | None) -> None:
+        access.end_audit(connection)
         # Even if the change has failed, the rest of its pipeline must not run late.
         if users.clock.now_us() - began_us > FROZEN_US and _drop_if_gone(connection):
             answer(resp.error(GIVEN_UP))
