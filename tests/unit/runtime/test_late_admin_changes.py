@@ -3,10 +3,14 @@
 import asyncio
 import socket
 from concurrent.futures import ThreadPoolExecutor
+from types import SimpleNamespace
 
 import pytest
 
 from quoit.base import limits
+from quoit.cluster.state import ClusterState
+from quoit.gateways.admin.answers import Wrong
+from quoit.gateways.admin.proposing import agreed
 from quoit.gateways.admin.server import serve_admin
 from tests.unit.runtime.test_admin_after_freeze import _request
 from tests.unit.runtime.test_driver import run, until
@@ -97,3 +101,20 @@ def test_requests_that_wait_for_the_disk_hold_up_nothing_else(tmp_path, monkeypa
                 await admin.cleanup()
 
     run(main)
+
+
+def test_a_change_is_not_tried_again_after_a_stall_between_two_attempts(monkeypatch):
+    attempts = []
+
+    async def once(member, change):
+        attempts.append(change)
+        loop = asyncio.get_running_loop()
+        time = loop.time
+        loop.call_soon(setattr, loop, "time", lambda: time() + 60)
+        return None, True
+
+    monkeypatch.setattr("quoit.gateways.admin.proposing._once", once)
+    member = SimpleNamespace(cluster=SimpleNamespace(state=ClusterState()))
+    with asyncio.Runner(loop_factory=asyncio.SelectorEventLoop) as runner, pytest.raises(Wrong):
+        runner.run(agreed(member, lambda state: None))
+    assert len(attempts) == 1

@@ -46,11 +46,12 @@ async def agreed(member: Member, judge: Callable[[ClusterState], Plain]) -> Prop
         proposal, stale = await _once(member, Guarded(state.version, judge(state)))
         if not stale:
             return proposal
+        await asyncio.sleep(_LOOK_AGAIN_S)
+        # The node may have stood still in this pause, and a late attempt could undo a newer change.
         if loop.time() > deadline:
             raise Wrong(
                 error(503, "NOT_YET", "others keep changing the cluster's record; nothing was done")
             )
-        await asyncio.sleep(_LOOK_AGAIN_S)
 
 
 async def _once(member: Member, change: Change) -> tuple[Proposal, bool]:
