@@ -7,7 +7,9 @@ from contextlib import asynccontextmanager
 
 import pytest
 
+from quoit.base import limits
 from quoit.gateways.resp.gateway import RespGateway, RespSettings
+from quoit.runtime.audit import NotAudited
 from quoit.runtime.descriptors import hung_up
 from quoit.runtime.driver import Driver
 from quoit.runtime.pulse import FROZEN_US
@@ -30,12 +32,15 @@ class SlowNode:
         self.driver = Driver(options(tmp_path))
         self.gateway = RespGateway(RespSettings(has_threads=True))
         self.disk_answers = threading.Event()
+        self.disk_fails = False
         self.lines = []
         self.writers = []
 
     def _record(self, what, by, **facts):
         self.lines.append(what)
         assert self.disk_answers.wait(120)
+        if self.disk_fails:
+            raise NotAudited("AUDIT cannot be written")
 
     @asynccontextmanager
     async def serving(self):
@@ -75,8 +80,11 @@ def node(tmp_path, monkeypatch):
     return SlowNode(tmp_path, monkeypatch)
 
 
+@pytest.mark.parametrize("disk_fails", [False, True])
 @pytest.mark.parametrize("fault", ["hang-up", "closed", "freeze"])
-def test_no_user_is_changed_long_after_the_client_may_have_given_up(node, fault):
+def test_no_user_is_changed_long_after_the_client_may_have_given_up(node, fault, disk_fails):
+    node.disk_fails = disk_fails
+
     async def main():
         async with node.serving():
             _, writer = await node.send(b"ACL SETUSER shop on\r\nSET k old\r\n")
@@ -111,7 +119,6 @@ def test_a_slow_audit_log_only_delays_a_client_that_still_waits(node):
     run(main)
 
 
-@pytest.mark.xfail(strict=True, reason="first log-ins wait for the audit line of a change of users")
 def test_passwords_are_checked_in_another_thread_than_the_one_that_waits_for_the_disk(node):
     async def main():
         async with node.serving():
@@ -125,7 +132,6 @@ def test_passwords_are_checked_in_another_thread_than_the_one_that_waits_for_the
     run(main)
 
 
-@pytest.mark.xfail(strict=True, reason="a change of users that was prepared runs after a freeze")
 @pytest.mark.parametrize("is_queued", [False, True])
 def test_no_prepared_change_of_users_runs_after_a_freeze(node, is_queued):
     async def main():
@@ -146,5 +152,51 @@ def test_no_prepared_change_of_users_runs_after_a_freeze(node, is_queued):
             node.disk_answers.set()
             await until(lambda: not node.gateway.access.changing)
             assert not member.users.all
+
+    run(main)
+
+
+@pytest.mark.parametrize("fault", [None, "hang-up", "closed"])
+def test_a_prepared_change_of_users_needs_its_client_after_busy_seconds(node, fault):
+    async def main():
+        async with node.serving():
+            _, writer = await node.send(b"ACL SETUSER shop on\r\n")
+            await until(lambda: node.lines)
+            (client,) = node.gateway.clients.values()
+            if fault == "hang-up":
+                writer.close()
+                await until(lambda: hung_up([client.descriptor()]))
+            elif fault == "closed":
+                client.abort()
+                await until(lambda: not node.gateway.clients)
+            users = node.driver.member.users
+            change = users.change
+            users.change = lambda *args: (change(*args), node.freeze())
+            node.driver.pulse.was_frozen = lambda since_us: False
+            node.disk_answers.set()
+            await until(lambda: not node.gateway.access.changing)
+            assert ("shop" in users.all) == (fault is None)
+
+    run(main)
+
+
+def test_changes_of_users_pile_up_only_to_a_limit_while_the_disk_hangs(node, monkeypatch):
+    monkeypatch.setattr(limits, "DISK_WAITS_MAX", 1)
+
+    async def main():
+        async with node.serving():
+            logins, queued = node.gateway.access.logins, []
+            offload = logins.offload_audit
+            logins.offload_audit = lambda *job: queued.append(offload(*job))
+            burst = [await node.send(b"ACL SETUSER shop on\r\n") for _ in range(2)]
+            await until(lambda: len(queued) == 2)
+            node.wait_long()
+            reader, writer = await node.send(b"ACL SETUSER late on\r\n")
+            assert (await asyncio.wait_for(reader.readline(), 20)).startswith(b"-AUDIT")
+            node.disk_answers.set()
+            assert [await one.readline() for one, _ in burst] == [OK, OK]
+            assert "late" not in node.driver.member.users.all
+            writer.write(b"ACL SETUSER late on\r\n")
+            assert await reader.readline() == OK
 
     run(main)

@@ -9,7 +9,7 @@ from quoit.base import limits
 from quoit.base.errors import QuoitError
 from quoit.cluster.changes import ChangeUser, DeleteUsers, SetAllChannels
 from quoit.cluster.record import UNKNOWN
-from quoit.cluster.users import AclChange
+from quoit.cluster.users import GIVEN_UP, AclChange
 from quoit.data.categories import ADMIN_PORT, CATEGORIES, categories, parts
 from quoit.data.commands.parse import integer
 from quoit.data.errors import CommandError
@@ -30,6 +30,7 @@ from quoit.data.users import (
     with_all_channels,
     with_passwords_of,
 )
+from quoit.gateways.logins import AuditLog
 from quoit.gateways.passwords import hashed_modifiers
 from quoit.gateways.resp.own import own, plain, wrong_arity
 from quoit.node.numbering import Numbering
@@ -73,7 +74,10 @@ _SUBCOMMANDS = {
     "LOG": -2, "SAVE": 2, "SETUSER": -3, "USERS": 2, "WHOAMI": 2,
 }  # fmt: skip
 _FAILED = "ERR this node could not prepare the change, and its log says why; nothing was changed"
-_GIVEN_UP = "ERR this connection is being closed; nothing was changed"
+_DISK_HANGS = (
+    "AUDIT cannot be written, because too many changes wait for this node's disk, so nothing was changed; "
+    "send the change to another node"
+)
 _MAYBE = (
     "UNKNOWN maybe applied: the outcome of this change was not learned in time; look at ACL LIST"
 )
@@ -217,38 +221,33 @@ def _change(connection: "RespConnection", ticket: int, plan: Callable[[], _Plan]
             answer(resp.error(_NO_RECORD))
             return
         prepare, success = plan()
-        access.logins.offload(partial(audited, prepare), partial(propose, success))
+        access.logins.offload(partial(_or_error, prepare), partial(write_line, success))
 
-    def audited(prepare: Callable[[], AclChange]) -> AclChange | bytes:
-        try:
-            change = prepare()
-            if isinstance(change, ChangeUser):
-                words = (one[:1] if one[:1] in "#!" else readable(one) for one in change.modifiers)
-                user, rules = readable(change.name), " ".join(words)
-                audit.record("acl.setuser", by, address=address, user=user, rules=rules)
-            elif isinstance(change, SetAllChannels):
-                audit.record("acl.default", by, address=address, all_channels=change.on)
-            else:
-                names = " ".join(map(readable, change.names))
-                audit.record("acl.deluser", by, address=address, users=names)
-        except RuleError as error:
-            return _error(f"ERR {error}")
-        except QuoitError as error:
-            return resp.error(str(error))
-        return change
+    def write_line(success: bytes, change: AclChange | bytes | None) -> None:
+        if not isinstance(change, AclChange):
+            propose(success, change)
+        elif access.admit_to_audit(connection, users.clock.now_us()):
+            write = partial(_audited, change, audit, by, address)
+            access.logins.offload_audit(partial(_or_error, write), partial(propose, success))
+        else:
+            propose(success, resp.error(_DISK_HANGS))
 
     def propose(success: bytes, change: AclChange | bytes | None) -> None:
-        if change is None:
+        access.end_audit(connection)
+        # Even if the change has failed, the rest of its pipeline must not run late.
+        if users.clock.now_us() - began_us > FROZEN_US and _drop_if_gone(connection):
+            answer(resp.error(GIVEN_UP))
+        elif change is None:
             answer(resp.error(_FAILED))
         elif isinstance(change, bytes):
             answer(change)
         elif not is_owner and (denial := _denial(by, access.logins.user(by), change)):
             # Hashing can take long, and whoever took the right away meanwhile has not waited for it.
             answer(resp.error(f"NOPERM {denial.text(by)}"))
-        elif users.clock.now_us() - began_us > FROZEN_US and _drop_if_gone(connection):
-            answer(resp.error(_GIVEN_UP))
         else:
-            users.change(change, lambda outcome: answer(_reply(outcome, success)))
+            users.change(
+                change, lambda outcome: answer(_reply(outcome, success)), connection.session
+            )
         connection.kick()
 
     def answer(reply: bytes) -> None:
@@ -264,6 +263,30 @@ def _change(connection: "RespConnection", ticket: int, plan: Callable[[], _Plan]
     access.changing.add(connection)
     users.catch_up(begin)
     connection.kick()
+
+
+def _or_error(step: Callable[[], AclChange]) -> AclChange | bytes:
+    """The result of `step`, or the reply that says why it has failed."""
+    try:
+        return step()
+    except RuleError as error:
+        return _error(f"ERR {error}")
+    except QuoitError as error:
+        return resp.error(str(error))
+
+
+def _audited(change: AclChange, audit: AuditLog, by: str, address: str) -> AclChange:
+    """Write the change's line, and return the change. Blocks. Raises QuoitError."""
+    if isinstance(change, ChangeUser):
+        words = (one[:1] if one[:1] in "#!" else readable(one) for one in change.modifiers)
+        user, rules = readable(change.name), " ".join(words)
+        audit.record("acl.setuser", by, address=address, user=user, rules=rules)
+    elif isinstance(change, SetAllChannels):
+        audit.record("acl.default", by, address=address, all_channels=change.on)
+    else:
+        names = " ".join(map(readable, change.names))
+        audit.record("acl.deluser", by, address=address, users=names)
+    return change
 
 
 def _drop_if_gone(connection: "RespConnection") -> bool:
