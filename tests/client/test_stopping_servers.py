@@ -5,16 +5,22 @@ from typing import Any
 
 import pytest
 import redis
+from redis.backoff import NoBackoff
+from redis.retry import Retry
 
+import quoit
 from quoit.gateways.resp.gate import _ENDING
-from tests.client.fake import FakeNode
+from tests.client.fake import HANG_UP, FakeNode
+
+pytestmark = pytest.mark.filterwarnings("ignore:A synchronous redis.retry.Retry")
 
 OLD_ENDING = b"-CLUSTERDOWN this server is about to end; nothing was changed, try again\r\n"
 
 
-def pipeline(connect: Any, node: FakeNode) -> Any:
+def pipeline(connect: Any, node: FakeNode, retries: int = 1) -> Any:
     node.once = b":1\r\n"
-    return connect(f"redis://{node.address}").pipeline(transaction=False).lpop("jobs").incr("n")
+    db = connect(f"redis://{node.address}", retry=Retry(NoBackoff(), retries))
+    return db.pipeline(transaction=False).lpop("jobs").incr("n")
 
 
 @pytest.mark.parametrize("ending", [_ENDING, OLD_ENDING], ids=["present", "old"])
@@ -29,3 +35,16 @@ def test_a_pipeline_that_has_begun_keeps_its_replies(connect: Any) -> None:
         job, error = pipeline(connect, node).execute(raise_on_error=False)
     assert job == b"job"
     assert isinstance(error, redis.exceptions.ClusterDownError)
+
+
+@pytest.mark.parametrize("refusal", [_ENDING, b"-CLUSTERDOWN nothing was changed: no leader\r\n"])
+def test_an_unknown_outcome_does_not_say_that_nothing_was_changed(
+    connect: Any, refusal: bytes
+) -> None:
+    with (
+        closing(FakeNode(HANG_UP, b"", refusal * 2)) as node,
+        pytest.raises(quoit.OutcomeUnknown) as raised,
+    ):
+        pipeline(connect, node).execute()
+    assert "nothing was changed" not in str(raised.value)
+    assert "try again" not in str(raised.value)

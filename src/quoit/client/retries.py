@@ -2,6 +2,7 @@
 
 import asyncio
 import math
+import re
 import sys
 from collections.abc import Awaitable, Callable
 from typing import Any, TypeVar
@@ -36,6 +37,10 @@ FINAL = (OutcomeUnknown, DirectoryUnusable, redis.AuthenticationError, redis.Wat
 repeated without its WATCH."""
 _ADVICE = "; wait a second and read before you repeat it"
 """The end of what OutcomeUnknown says. Some replies of nodes contain it already."""
+_NOT_RUN = re.compile(
+    "; the command was not run|; nothing was changed(, try again)?|^nothing was changed: "
+)
+"""How errors say that an attempt had no effect."""
 _PATIENCE_S = 3.0
 """Longer than a cluster needs to elect a leader, or a directory's server to start."""
 _PAUSE_MIN_S = 0.02
@@ -350,5 +355,5 @@ def unknown(error: Exception) -> OutcomeUnknown:
     """What to raise if `error` is all that is known about a write."""
     reason = str(error).removeprefix("UNKNOWN ").removeprefix("maybe applied: ").rstrip(".")
     # An earlier attempt may have been run.
-    reason = reason.removesuffix("; the command was not run")
+    reason = _NOT_RUN.sub("", reason)
     return OutcomeUnknown(f"maybe applied: {reason.removesuffix(_ADVICE)}{_ADVICE}")
