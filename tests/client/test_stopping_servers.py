@@ -48,3 +48,12 @@ def test_an_unknown_outcome_does_not_say_that_nothing_was_changed(
         pipeline(connect, node).execute()
     assert "nothing was changed" not in str(raised.value)
     assert "try again" not in str(raised.value)
+
+
+@pytest.mark.xfail(
+    strict=True, raises=AssertionError, reason="the refusal counts as a broken connection"
+)
+def test_a_refused_pipeline_without_a_next_server_is_known_not_to_have_run(connect: Any) -> None:
+    with closing(FakeNode(b"", _ENDING * 2)) as node, pytest.raises(redis.RedisError) as raised:
+        pipeline(connect, node, retries=0).execute()
+    assert not isinstance(raised.value, quoit.OutcomeUnknown)
