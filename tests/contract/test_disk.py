@@ -119,7 +119,6 @@ def test_a_file_system_that_does_not_tell_its_size_has_room(
     found = os.statvfs(tmp_path)
     silent = os.statvfs_result((*found[:2], 0, 0, 0, *found[5:]))
     monkeypatch.setattr(os, "statvfs", lambda path: silent)
-    monkeypatch.setattr(os, "fstatvfs", lambda fd: silent)
     assert disk.free_bytes() > 1 << 40
     disk.open("a", create=True).allocate(1 << 20)
 

@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import TypeVar
 
 from quoit.base.errors import DiskFault, DiskFull, QuoitError
+from quoit.runtime.quota import room_at
 
 __all__ = [
     "PatientDisk",
@@ -150,7 +151,7 @@ class RealFile:
             if size <= begin:
                 return
             # Some file systems would first take what is left, and others may need just that.
-            if size - held > usable_bytes(os.fstatvfs(self._fd)):
+            if size - held > usable_bytes(room_at(self._fd)):
                 raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
             waiting = _unclosed.copy()
             try:
@@ -158,7 +159,7 @@ class RealFile:
             except OSError as error:
                 if error.errno not in _NO_ROOM or not waiting:
                     raise
-                # The free space does not show a quota, and removed files count for it until they are closed.
+                # The free space may not show a quota, and removed files count for it until they are closed.
                 for closed in waiting:
                     closed.wait()
                 os.posix_fallocate(self._fd, begin, size - begin)
@@ -216,7 +217,7 @@ class RealDisk:
             kept = -1
             with contextlib.suppress(OSError):
                 is_large = os.stat(path).st_size >= _LARGE_BYTES
-                if is_large and usable_bytes(os.statvfs(path)) >= _PLENTY_BYTES:
+                if is_large and usable_bytes(room_at(path)) >= _PLENTY_BYTES:
                     kept = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
             try:
                 os.remove(path)
@@ -238,7 +239,7 @@ class RealDisk:
         """The free space for a process without special rights."""
         try:
             with _translated(f"looking at {self._path}"):
-                return usable_bytes(os.statvfs(self._path))
+                return usable_bytes(room_at(self._path))
         except FileNotFoundError:
             raise DiskFault(f"{self._path} was deleted while the node used it") from None
 

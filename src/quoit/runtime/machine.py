@@ -6,6 +6,7 @@ from pathlib import Path
 
 from quoit.cluster.vitals import Machine
 from quoit.runtime.disk import usable_bytes
+from quoit.runtime.quota import room_at
 
 __all__ = ["measure", "used_bytes"]
 
@@ -28,7 +29,7 @@ def measure(directory: int, used: int | None) -> Machine:
     """The disk of the directory with this descriptor, and the memory of this process. Blocks."""
     disk = free = memory = None
     with suppress(OSError):
-        found = os.statvfs(directory)
+        found = room_at(directory)
         if found.f_blocks:
             disk, free = found.f_blocks * found.f_frsize, usable_bytes(found)
     with suppress(OSError):

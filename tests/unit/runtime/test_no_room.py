@@ -2,11 +2,13 @@
 
 import errno
 import os
+import random
+import resource
 from contextlib import closing
 
 import pytest
 
-from quoit.base.errors import DiskFull
+from quoit.base.errors import DiskFault, DiskFull
 from quoit.runtime.disk import RealDisk, RealFile, fault
 from quoit.storage.engine import RocksEngine
 from quoit.storage.log import Log
@@ -81,9 +83,9 @@ def test_the_log_goes_on_if_a_copy_shares_its_blocks_on_a_full_xfs(tmp_path, mon
 
 
 @pytest.mark.xfail(
-    strict=True, raises=pytest.fail.Exception, reason="the free space does not show a user's quota"
+    strict=True, raises=pytest.fail.Exception, reason="some quotas cannot be read, as on NFS"
 )
-def test_the_engine_begins_no_flush_when_a_quota_is_used_up(tmp_path, monkeypatch):
+def test_the_engine_begins_no_flush_when_a_hidden_quota_is_used_up(tmp_path, monkeypatch):
     """RocksDB refuses all writes after a flush without room, so the node would stop."""
 
     def reserve(descriptor, offset, size):
@@ -94,3 +96,19 @@ def test_the_engine_begins_no_flush_when_a_quota_is_used_up(tmp_path, monkeypatc
         engine.fill({b"mkey": b"value"})
         with pytest.raises(DiskFull):
             engine.flush()
+
+
+@pytest.mark.slow
+@pytest.mark.xfail(strict=True, raises=DiskFault, reason="RocksDB goes on only after ENOSPC")
+def test_the_engine_goes_on_after_a_quota_has_ended_a_compaction(tmp_path):
+    """A limit on the size of files stands in for the quota. RocksDB treats both errors alike."""
+    before = resource.getrlimit(resource.RLIMIT_FSIZE)
+    with closing(RocksEngine(str(tmp_path))) as engine:
+        engine.fill({b"mkey": random.Random(1).randbytes(2 << 20)})
+        engine.flush()
+        resource.setrlimit(resource.RLIMIT_FSIZE, (1 << 20, before[1]))
+        try:
+            engine.erase()
+        finally:
+            resource.setrlimit(resource.RLIMIT_FSIZE, before)
+        engine.fill({b"mkey": b"value"})

@@ -58,7 +58,7 @@ def test_the_removal_of_a_long_history_does_not_use_up_the_descriptors(tmp_path,
 
 
 def test_the_room_of_a_removed_file_can_be_reserved_at_once_under_a_quota(segment, monkeypatch):
-    """The free space does not show a user's quota. The log deletes its history to get a new segment."""
+    """The free space may not show a user's quota. The log deletes its history to get a new segment."""
 
     def fallocate(descriptor, offset, size):
         if segment.exists() or is_open(segment):

@@ -1,0 +1,130 @@
+"""A user's or group's quota limits the free space. Only root can set one, so the kernel is imitated."""
+
+import os
+import struct
+from contextlib import closing
+
+import pytest
+
+from quoit.base.errors import DiskFull
+from quoit.runtime import quota
+from quoit.runtime.disk import RealDisk
+from quoit.runtime.machine import measure
+from quoit.storage.engine import RocksEngine
+
+MIB = 1 << 20
+FREE = 500 * MIB
+USER, GROUP = (0, 70001), (1, 70002)
+PAST_S, FUTURE_S = 1, 0xFFFFFFFF
+
+
+class Kernel:
+    """Answers `quotactl_fd` with the structures of `linux/dqblk_xfs.h`."""
+
+    def __init__(self):
+        self.flags = 0b1111
+        self.quotas = {}
+        self.calls = 0
+
+    def limit(self, owner, hard=0, used=0, *, soft=0, end_s=0, files=(0, 0)):
+        """Sizes are in MiB. `files` has their limit and their number."""
+        self.quotas[owner] = struct.pack(
+            "=8x6Q2I", hard * 2048, soft * 2048, files[0], 0, used * 2048, files[1], 0, end_s
+        )
+
+    def __call__(self, number, descriptor, command, owner, answer):
+        self.calls += 1
+        if command.value >> 8 == 0x5805:
+            answer.raw = struct.pack("=bxH", 1, self.flags)
+        else:
+            answer.raw = self.quotas.get((command.value & 0xFF, owner.value), b"")
+
+
+@pytest.fixture
+def kernel(tmp_path, monkeypatch):
+    kernel = Kernel()
+    blocks = FREE // 4096
+    disk = os.statvfs_result((4096, 4096, 2 * blocks, blocks, blocks, 9000, 8000, 8000, 0, 255))
+    tmp_path.chmod(0o700)
+    (tmp_path / "status").write_text("Seccomp:\t0\n")
+    monkeypatch.setattr(quota, "_STATUS", tmp_path / "status")
+    monkeypatch.setattr(quota, "_syscall", kernel)
+    monkeypatch.setattr(quota, "_has_quotas", {})
+    monkeypatch.setattr(os, "statvfs", lambda place: disk)
+    monkeypatch.setattr(os, "geteuid", lambda: USER[1])
+    monkeypatch.setattr(os, "getegid", lambda: GROUP[1])
+    return kernel
+
+
+@pytest.fixture
+def free_bytes(tmp_path):
+    return RealDisk(str(tmp_path)).free_bytes
+
+
+def test_a_flush_waits_until_the_quota_has_room(tmp_path, kernel, free_bytes):
+    with closing(RocksEngine(str(tmp_path / "data"), free_bytes)) as engine:
+        engine.fill({b"mkey": b"value"})
+        kernel.limit(USER, 100, 100)
+        with pytest.raises(DiskFull):
+            engine.flush()
+        kernel.limit(USER, 200, 100)
+        engine.flush()
+
+
+@pytest.mark.parametrize(
+    ("user", "group", "left"),
+    [(0, 0, 500), (50, 0, 40), (50, 30, 20), (30, 50, 20), (900, 900, 500), (5, 0, 0)],
+)
+def test_the_tightest_limit_counts(kernel, free_bytes, user, group, left):
+    kernel.limit(USER, user, 10)
+    kernel.limit(GROUP, group, 10)
+    assert free_bytes() == left * MIB
+
+
+@pytest.mark.parametrize(("end_s", "left"), [(0, 30), (FUTURE_S, 30), (PAST_S, 0)])
+def test_a_soft_limit_counts_after_its_grace_period(kernel, free_bytes, end_s, left):
+    kernel.limit(USER, 50, 20, soft=10, end_s=end_s)
+    assert free_bytes() == left * MIB
+
+
+@pytest.mark.parametrize(("files", "left"), [(900, FREE), (990, 0)])
+def test_a_quota_that_allows_few_more_files_is_used_up(kernel, free_bytes, files, left):
+    kernel.limit(USER, files=(1000, files))
+    assert free_bytes() == left
+
+
+def test_a_limit_that_is_no_longer_enforced_does_not_count(kernel, free_bytes):
+    kernel.limit(USER, 50)
+    assert free_bytes() == 50 * MIB
+    kernel.flags = 0b1101
+    assert free_bytes() == FREE
+
+
+def test_the_own_group_does_not_count_if_new_files_get_another(tmp_path, kernel, free_bytes):
+    kernel.limit(GROUP, 50)
+    tmp_path.chmod(0o2700)
+    assert free_bytes() == FREE
+
+
+def test_root_has_no_quota(kernel, free_bytes, monkeypatch):
+    kernel.limit(GROUP, 50)
+    monkeypatch.setattr(os, "geteuid", lambda: 0)
+    assert free_bytes() == FREE
+
+
+def test_a_disk_without_quotas_is_asked_only_once(kernel, free_bytes):
+    kernel.flags = 0
+    assert (free_bytes(), free_bytes(), kernel.calls) == (FREE, FREE, 1)
+
+
+def test_a_process_under_a_seccomp_filter_never_asks(tmp_path, kernel, free_bytes):
+    (tmp_path / "status").write_text("NoNewPrivs:\t1\nSeccomp:\t2\nSeccomp_filters:\t1\n")
+    assert (free_bytes(), kernel.calls) == (FREE, 0)
+
+
+def test_the_status_shows_the_quota_as_the_disk(tmp_path, kernel):
+    kernel.limit(USER, 50, 10)
+    descriptor = os.open(tmp_path, os.O_RDONLY)
+    machine = measure(descriptor, None)
+    os.close(descriptor)
+    assert (machine.disk, machine.free) == (50 * MIB, 40 * MIB)
