@@ -16,7 +16,7 @@ from typing import Any
 __all__ = ["room_at"]
 
 _syscall: Any = None
-with suppress(ImportError):  # A Python that was built without libffi has no ctypes.
+with suppress(ImportError, OSError):  # Some builds of Python lack ctypes, or cannot load libraries.
     import ctypes
 
     _syscall = ctypes.CDLL(None).syscall
