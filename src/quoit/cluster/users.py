@@ -25,7 +25,7 @@ __all__ = ["GIVEN_UP", "AclChange", "UserChange", "Users"]
 
 AclChange = ChangeUser | DeleteUsers | SetAllChannels
 
-GIVEN_UP = "ERR this connection is being closed; nothing was changed"
+GIVEN_UP = "ERR this node took too long, and closes the connection; nothing was changed"
 _PATIENCE_US = 5_000_000
 _AGAIN_US = 50_000
 _NO_CHANGE = DeleteUsers(())

@@ -11,7 +11,7 @@ from collections.abc import Callable
 
 from quoit.shard.forgetting import FORGET_MS
 
-__all__ = ["ABSENT_US", "FROZEN_US", "Pulse"]
+__all__ = ["ABSENT_US", "FROZEN_US", "Pulse", "is_abandoned"]
 
 FROZEN_US = 5_000_000
 """A process that has not run for this long was frozen. This is less than the 10 seconds for which clients
@@ -20,6 +20,15 @@ ABSENT_US = FORGET_MS * 1000 * 5 // 6
 """A node that has stood still for this long counts as frozen, even if it was busy. Clients may have repeated
 the writes that it holds, and the leaders are about to forget the receipts."""
 _BEAT_S = 0.05
+
+
+def is_abandoned(
+    waited_us: int, has_hung_up: Callable[[], bool], *, is_local: bool = False
+) -> bool:
+    """Whether a change that has waited so long must not begin, because its caller may have made newer ones
+    through another node. Scripts hang up without waiting for the answer, and a proxy can hide a hang-up,
+    unless the caller uses the data directory's socket (`is_local`)."""
+    return waited_us > FROZEN_US and (has_hung_up() or (waited_us > ABSENT_US and not is_local))
 
 
 def _processor_us() -> int:

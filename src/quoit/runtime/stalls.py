@@ -112,11 +112,11 @@ class Stalls:
         """Whether it may have waited for seconds while the node was busy. Ask `has_just_thawed` first."""
         return self._gateway is not None and self._gateway.doubts > 0
 
-    def is_long_ago(self, began_us: int) -> bool:
-        """Whether the caller of a request from that time may have given up. If the process was frozen since,
-        its connection is closed by now. Not for use in a turn."""
+    def waited_us(self, began_us: int) -> int:
+        """How long a request from that time has waited. If the process was frozen since, its connection is
+        closed by now. Not for use in a turn."""
         self._runner.run(self.wake)
-        return self._now_us() - began_us > FROZEN_US
+        return self._now_us() - began_us
 
     def _drop_clients(self, gateway: Doubting, *, frozen: bool) -> None:
         gateway.drop_old(frozen=frozen)

@@ -12,13 +12,14 @@ from quoit.cluster.state import ClusterState
 from quoit.gateways.admin.answers import Wrong
 from quoit.gateways.admin.proposing import agreed
 from quoit.gateways.admin.server import serve_admin
+from quoit.runtime.pulse import ABSENT_US
 from tests.unit.runtime.test_admin_after_freeze import _request
 from tests.unit.runtime.test_driver import run, until
 from tests.unit.runtime.test_late_changes import SlowNode
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("fault", [None, "hang-up", "half-read", "freeze"])
+@pytest.mark.parametrize("fault", [None, "hang-up", "half-read", "freeze", "proxy"])
 def test_a_change_that_has_waited_for_its_line_needs_its_caller(tmp_path, monkeypatch, fault):
     async def main():
         node = SlowNode(tmp_path, monkeypatch)
@@ -41,12 +42,44 @@ def test_a_change_that_has_waited_for_its_line_needs_its_caller(tmp_path, monkey
                 await until(lambda: not any(one.transport for one in admin.server.connections))
             if fault == "freeze":
                 node.freeze()
+            elif fault == "proxy":
+                node.wait_long(ABSENT_US)
             elif fault != "half-read":
                 node.wait_long()
             node.disk_answers.set()
             await until(lambda: "admin.answered" in node.lines)
             await admin.cleanup()
             assert (driver.member.cluster.state.settings.rebalance_moves == 7) == (fault is None)
+
+    run(main)
+
+
+@pytest.mark.slow
+@pytest.mark.xfail(strict=True, reason="an admin change runs if it was queued just before a freeze")
+def test_no_queued_change_runs_after_a_freeze(tmp_path, monkeypatch):
+    async def main():
+        node = SlowNode(tmp_path, monkeypatch)
+        async with node.serving():
+            driver, port = node.driver, socket.create_server(("127.0.0.1", 0))
+            admin = await serve_admin(
+                driver, *port.getsockname(), sockets=[port], audit=driver.audit, stalls=driver.stalls
+            )  # fmt: skip
+            cluster = driver.member.cluster
+            propose = cluster.propose
+
+            def freeze_after(change, done):
+                proposal = propose(change, done)
+                if "rebalance_moves" in repr(change):
+                    node.freeze()
+                return proposal
+
+            cluster.propose = freeze_after
+            node.disk_answers.set()
+            await node.send(_request(b'{"rebalance_moves": 7}'), port)
+            await until(lambda: "admin.answered" in node.lines)
+            await admin.cleanup()
+            assert node.ahead_us
+            assert cluster.state.settings.rebalance_moves != 7
 
     run(main)
 

@@ -12,7 +12,7 @@ from quoit.gateways.resp.gateway import RespGateway, RespSettings
 from quoit.runtime.audit import NotAudited
 from quoit.runtime.descriptors import hung_up
 from quoit.runtime.driver import Driver
-from quoit.runtime.pulse import FROZEN_US
+from quoit.runtime.pulse import ABSENT_US, FROZEN_US
 from quoit.runtime.seams import RealClock
 from quoit.wire.handshake import PROTOCOL
 from tests.unit.runtime.test_driver import OK, options, run, until
@@ -65,10 +65,10 @@ class SlowNode:
         writer.write(data)
         return reader, writer
 
-    def wait_long(self):
+    def wait_long(self, wait_us=2 * FROZEN_US):
         """Let time pass while the event loop runs."""
-        for _ in range(10):
-            self.ahead_us += FROZEN_US // 5
+        for _ in range(wait_us // 1_000_000):
+            self.ahead_us += 1_000_000
             self.driver.wake()
 
     def freeze(self):
@@ -107,27 +107,51 @@ def test_no_user_is_changed_long_after_the_client_may_have_given_up(node, fault,
     run(main)
 
 
-def test_a_slow_audit_log_only_delays_a_client_that_still_waits(node):
+@pytest.mark.parametrize("is_local", [False, True])
+def test_a_slow_audit_log_only_delays_a_client_that_still_waits(node, is_local):
     async def main():
         async with node.serving():
             reader, _ = await node.send(b"ACL SETUSER shop on\r\n")
             await until(lambda: node.lines)
-            node.wait_long()
+            (client,) = node.gateway.clients.values()
+            client.trusted = is_local
+            node.wait_long(ABSENT_US if is_local else FROZEN_US)
             node.disk_answers.set()
             assert await reader.readline() == OK
 
     run(main)
 
 
-def test_passwords_are_checked_in_another_thread_than_the_one_that_waits_for_the_disk(node):
+@pytest.mark.parametrize("disk_fails", [False, True])
+def test_a_very_old_change_is_refused_because_a_proxy_can_hide_the_hang_up(node, disk_fails):
+    node.disk_fails = disk_fails
+
     async def main():
         async with node.serving():
-            threads = []
-            node.driver.audit.record = lambda *_, **facts: threads.append(threading.get_ident())
-            await node.send(b"ACL SETUSER shop on\r\n")
-            node.gateway.access.logins.offload(threading.get_ident, threads.append)
-            await until(lambda: len(threads) == 2)
-            assert threads[0] != threads[1]
+            reader, _ = await node.send(b"ACL SETUSER shop on\r\nSET k old\r\n" * 2)
+            await until(lambda: node.lines)
+            node.wait_long(ABSENT_US)
+            node.disk_answers.set()
+            assert (await reader.readline()).endswith(b"nothing was changed\r\n")
+            assert await reader.readline() == b""
+            assert not node.driver.member.users.all
+            reader, _ = await node.send(b"EXISTS k\r\n")
+            assert await reader.readline() == b":0\r\n"
+
+    run(main)
+
+
+def test_clients_log_in_while_a_change_of_users_waits_for_the_disk(node):
+    async def main():
+        async with node.serving():
+            node.disk_answers.set()
+            reader, writer = await node.send(b"ACL SETUSER shop on >sesame\r\n")
+            assert await reader.readline() == OK
+            node.disk_answers.clear()
+            await node.send(b"ACL DELUSER other\r\n")
+            await until(lambda: "acl.deluser" in node.lines)
+            writer.write(b"AUTH shop sesame\r\n")
+            assert await asyncio.wait_for(reader.readline(), 20) == OK
 
     run(main)
 

@@ -59,6 +59,7 @@ from quoit.runtime.erasure import Erasure
 from quoit.runtime.keepalive import Keepalive
 from quoit.runtime.options import NodeOptions
 from quoit.runtime.ports import Port, Refused, listen
+from quoit.runtime.pulse import is_abandoned
 from quoit.runtime.stalls import Stalls
 
 __all__ = ["all_routes", "serve_admin"]
@@ -289,10 +290,10 @@ def all_routes(
 async def _refusal_after_wait(
     guard: Guard, stalls: Stalls, began_us: int, request: web.Request
 ) -> web.Response | None:
-    """The guard's refusal, or that of a change whose caller has given up while it waited, as for a hanging
-    disk. It could undo a newer change."""
+    """The guard's refusal, or that of a change that has waited too long, as for a hanging disk."""
     refusal = await guard.refusal(request)
-    if refusal is None and stalls.is_long_ago(began_us) and _has_hung_up(request.transport):
+    waited_us = stalls.waited_us(began_us)
+    if refusal is None and is_abandoned(waited_us, lambda: _has_hung_up(request.transport)):
         return _error(503, "NOT_YET", "this node took too long; nothing was changed, try again")
     return refusal
 

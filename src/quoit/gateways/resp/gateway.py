@@ -391,11 +391,19 @@ class RespGateway:
 
     def drop_gone(self, clients: list[RespConnection]) -> None:
         """Run no more commands of those among these clients that have hung up."""
-        gone = hung_up([client.descriptor() for client in clients])
-        for client in clients:
-            if client.descriptor() in gone or client.is_reset or client.has_ended_tls():
-                client.session.given_up = True
-                client.leave()
+        for client in self.gone(clients):
+            client.session.given_up = True
+            client.leave()
+
+    @staticmethod
+    def gone(clients: list[RespConnection]) -> list[RespConnection]:
+        """Those of the clients that have hung up, even if the node has not read that far."""
+        ended = hung_up([one.descriptor() for one in clients])
+        return [
+            one
+            for one in clients
+            if one.descriptor() in ended or one.is_reset or one.has_ended_tls()
+        ]
 
     def watch_unheard(self, client: RespConnection) -> None:
         """The node has stopped reading from this client. If a blocking command is the reason, that may last

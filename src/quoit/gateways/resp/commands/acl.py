@@ -34,7 +34,7 @@ from quoit.gateways.logins import AuditLog
 from quoit.gateways.passwords import hashed_modifiers
 from quoit.gateways.resp.own import own, plain, wrong_arity
 from quoit.node.numbering import Numbering
-from quoit.runtime.pulse import FROZEN_US
+from quoit.runtime.pulse import is_abandoned
 from quoit.wire import resp
 
 if TYPE_CHECKING:
@@ -234,8 +234,12 @@ def _change(connection: "RespConnection", ticket: int, plan: Callable[[], _Plan]
 
     def propose(success: bytes, change: AclChange | bytes | None) -> None:
         access.end_audit(connection)
+        waited_us = users.clock.now_us() - began_us
         # Even if the change has failed, the rest of its pipeline must not run late.
-        if users.clock.now_us() - began_us > FROZEN_US and _drop_if_gone(connection):
+        if is_abandoned(waited_us, partial(_is_gone, connection), is_local=connection.trusted):
+            connection.session.given_up = True
+            if not connection.session.closed:
+                connection.leave()
             answer(resp.error(GIVEN_UP))
         elif change is None:
             answer(resp.error(_FAILED))
@@ -289,14 +293,11 @@ def _audited(change: AclChange, audit: AuditLog, by: str, address: str) -> AclCh
     return change
 
 
-def _drop_if_gone(connection: "RespConnection") -> bool:
-    """Run no more commands of a client that may have given up, because the audit log's disk hung or the node
-    was frozen. Its change could undo a newer one. Returns whether this is such a client."""
-    if connection.session.closed:
-        return True
+def _is_gone(connection: "RespConnection") -> bool:
+    """Whether the client has hung up, or the node has given it up, as after a freeze."""
     connection.gateway.on_late()
-    connection.gateway.drop_gone([connection])
-    return connection.session.given_up
+    session = connection.session
+    return session.closed or session.given_up or bool(connection.gateway.gone([connection]))
 
 
 def _refuse_repetition(numbering: Numbering | None, ticket: int) -> None:
