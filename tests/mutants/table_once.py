@@ -922,4 +922,70 @@ ONCE_MUTANTS = [
         checks="DUR",
         scenario="originals-after-minutes",
     ),
+    Mutant(
+        id="xPinTie",
+        what="all pins have the same number, so a merge can keep the older one",
+        module="quoit.shard.receipts",
+        function="Receipts.pins",
+        old="max(0, once.number - 1)",
+        new="0",
+        checks="test",
+        test="tests/unit/node/receipts/test_held_back_writes.py::"
+        "test_a_merge_keeps_the_newer_pin_of_a_session",
+    ),
+    Mutant(
+        id="xPinAhead",
+        what="a pin looks like a later command, so a repetition that waits cannot run again",
+        module="quoit.shard.receipts",
+        function="Receipts.pins",
+        old="once.number - 1",
+        new="once.number + 1",
+        checks="test",
+        test="tests/unit/shard/test_forgetting_model.py::"
+        "test_a_pin_does_not_overtake_the_pop_that_has_left_it",
+    ),
+    Mutant(
+        id="xPinnedStays",
+        what="a new receipt counts as old because a pinned one had its place",
+        module="quoit.shard.pinned",
+        function="Pinned.follow",
+        old="changes[key] != with_reply(self._applied[key], TOO_OLD)",
+        new="changes[key] is None",
+        checks="test",
+        test="tests/unit/shard/test_forgetting_model.py::"
+        "test_every_receipt_goes_but_none_too_early",
+    ),
+    Mutant(
+        id="xPinnedLeaves",
+        what="a pinned receipt does not count toward the limit once its reply has gone",
+        module="quoit.shard.pinned",
+        function="Pinned.follow",
+        old="changes[key] != with_reply(self._applied[key], TOO_OLD)",
+        new="True",
+        checks="test",
+        test="tests/unit/shard/test_forgetting_model.py::"
+        "test_the_limit_of_pinned_receipts_holds_while_new_ones_keep_coming",
+    ),
+    Mutant(
+        id="xPinnedReply",
+        what="a leader goes on dropping the reply in the place of a pinned receipt",
+        module="quoit.shard.pinned",
+        function="Pinned.follow",
+        old="self.with_replies.pop(key, None)",
+        new="changes[key] or self.with_replies.pop(key, None)",
+        checks="test",
+        test="tests/unit/shard/test_forgetting_model.py::"
+        "test_every_receipt_goes_but_none_too_early",
+    ),
+    Mutant(
+        id="xPinnedLasts",
+        what="a pinned receipt also counts as lasting, and displaces a newer one",
+        module="quoit.shard.forgetting",
+        function="Forgetting.count",
+        old=" and key not in self._pinned",
+        new="",
+        checks="test",
+        test="tests/unit/shard/test_forgetting_model.py::"
+        "test_a_pinned_receipt_displaces_no_newer_lasting_one",
+    ),
 ]

@@ -16,7 +16,7 @@ from quoit.shard.receipt_format import (
     stamp_of,
     with_reply,
 )
-from quoit.shard.receipts import Receipts, receipts_range
+from quoit.shard.receipts import Once, Receipts, receipts_range
 from quoit.storage.memory import MemoryEngine
 
 PREFIX = receipts_range(0)[0]
@@ -216,3 +216,12 @@ def test_the_limit_of_pinned_receipts_holds_while_new_ones_keep_coming(monkeypat
         }
         history.apply(history.outdated() | new)
     assert sum(one.endswith(TOO_OLD) for one in history.stored.values()) <= 2
+
+
+def test_a_pin_does_not_overtake_the_pop_that_has_left_it():
+    receipts, pop = (
+        Receipts(MemoryEngine(), 0),
+        Once(b"a-client\xff\0", 8, is_again=True, attempt=3),
+    )
+    receipts.apply(receipts.voided(pop, 0, []) | receipts.pins([pop], 0))
+    assert receipts.answer(pop, [], None) is None
