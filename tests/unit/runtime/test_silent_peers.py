@@ -2,6 +2,7 @@
 
 import pytest
 
+from quoit.node.frames import Frame, encode_frame
 from quoit.node.numbering import _BEGIN_MS_MAX
 from quoit.runtime.seams import RealClock
 from quoit.shard.forgetting import FORGET_MS
@@ -42,3 +43,13 @@ async def test_shorter_silences_do_not_add_up(clock):
         clock.us += FORGET_MS * 200
         acceptor.data_received(WRITE)
     assert len(events.frames) == 6 and not pipe.aborted
+
+
+@pytest.mark.xfail(strict=True, reason="after 30 s of standstill, a node drops replies, too")
+@in_loop
+async def test_a_node_that_was_busy_reads_the_reply_to_its_pop(clock):
+    events, acceptor, pipe = accepting()
+    acceptor.data_received(frame(introduce(acceptor, pipe)))
+    clock.us += 33_000_000
+    acceptor.data_received(frame(encode_frame(Frame(replies=[(1, b"$3\r\njob\r\n")]))))
+    assert events.frames
