@@ -2,9 +2,10 @@
 
 import pytest
 
+from quoit.shard.holders import HOLDERS_LEVEL
 from quoit.shard.receipt_format import pin_key
 from quoit.shard.receipts import LEVEL, OVERTAKEN
-from tests.upgrade.releases import SHORT_LOGS, cluster_of
+from tests.upgrade.releases import SHORT_LOGS, cluster_of, next_release, released
 from tests.upgrade.test_receipts import HALF, NEW, change, repeating
 
 
@@ -57,3 +58,55 @@ def test_older_nodes_pass_a_pin_on_and_forget_it_after_the_way_back(old, new, mo
     cluster.check_replicas()
     assert pins(cluster) == [0, 0, 0]
     assert cluster.client(1).ask("GET", "a") == b"$1\r\n1\r\n"
+
+
+def counting(cluster, release, node, number, **more):
+    """A connection to this node, whose next command has this number."""
+    client, numbering = cluster.client(node), release.part("node.numbering")
+    client.session.numbering = numbering.Counted(numbering.Claim(b"a-client", number, **more), 1)
+    return client
+
+
+@pytest.mark.slow
+def test_older_nodes_merge_numbered_pins_and_serve_the_pop_that_left_one(old, new):
+    if old.protocol < HOLDERS_LEVEL:
+        pytest.skip("no void receipts are written beside this release")
+    releases = {1: old, 2: old, NEW: new}
+    cluster = cluster_of(releases)
+    cluster.pass_ms(2000)
+    cluster.lead(NEW)
+    assert counting(cluster, old, 2, 5, again=1).ask("INCR", "b") == b":1\r\n"
+    _, child = change(cluster, releases, "BeginSplit", 0, HALF)
+    worker = counting(cluster, old, 2, 6, again=1)
+    worker.ask("BLPOP", "a", "0")
+    assert change(cluster, releases, "BeginMerge", child) == [0]
+    cluster.check_replicas()
+
+    cluster.lead(1)
+    cluster.client(1).ask("RPUSH", "a", "job", "next")
+    cluster.pass_ms(1000)
+    assert b"job" in worker.replies[1]
+    assert counting(cluster, new, NEW, 6).ask("BLPOP", "a", "0") == OVERTAKEN
+    assert b"next" in counting(cluster, old, 1, 7).ask("BLPOP", "a", "0")
+
+
+@pytest.mark.slow
+@pytest.mark.xfail(
+    strict=True, reason="the pins of 131e68c6 have no numbers, so they lose in a merge"
+)
+def test_a_merge_keeps_the_newer_pin_that_an_older_leader_has_written(monkeypatch):
+    old = released("131e68c6")
+    new = next_release(old.protocol)
+    monkeypatch.setattr(new.part("shard.forgetting"), "FORGET_MS", 300)
+    monkeypatch.setattr(new.part("shard.forgetting"), "LASTING_MS", 12_000)
+    releases = {1: old, 2: old, NEW: new}
+    cluster = cluster_of(releases)
+    cluster.pass_ms(2000)
+    _, child = change(cluster, releases, "BeginSplit", 0, HALF)
+    counting(cluster, new, NEW, 5, again=1).ask("INCR", "b")
+    cluster.pass_ms(12_000)
+    cluster.lead(1, child)
+    counting(cluster, new, NEW, 6, again=1).ask("INCR", "a")
+    change(cluster, releases, "BeginMerge", child)
+    forget(cluster, NEW)
+    assert counting(cluster, new, NEW, 6).ask("INCR", "a") == OVERTAKEN
