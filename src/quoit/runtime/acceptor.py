@@ -11,6 +11,7 @@ from quoit.base import limits
 from quoit.base.errors import PeerFault
 from quoit.cluster.fields import NODE_ID_MAX
 from quoit.runtime.descriptors import others_possible
+from quoit.runtime.pulse import ABSENT_US
 from quoit.runtime.seams import RealClock
 from quoit.runtime.transport import HANDSHAKE_S, TLS_START, PeerEvents, check_certificate, tune
 from quoit.shard.forgetting import FORGET_MS
@@ -119,7 +120,11 @@ class Acceptor(asyncio.Protocol):
         """Raise PeerFault if the bytes that arrive now may be older than receipts. A peer that freezes in the
         middle of a turn sends that turn's frames before it notices the freeze."""
         now_us = _clock.now_us()
-        if now_us - self._heard_us > _SILENT_US_MAX:
+        silent_us = now_us - self._heard_us
+        if _SILENT_US_MAX < silent_us <= ABSENT_US:
+            # After this node's own stall, the bytes may be the only copy of what its clients have popped.
+            silent_us -= self.events.busy_us(self._heard_us)
+        if silent_us > _SILENT_US_MAX:
             raise PeerFault("the connection was silent for so long that its commands must not run")
         self._heard_us = now_us
 

@@ -20,6 +20,7 @@ from quoit.runtime.nodes_file import view_of, write_view
 from quoit.runtime.notes import Notes
 from quoit.runtime.options import NodeOptions
 from quoit.runtime.ports import Port, Sockets, listen
+from quoit.runtime.stalls import Stalls
 from quoit.runtime.tls import Tls
 from quoit.storage.identity import seal
 from quoit.wire.handshake import OLDEST_PROTOCOL, PROTOCOL
@@ -45,12 +46,10 @@ logger = structlog.get_logger("quoit")
 class Turns(Protocol):
     """What runs the node (driver.py)."""
 
+    stalls: Stalls
+
     def kick(self) -> None:
         """Run a turn, because the node has got something to do."""
-        ...
-
-    def wake(self) -> bool:
-        """Call this before reading anything. Returns whether the process was frozen."""
         ...
 
     def fail(self, message: str) -> None:
@@ -241,7 +240,7 @@ class PeerConnections:
         """Give the node a frame from `peer`."""
         if self._runner.ended:
             return
-        if self._turns.wake():
+        if self._turns.stalls.wake():
             raise PeerFault("this process was frozen, and commands in old messages must not run")
         try:
             self._node.on_frame(peer, payload)
@@ -253,6 +252,10 @@ class PeerConnections:
     def peer_part(self, peer: int) -> None:
         """Tell the node that `peer` is not silent, although its frame is incomplete."""
         self._node.links.sign_of_life(peer, self._node.clock.now_us())
+
+    def busy_us(self, since_us: int) -> int:
+        """For how long this node was too busy to read since then."""
+        return self._turns.stalls.busy_us(since_us)
 
     def peer_turn(self) -> None:
         """Run a turn after all frames of one read."""

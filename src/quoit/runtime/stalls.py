@@ -46,6 +46,7 @@ class Stalls:
     """Notices that the event loop has stood still, and closes the connections that are too old by then.
 
     awake_us  when the event loop last came to read something
+    _busy     when the latest stall ended, and for how long the node was busy in it; 0 for a freeze
     _cuts     the functions that close all connections but the gateway's
     _client_ports, _admin_ports  lists that their owners keep up to date
     """
@@ -67,6 +68,7 @@ class Stalls:
         self._beacon = beacon
         self._long_work = long_work
         self._cuts = cuts
+        self._busy = (0, 0)
         self._gateway: Doubting | None = None
         self._client_ports: list[Port] = []
         self._admin_ports: list[Port] = []
@@ -95,6 +97,7 @@ class Stalls:
         self._long_work.was_away(lost_us, now_us, frozen=frozen)
         if lost_us <= FROZEN_US:
             return False
+        self._busy = (now_us, 0 if frozen else lost_us)
         logger.warning("was_frozen" if frozen else "was_busy", seconds=lost_us / 1e6)
         if self._gateway is not None:
             self._drop_clients(self._gateway, frozen=frozen)
@@ -117,6 +120,12 @@ class Stalls:
         closed by now. Not for use in a turn."""
         self._runner.run(self.wake)
         return self._now_us() - began_us
+
+    def busy_us(self, since_us: int) -> int:
+        """For how long the latest stall has kept the node busy since then. Not for use in a turn."""
+        self._runner.run(self.wake)
+        ended_us, lost_us = self._busy
+        return max(0, min(lost_us, ended_us - since_us))
 
     def _drop_clients(self, gateway: Doubting, *, frozen: bool) -> None:
         gateway.drop_old(frozen=frozen)

@@ -42,7 +42,7 @@ def test_a_node_that_was_frozen_runs_no_admin_request_that_waited_for_it(tmp_pat
         driver.pulse.was_frozen = lambda since_us: True
         driver.stalls.awake_us -= 2 * FROZEN_US
         if ticks_first:
-            driver.wake()
+            driver.stalls.wake()
         await until(lambda: all(hung_up([client.fileno()]) for client in clients))
         await until(lambda: not gateway.refuses)
         clients.append(socket.create_connection(place))
@@ -87,7 +87,7 @@ def test_a_command_repeats_only_a_question_after_a_freeze(tmp_path, monkeypatch,
             assert is_sent.wait(60)
             driver.pulse.was_frozen = lambda since_us: True
             driver.stalls.awake_us -= 2 * FROZEN_US
-            driver.wake()
+            driver.stalls.wake()
             is_awake.set()
             with pytest.raises(Unanswered) if change else nullcontext():
                 assert "rebalance_moves" in await answer
@@ -109,7 +109,7 @@ def test_a_node_that_was_busy_makes_changes_only_for_callers_that_still_wait(tmp
                 driver.pulse.was_frozen = lambda since_us: False
                 driver.stalls.awake_us -= 2 * FROZEN_US
                 if ticks_first:
-                    driver.wake()
+                    driver.stalls.wake()
                 await until(lambda: cluster.state.settings.rebalance_moves == 7)
             assert cluster.state.settings.rebalance_latency_ms != 1111
 

@@ -731,7 +731,7 @@ def test_a_node_that_was_frozen_serves_none_of_many_clients_that_connected_meanw
             client.setblocking(False)
         driver.pulse.was_frozen = lambda since_us: True
         driver.stalls.awake_us = 0
-        assert driver.wake()
+        assert driver.stalls.wake()
         replies = set()
         for client in clients:
             with client, contextlib.suppress(ConnectionResetError):

@@ -69,7 +69,7 @@ class SlowNode:
         """Let time pass while the event loop runs."""
         for _ in range(wait_us // 1_000_000):
             self.ahead_us += 1_000_000
-            self.driver.wake()
+            self.driver.stalls.wake()
 
     def freeze(self):
         self.ahead_us += 2 * FROZEN_US

@@ -47,7 +47,7 @@ def test_a_busy_node_runs_no_long_pipeline_of_a_client_that_has_left(tmp_path):
             client.send(encode("INCR", "n") + encode("ECHO", "x" * 10**7), socket.MSG_DONTWAIT)
         driver.pulse.was_frozen = lambda since_us: False
         driver.stalls.awake_us -= 10_000_000
-        driver.wake()
+        driver.stalls.wake()
         await until(lambda: not gateway.clients)
         reply = await Asker(driver).ask("EXISTS", "n")
         await driver.stop(0)

@@ -1,10 +1,13 @@
 """A node that freezes in the middle of a turn sends that turn's frames before it notices the freeze."""
 
+from unittest.mock import Mock
+
 import pytest
 
-from quoit.node.frames import Frame, encode_frame
 from quoit.node.numbering import _BEGIN_MS_MAX
+from quoit.node.runner import Runner
 from quoit.runtime.seams import RealClock
+from quoit.runtime.stalls import Stalls
 from quoit.shard.forgetting import FORGET_MS
 from quoit.wire.frames import frame
 from tests.unit.node.harness import Clock
@@ -45,11 +48,35 @@ async def test_shorter_silences_do_not_add_up(clock):
     assert len(events.frames) == 6 and not pipe.aborted
 
 
-@pytest.mark.xfail(strict=True, reason="after 30 s of standstill, a node drops replies, too")
+@pytest.mark.parametrize(
+    ("stall_s", "frozen", "silent_s", "reads"),
+    [
+        (95, False, 25, False),
+        (33, False, 0, True),
+        (70, False, 20, True),
+        (33, False, 40, False),
+        (33, True, 0, False),
+    ],
+)
 @in_loop
-async def test_a_node_that_was_busy_reads_the_reply_to_its_pop(clock):
+async def test_a_busy_node_does_not_take_its_stall_for_silence(
+    clock, stall_s, frozen, silent_s, reads
+):
     events, acceptor, pipe = accepting()
+    pulse = Mock(was_frozen=lambda since_us: frozen)
+    stalls = Stalls(clock.now_us, Runner(pytest.fail), pulse, Mock(), Mock(), [])
+    events.busy_us = stalls.busy_us
     acceptor.data_received(frame(introduce(acceptor, pipe)))
-    clock.us += 33_000_000
-    acceptor.data_received(frame(encode_frame(Frame(replies=[(1, b"$3\r\njob\r\n")]))))
-    assert events.frames
+    stalls.wake()
+    clock.us += stall_s * 1_000_000
+    for _ in range(silent_s):
+        stalls.wake()
+        clock.us += 1_000_000
+    acceptor.data_received(frame(b"the reply to a pop"))
+    assert bool(events.frames) == reads
+
+    for _ in range(31):
+        clock.us += 1_000_000
+        stalls.wake()
+    acceptor.data_received(WRITE)
+    assert pipe.aborted, "the stall excuses no later silence"

@@ -630,7 +630,7 @@ async def test_a_frozen_node_does_not_serve_who_connected_before_and_speaks_only
         await until(lambda: driver.encryption._entrances["clients"]._waiting)
         driver.pulse.was_frozen = lambda since_us: True
         driver.stalls.awake_us -= 2 * FROZEN_US
-        assert driver.wake()
+        assert driver.stalls.wake()
         await until(lambda: not driver.gateway.refuses)
         writer.write(b"PING\r\n")
         with contextlib.suppress(ConnectionError):
