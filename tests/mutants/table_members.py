@@ -489,6 +489,17 @@ MEMBER_MUTANTS = [
         "::test_it_can_return_with_the_only_copy_although_the_record_does_not_know_of_that",
     ),
     Mutant(
+        id="xJOINHAND",
+        what="an operator can remove a joining node with the only copy of a shard",
+        module="quoit.gateways.admin.leaving",
+        function="check_remove",
+        old="unclear := ",
+        new="unclear := record.state != JOINING and ",
+        checks="test",
+        test="tests/unit/cluster/test_joining_with_replicas.py"
+        "::test_an_operator_cannot_remove_the_only_copy_at_a_node_that_has_forgotten_the_move",
+    ),
+    Mutant(
         id="xCLOSEDOBS",
         what="a node stays live although only an observer reaches it",
         module="quoit.cluster.rebalancer",

@@ -5,8 +5,8 @@ import pytest
 
 from quoit.base.slots import META_SHARD
 from quoit.cluster.changes import Join
-from quoit.cluster.state import DEAD, JOINING, LIVE, NodeRecord
-from tests.unit.cluster.site import Site
+from quoit.cluster.state import DEAD, JOINING, LIVE, REMOVED, NodeRecord
+from tests.unit.cluster.site import NotYet, Site
 
 pytestmark = pytest.mark.slow
 
@@ -57,3 +57,26 @@ def test_it_can_return_with_the_only_copy_although_the_record_does_not_know_of_t
     assert site.state.node(NEW).state == JOINING
     site.cluster.start(NEW)
     site.check_whole()
+
+
+def test_an_operator_cannot_remove_the_only_copy_at_a_node_that_has_forgotten_the_move():
+    site, shard = _moved_to_joining_node(1)
+    site.cluster.stop(NEW)
+    for number in (1, 2, 3):
+        site.cluster.power_off(number)
+        site.cluster.start(number)
+    site.wait(3)
+    with pytest.raises(NotYet, match=f"shard {shard} has no leader"):
+        site.command("remove", "n4")
+    site.cluster.start(NEW)
+    site.check_whole()
+
+
+def test_an_operator_can_remove_a_node_that_has_never_connected():
+    site = Site(4)
+    site.join(NEW)
+    site.cluster.stop(NEW)
+    site.wait(1)
+    assert site.state.node(NEW).state == JOINING
+    site.command("remove", "n4")
+    assert site.state.node(NEW).state == REMOVED

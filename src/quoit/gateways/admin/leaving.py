@@ -138,7 +138,7 @@ def check_remove(member: Member, state: ClusterState, record: NodeRecord) -> Non
             f"{record.name} is dead, but its data are still needed, because {short}; "
             + _how_to_recover(member)
         )
-    if record.state != JOINING and (unclear := _unclear(member, state)):
+    if unclear := _unclear(member, state, record):
         text = f"{record.name} may have data that are still needed, because {unclear}"
         raise Wrong(error(503, "NOT_YET", f"{text}; nothing was changed, try again"))
 
@@ -166,12 +166,13 @@ def _instead_of_remove(member: Member, state: ClusterState, record: NodeRecord) 
     return f"{too_few}. Then {use}"
 
 
-def _unclear(member: Member, state: ClusterState) -> str:
+def _unclear(member: Member, state: ClusterState, record: NodeRecord) -> str:
     """Why this node cannot know all members of all shards, or "".
 
     A shard's leader announces its members to each new connection, and after each change. A node that has
-    restarted, or a shard without a leader, may know only members of long ago."""
-    if state.splits or state.merges:
+    restarted, or a shard without a leader, may know only members of long ago. Even a joining node may have
+    got replicas by hand. But its removal waits for no split or merge, which a full disk can hold up."""
+    if (state.splits or state.merges) and record.state != JOINING:
         full = [peer.id for peer in member.status().peers if peer.full]
         return f"a shard is being split or merged{room_advice(state, full)}"
     leaders = {one.id: one.leader for one in member.status().every_shard}
