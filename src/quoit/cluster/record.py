@@ -28,6 +28,7 @@ from quoit.cluster.state import (
 from quoit.node.config import NodeConfig, PeerAddress
 from quoit.node.dispatcher import Dispatcher
 from quoit.node.links import Links
+from quoit.node.rollback_guard import BEFORE_JOINING
 from quoit.node.service import Service, reader
 from quoit.node.services.liveness import Liveness
 from quoit.node.services.peers import Peers
@@ -216,7 +217,8 @@ class ClusterRecord(Service):
             return ""
         return (
             f"node {peer} ({node.name}) {WAS_REMOVED}; start it with an empty data directory and --join to "
-            f"have it back under a new number, or take it back with its data: quoit node recommission {peer}"
+            f"have it back under a new number. {BEFORE_JOINING}. Or take it back with its data: "
+            f"quoit node recommission {peer}"
         )
 
     # Changes

@@ -15,7 +15,13 @@ import msgspec
 
 from quoit.storage.peer_marks import PeerMark, PeerMarks
 
-__all__ = ["RollbackGuard", "Standing"]
+__all__ = ["BEFORE_JOINING", "RollbackGuard", "Standing"]
+
+BEFORE_JOINING = (
+    "Without auto_join, first remove node_id and peers from its settings. "
+    "If a refused start filled an empty directory, empty it again"
+)
+"""Part of each refusal of a node. The longest one only just fits into the handshake."""
 
 
 class Standing(msgspec.Struct, array_like=True):
@@ -92,7 +98,7 @@ def _refusal(peer: int, what: str) -> str:
         "refused. With auto_join, it replaces itself if it starts with an empty directory. Otherwise "
         "start a new node instead (quoit settings rebalance off; quoit serve --join ANY_NODE, "
         f"with an empty directory), then give it node {peer}'s replicas (quoit node decommission {peer}; "
-        "quoit settings rebalance on). That needs a "
+        f"quoit settings rebalance on). {BEFORE_JOINING}. A replacement needs a "
         "majority of the nodes with their data. Without one, bring back a lost disk, or begin a new cluster "
         "from the remaining data (quoit rescue) or from a backup (quoit backup restore)"
     )

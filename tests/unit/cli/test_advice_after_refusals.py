@@ -90,5 +90,10 @@ def test_the_longest_refusal_fits_into_the_handshake() -> None:
     most = 2**64 - 1
     guard = RollbackGuard(Standing(1, 1, 0), {NODE_ID_MAX: PeerMark(2, 2, most)})
     refusal = guard.refusal(NODE_ID_MAX, Standing(2, 3, most - 1))
-    welcome = Welcome(bytes(64), bytes(64), (most, most, most), refusal)
+    welcome = Welcome(bytes(64), bytes(64), (most, most, most), refusal, 2**32 - 1)
     assert refusal and len(msgspec.msgpack.encode(welcome)) < HELLO_BYTES_MAX
+
+
+@pytest.mark.parametrize("refusal", [EMPTIED, GONE], ids=["emptied", "removed"])
+def test_the_advice_says_what_keeps_the_same_machine_from_joining(refusal: str) -> None:
+    assert "empty it again" in refusal and "remove node_id and peers" in refusal
