@@ -1,0 +1,23 @@
+"""What the garbage of one script costs the next ones."""
+
+import itertools
+
+import pytest
+from tests.unit.data.conftest import Shard
+
+
+def looks_at_the_clock(shard: Shard) -> int:
+    """How often a short loop is interrupted. With much memory, that takes most of its time."""
+    clock = itertools.count()
+    shard.scripts.now_us = clock.__next__
+    assert shard.run("EVAL", "for i = 1, 2e5 do end return 1", 0) == b":1\r\n"
+    return next(clock)
+
+
+@pytest.mark.xfail(strict=True, reason="Up to 16 MiB of garbage stay, and slow down later scripts.")
+def test_a_script_that_has_read_a_large_value_does_not_slow_down_the_next_one():
+    shard = Shard()
+    before = looks_at_the_clock(shard)
+    shard.run("SET", "large", b"x" * 4_000_000)
+    assert shard.run("EVAL", "return #redis.call('GET', KEYS[1])", 1, "large") == b":4000000\r\n"
+    assert looks_at_the_clock(shard) < 2 * before
