@@ -57,3 +57,9 @@ def test_each_search_for_a_long_text_looks_at_the_clock(shard):
     source = "for i = 1, 200 do ('x'):find(ARGV[1]) end"
     assert shard.run("EVAL", source, 0, "a") == b"$-1\r\n"
     assert b"ran for too long" in shard.run("EVAL", source, 0, "a" * 20_000)
+
+
+@pytest.mark.xfail(strict=True, reason="In the slower search, a zero byte matches any character.")
+def test_a_zero_byte_in_a_pattern_does_not_match_a_letter(shard):
+    source = r"return (('a'):rep(9000):match('^a-a-a-\0'))"
+    assert shard.run("EVAL", source, 0) in (b"$0\r\n\r\n", b"$-1\r\n")
