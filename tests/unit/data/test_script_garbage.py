@@ -14,10 +14,12 @@ def looks_at_the_clock(shard: Shard) -> int:
     return next(clock)
 
 
-@pytest.mark.xfail(strict=True, reason="Up to 16 MiB of garbage stay, and slow down later scripts.")
-def test_a_script_that_has_read_a_large_value_does_not_slow_down_the_next_one():
+@pytest.mark.parametrize("is_argument", [False, True])
+def test_a_script_that_has_read_a_large_value_does_not_slow_down_the_next_one(is_argument):
     shard = Shard()
     before = looks_at_the_clock(shard)
     shard.run("SET", "large", b"x" * 4_000_000)
-    assert shard.run("EVAL", "return #redis.call('GET', KEYS[1])", 1, "large") == b":4000000\r\n"
+    script = "return #(ARGV[1] or redis.call('GET', KEYS[1]))"
+    args = [b"x" * 4_000_000] if is_argument else []
+    assert shard.run("EVAL", script, 1, "large", *args) == b":4000000\r\n"
     assert looks_at_the_clock(shard) < 2 * before
