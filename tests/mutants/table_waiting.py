@@ -402,6 +402,17 @@ WAITING_MUTANTS = [
         test="tests/unit/node/blocking/test_large_returns.py::test_more_than_an_entry_goes_back_in_order",
     ),
     Mutant(
+        id="xReturnSlowVote",
+        what="an element does not go back if a shard of its contract votes late",
+        module=_RETURNING,
+        function="Return.deliver",
+        old="NOT_STORED, ",
+        new="",
+        checks="test",
+        test="tests/unit/node/blocking/test_returns_with_slow_votes.py::"
+        "test_an_element_goes_back_once_although_a_shard_votes_late",
+    ),
+    Mutant(
         id="xLATE1",
         what="a repeated read makes the leader forget a later read of its original",
         module="quoit.shard.receipts",

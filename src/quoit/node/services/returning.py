@@ -26,6 +26,7 @@ from quoit.data.errors import TOO_MUCH_LENT
 from quoit.data.table import COMMANDS, is_nothing, keys_of
 from quoit.node.dispatcher import REFUSALS, UNKNOWN, Dispatcher
 from quoit.node.search import TOO_LATE
+from quoit.node.services.coordinator import NOT_STORED
 from quoit.node.session import Pipeline
 from quoit.node.watching import NEVER
 from quoit.shard.batch import EXEC, SPANNING, Transaction
@@ -251,8 +252,8 @@ class Return(Origin):
         elif reply == _TOO_LARGE and self._is_transaction and not self.releases:
             self.releases = True
             self.repeat()
-        elif reply in (TOO_LATE, _TOO_LARGE) and not self._pops:
-            # A contract cannot get its keys now. A push with its own number may get the error for ever.
+        elif reply in (TOO_LATE, NOT_STORED, _TOO_LARGE) and not self._pops:
+            # A contract cannot use its keys now. A push with its own number may get the error for ever.
             if self.first_key is None:
                 self.once = self.returns.number(self._owner)
             self.returns.pause(self)
