@@ -75,6 +75,7 @@ class FakeNode:
             expects_news=False,
             can_change=False,
             follow=lambda *_: None,
+            drop_abandoned=lambda: None,
         )
         self.old_reads = SimpleNamespace(accept=lambda *_: None, changed=lambda keys: None)
         self.notices = Notices(RealClock(), links, shards)
