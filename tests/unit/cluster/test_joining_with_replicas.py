@@ -1,19 +1,22 @@
 """A new node stays `joining` while it has no link to the record's leader. An operator may then move replicas
 to it by hand."""
 
+from functools import partial
+
 import pytest
 
 from quoit.base.slots import META_SHARD
 from quoit.cluster.changes import Join
 from quoit.cluster.state import DEAD, JOINING, LIVE, REMOVED, NodeRecord
 from tests.unit.cluster.site import NotYet, Site
+from tests.unit.node import harness
 
 pytestmark = pytest.mark.slow
 
 NEW = 4
 
 
-def _moved_to_joining_node(factor):
+def _moved_to_joining_node(factor, **fields):
     """The site, and the shard of which the new node has got a replica."""
     site = Site(4, shards=3, replication_factor=factor)
     cluster = site.cluster
@@ -22,7 +25,7 @@ def _moved_to_joining_node(factor):
     leader = cluster.members[cluster.leader(META_SHARD)]
     own = leader.config.node_id
     # With another address or version in the record, its peers would report the node.
-    new = NodeRecord(id=NEW, name="n4", version=leader.config.version)
+    new = NodeRecord(id=NEW, name="n4", version=leader.config.version, **fields)
     leader.cluster.propose(Join(new), lambda outcome: None)
     site.until(lambda: site.state.node(NEW))
     cluster.start(NEW)
@@ -80,3 +83,14 @@ def test_an_operator_can_remove_a_node_that_has_never_connected():
     assert site.state.node(NEW).state == JOINING
     site.command("remove", "n4")
     assert site.state.node(NEW).state == REMOVED
+
+
+@pytest.mark.xfail(strict=True, reason="a join takes a joining node's name without any check")
+def test_a_new_node_with_its_name_and_address_does_not_remove_the_only_copy(monkeypatch):
+    monkeypatch.setattr(harness, "PeerAddress", partial(harness.PeerAddress, peer_port=7401))
+    site, _ = _moved_to_joining_node(1, peer_port=7401, request="first")
+    site.cluster.stop(NEW)
+    emptied = NodeRecord(id=0, name="n4", peer_port=7401, request="second")
+    site.cluster.members[1].cluster.propose(Join(emptied), lambda outcome: None)
+    site.wait(1)
+    assert site.state.node(NEW).state != REMOVED
