@@ -1322,4 +1322,15 @@ CLIENT_MUTANTS = [
         test="tests/client/test_commands_in_handlers.py"
         "::test_a_handler_cannot_write_before_the_login_has_selected_the_database",
     ),
+    Mutant(
+        id="xMEMORYDB",
+        what="a connection in memory that is closed just after its SELECT goes on in database 0",
+        module="quoit.client.memory_channel",
+        function="Channel.send",
+        old="not (has_run and self.pipe.was_open)",
+        new="self.pipe.closed",
+        checks="test",
+        test="tests/client/test_memory_databases.py"
+        "::test_a_select_lasts_if_its_connection_is_closed_just_afterwards",
+    ),
 ]

@@ -104,7 +104,7 @@ class Channel:
                 self.first_db = self.served.session.db
         self.is_cut = True
         has_run = self.store.feed(self.served, data)
-        self.is_cut = self.pipe.closed
+        self.is_cut = not (has_run and self.pipe.was_open)
         self.is_bound = was_bound and self.in_transaction()
         if not has_run:
             self.pipe.in_doubt = False
@@ -214,6 +214,8 @@ class Channel:
         if not self.pipe.closed:
             # A signal handler may have used the same connection between a command and its reply.
             return redis.ConnectionError(f"{_MAYBE}: there is no reply")
+        # The rest of a pipeline that has waited runs after `send` has returned.
+        self.is_cut |= self.owes > 0
         # OutcomeUnknown does not reset a pipeline, so the program may go on to its EXEC.
         self.is_reported |= not self.is_in_doubt()
         closed = f"the store closed the connection{self.reason}"

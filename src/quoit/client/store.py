@@ -70,11 +70,13 @@ class Pipe:
     notify  called when there is something new, if somebody waits for it
     in_doubt  whether an exception has stopped the node since the latest command, or the client has hung up
             while the node worked. That command may have been applied even if it has no reply
+    was_open  whether it was still open when the node had run the latest command or pipeline. Another thread
+            can close it before the client looks
     """
 
     def __init__(self) -> None:
         self.replies: list[bytes] = []
-        self.closed = self.in_doubt = False
+        self.closed = self.in_doubt = self.was_open = False
         self.notify: Callable[[], object] | None = None
 
     def write(self, data: bytes) -> None:
@@ -301,19 +303,21 @@ class Store:
                     self.node.tick()
                     self._catch_up()
                     self.kicked = True
-                known = connection in self.pipes
-                if known:
+                pipe = self.pipes.get(connection)
+                if pipe is not None:
                     connection.data_received(data)
                 if self.kicked or self.member.links.to_self:
                     self._turns()
                 if self.error is not None:
                     self._raise()
+                if pipe is not None and data:
+                    pipe.was_open = not pipe.closed
             except BaseException:
                 self.damaged = True
                 raise
             finally:
                 self.user = 0
-        return known
+        return pipe is not None
 
     def hang_up(self, connection: RespConnection) -> None:
         """Mark a connection whose client is gone. The garbage collector may call this at any moment, even

@@ -1,0 +1,54 @@
+"""A connection in memory keeps its database if another thread makes the store close it."""
+
+import secrets
+from contextlib import suppress
+from typing import Any
+
+import pytest
+import redis
+
+import quoit
+from quoit.client.store import Store
+
+
+@pytest.mark.parametrize("cause", ["kill", "exception"])
+@pytest.mark.parametrize("in_address", [True, False], ids=["address", "select"])
+def test_a_select_lasts_if_its_connection_is_closed_just_afterwards(
+    connect: Any, monkeypatch: pytest.MonkeyPatch, cause: str, in_address: bool
+) -> None:
+    name = secrets.token_hex(4)
+    other, feed = quoit.connect(f"memory:{name}"), Store.feed
+
+    def feed_and_switch_threads(store: Store, connection: Any, data: bytes) -> bool:
+        has_run = feed(store, connection, data)
+        if b"SELECT" in data:
+            monkeypatch.setattr(Store, "feed", feed)
+            if cause == "kill":
+                other.client_kill_filter(_id=connection.session.id)
+            else:
+                store.crash(RecursionError())
+                other.ping()
+        return has_run
+
+    monkeypatch.setattr(Store, "feed", feed_and_switch_threads)
+    db = connect(f"memory:{name}?db={2 if in_address else 0}")
+    if not in_address:
+        assert db.select(2)
+    with suppress(redis.ConnectionError):
+        db.ping()
+    db.set("k", 1)
+    assert list(other.info("keyspace")) == ["db2"]
+
+
+@pytest.mark.slow
+def test_a_pipeline_that_is_cut_off_after_its_wait_loses_its_select(
+    connect: Any, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    name = secrets.token_hex(4)
+    db, other = connect(f"memory:{name}?db=2"), quoit.connect(f"memory:{name}?db=3")
+    # A client calls this when it begins to wait.
+    monkeypatch.setattr(Store, "pass_time", lambda *_: other.rpush("jobs", 1))
+    pipeline = db.pipeline(transaction=False).select(3).blpop("jobs").set("k", bytes(17 << 20))
+    with pytest.raises(quoit.OutcomeUnknown):
+        pipeline.select(2).execute()
+    assert db.client_info()["db"] == 2
