@@ -151,8 +151,11 @@ class RealFile:
             if size <= begin:
                 return
             # Some file systems would first take what is left, and others may need just that.
-            if size - held > usable_bytes(room_at(self._fd)):
-                raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
+            # The number of files does not count here, because the last ones are kept for a start.
+            if size - held > _block_bytes(room_at(self._fd)):
+                is_full = size - held > _block_bytes(os.statvfs(self._fd))
+                code = errno.ENOSPC if is_full else errno.EDQUOT
+                raise OSError(code, os.strerror(code))
             waiting = _unclosed.copy()
             try:
                 os.posix_fallocate(self._fd, begin, size - begin)
@@ -326,6 +329,10 @@ def usable_bytes(found: os.statvfs_result) -> int:
     a tmpfs without a limit, counts as endless."""
     if found.f_files and found.f_favail < _FILES_MIN:
         return 0
+    return _block_bytes(found)
+
+
+def _block_bytes(found: os.statvfs_result) -> int:
     return found.f_bavail * found.f_frsize if found.f_blocks else _UNKNOWN_BYTES
 
 

@@ -11,6 +11,9 @@ from quoit.runtime import quota
 from quoit.runtime.disk import RealDisk
 from quoit.runtime.machine import measure
 from quoit.storage.engine import RocksEngine
+from quoit.storage.log import Log
+from quoit.storage.tight import give_room
+from tests.unit.storage.helpers import SEGMENT_BYTES, entries, update, write
 
 MIB = 1 << 20
 FREE = 500 * MIB
@@ -91,6 +94,30 @@ def test_a_soft_limit_counts_after_its_grace_period(kernel, free_bytes, end_s, l
 def test_a_quota_that_allows_few_more_files_is_used_up(kernel, free_bytes, files, left):
     kernel.limit(USER, files=(1000, files))
     assert free_bytes() == left
+
+
+@pytest.mark.slow
+def test_the_log_opens_if_only_a_few_more_files_are_allowed(tmp_path, kernel, monkeypatch):
+    disk = RealDisk(str(tmp_path / "log"))
+    with closing(Log.open(disk, SEGMENT_BYTES)[0]) as log:
+        write(log, update(0, entries(1, 3)))
+    kernel.limit(USER, files=(1000, 960))
+    monkeypatch.setattr(quota, "_read_quotas", lambda descriptor, disk: [kernel.quotas[USER]])
+    give_room(disk)
+    log, recovery = Log.open(disk, SEGMENT_BYTES)
+    log.close()
+    assert recovery.shards[0].entries == entries(1, 3)
+
+
+@pytest.mark.parametrize(("size", "words"), [(50 * MIB, "quota is used up"), (2 * FREE, "is full")])
+def test_the_error_says_whether_the_quota_or_the_disk_lacks_room(
+    tmp_path, kernel, monkeypatch, size, words
+):
+    kernel.limit(USER, 50, 10)
+    monkeypatch.setattr(quota, "_read_quotas", lambda descriptor, disk: [kernel.quotas[USER]])
+    file = RealDisk(str(tmp_path)).open("a", create=True)
+    with closing(file), pytest.raises(DiskFull, match=words):
+        file.allocate(size)
 
 
 def test_a_limit_that_is_no_longer_enforced_does_not_count(kernel, free_bytes):
