@@ -1,7 +1,6 @@
 """The summary that `quoit serve` prints once it runs. Its last line has commands to try next. A machine with
 several workers prints one summary for all of them."""
 
-import shutil
 from pathlib import Path
 
 from quoit.base import words
@@ -12,6 +11,7 @@ from quoit.cli.securing import Protection, needs_password, plain_is_off, stored_
 from quoit.gateways.admin.access import is_loopback
 from quoit.quorum.members import quorums
 from quoit.runtime.nodes_file import ClusterView
+from quoit.runtime.quota import room_at
 
 __all__ = ["banner", "human_bytes", "machine_banner"]
 
@@ -117,7 +117,8 @@ def _addresses(
 def _data_and_note(
     settings: ServeConfig, protection: Protection, plain: bool, has_password: bool
 ) -> list[tuple[str, str]]:
-    free = shutil.disk_usage(settings.data_dir).free
+    room = room_at(settings.data_dir)
+    free = room.f_bavail * room.f_frsize
     rows = [("data", f"{settings.data_dir}  ({human_bytes(free)} free)")]
     tls, why = protection.tls(settings)
     ca = _authority(settings, protection)

@@ -1,5 +1,6 @@
 """The start banner: short, aligned, and the last line can be pasted."""
 
+import os
 from pathlib import Path
 from typing import Any
 
@@ -29,6 +30,12 @@ def test_it_is_one_aligned_block_that_ends_with_the_next_command(tmp_path: Path)
     assert lines[-1].split()[:4] == ["next", "redis-cli", "-p", "7379"]
     assert lines[-1].endswith("quoit status")
     assert "1 node, 1 copy, quorum 1" in lines[0]
+
+
+def test_the_free_space_is_that_within_a_quota(tmp_path: Path, monkeypatch) -> None:
+    room = os.statvfs_result((1000, 1000, 90_000, 70_000, 70_000, 0, 0, 0, 0, 255))
+    monkeypatch.setattr("quoit.cli.banner.room_at", lambda place: room)
+    assert "(70 MB free)" in "".join(_lines(tmp_path))
 
 
 def test_it_counts_the_cluster(tmp_path: Path) -> None:
