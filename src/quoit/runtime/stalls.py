@@ -6,6 +6,7 @@ clients have hung up. That includes the connections that only the kernel has acc
 """
 
 import asyncio
+from collections import deque
 from collections.abc import Callable
 from functools import partial
 from typing import Protocol
@@ -46,7 +47,7 @@ class Stalls:
     """Notices that the event loop has stood still, and closes the connections that are too old by then.
 
     awake_us  when the event loop last came to read something
-    _busy     when the latest stall ended, and for how long the node was busy in it; 0 for a freeze
+    _busy     the end and the length of each stall but freezes, for at least the last ABSENT_US
     _cuts     the functions that close all connections but the gateway's
     _client_ports, _admin_ports  lists that their owners keep up to date
     """
@@ -68,7 +69,7 @@ class Stalls:
         self._beacon = beacon
         self._long_work = long_work
         self._cuts = cuts
-        self._busy = (0, 0)
+        self._busy: deque[tuple[int, int]] = deque(maxlen=ABSENT_US // AWAY_US + 1)
         self._gateway: Doubting | None = None
         self._client_ports: list[Port] = []
         self._admin_ports: list[Port] = []
@@ -95,9 +96,10 @@ class Stalls:
             return False
         frozen = lost_us > ABSENT_US or (lost_us > FROZEN_US and self._pulse.was_frozen(awake_us))
         self._long_work.was_away(lost_us, now_us, frozen=frozen)
+        if not frozen:
+            self._busy.append((now_us, lost_us))
         if lost_us <= FROZEN_US:
             return False
-        self._busy = (now_us, 0 if frozen else lost_us)
         logger.warning("was_frozen" if frozen else "was_busy", seconds=lost_us / 1e6)
         if self._gateway is not None:
             self._drop_clients(self._gateway, frozen=frozen)
@@ -122,10 +124,9 @@ class Stalls:
         return self._now_us() - began_us
 
     def busy_us(self, since_us: int) -> int:
-        """For how long the latest stall has kept the node busy since then. Not for use in a turn."""
+        """For how long stalls have kept the node busy since then. Not for use in a turn."""
         self._runner.run(self.wake)
-        ended_us, lost_us = self._busy
-        return max(0, min(lost_us, ended_us - since_us))
+        return sum(max(0, min(lost_us, ended_us - since_us)) for ended_us, lost_us in self._busy)
 
     def _drop_clients(self, gateway: Doubting, *, frozen: bool) -> None:
         gateway.drop_old(frozen=frozen)

@@ -23,6 +23,19 @@ def clock(monkeypatch):
     return clock
 
 
+def add_stalls(events, clock, frozen=False):
+    pulse = Mock(was_frozen=lambda since_us: frozen)
+    stalls = Stalls(clock.now_us, Runner(pytest.fail), pulse, Mock(), Mock(), [])
+    events.busy_us = stalls.busy_us
+    return stalls
+
+
+def idle(stalls, clock, seconds):
+    for _ in range(seconds * 10):
+        stalls.wake()
+        clock.us += 100_000
+
+
 @pytest.mark.parametrize("sent_before", [0, 10])
 @pytest.mark.parametrize("age_ms", [0, _BEGIN_MS_MAX], ids=["original", "repetition"])
 @in_loop
@@ -63,20 +76,39 @@ async def test_a_busy_node_does_not_take_its_stall_for_silence(
     clock, stall_s, frozen, silent_s, reads
 ):
     events, acceptor, pipe = accepting()
-    pulse = Mock(was_frozen=lambda since_us: frozen)
-    stalls = Stalls(clock.now_us, Runner(pytest.fail), pulse, Mock(), Mock(), [])
-    events.busy_us = stalls.busy_us
+    stalls = add_stalls(events, clock, frozen)
     acceptor.data_received(frame(introduce(acceptor, pipe)))
     stalls.wake()
     clock.us += stall_s * 1_000_000
-    for _ in range(silent_s):
-        stalls.wake()
-        clock.us += 1_000_000
+    idle(stalls, clock, silent_s)
     acceptor.data_received(frame(b"the reply to a pop"))
     assert bool(events.frames) == reads
 
-    for _ in range(31):
-        clock.us += 1_000_000
-        stalls.wake()
+    idle(stalls, clock, 31)
     acceptor.data_received(WRITE)
     assert pipe.aborted, "the stall excuses no later silence"
+
+
+@pytest.mark.parametrize("stalls_s", [[33, 6], [20, 20, 20], [1] * 40])
+@in_loop
+async def test_several_stalls_before_one_read_are_no_silence(clock, stalls_s):
+    events, acceptor, pipe = accepting()
+    stalls = add_stalls(events, clock)
+    acceptor.data_received(frame(introduce(acceptor, pipe)))
+    for _ in range(3):
+        for stall_s in stalls_s:
+            stalls.wake()
+            clock.us += stall_s * 1_000_000
+        acceptor.data_received(frame(b"the reply to a pop"))
+    assert len(events.frames) == 3 and not pipe.aborted
+
+
+@pytest.mark.xfail(strict=True, reason="a busy node reads repetitions that are up to 100 s late")
+@in_loop
+async def test_a_busy_node_reads_no_repetition_that_may_be_older_than_receipts(clock):
+    events, acceptor, pipe = accepting()
+    add_stalls(events, clock).wake()
+    acceptor.data_received(frame(introduce(acceptor, pipe)))
+    clock.us += (FORGET_MS - _BEGIN_MS_MAX) * 1000
+    acceptor.data_received(WRITE)
+    assert not events.frames
