@@ -592,6 +592,17 @@ LOAD_MUTANTS = [
         "::test_a_frame_that_may_be_older_than_receipts_is_not_read",
     ),
     Mutant(
+        id="xGONEINSTALL",
+        what="a job goes to a client that has hung up while its node was busy",
+        module="quoit.gateways.resp.gateway",
+        function="RespGateway.drop_gone",
+        old="waiting.end_input(client.session)",
+        new="pass",
+        checks="test",
+        test="tests/unit/gateways/test_gone_while_blocked.py"
+        "::test_a_job_goes_back_if_its_client_has_hung_up_during_a_stall",
+    ),
+    Mutant(
         id="xADMINBUSY",
         what="an admin request whose caller has given up at a busy node undoes a newer change",
         module="quoit.runtime.stalls",

@@ -412,3 +412,31 @@ def test_a_paused_write_runs_late_if_a_full_buffer_hides_that_its_client_has_gon
             admin.run("CLIENT", "UNPAUSE")
             host.wait()
     assert admin.run("EXISTS", "a") == b":1\r\n"
+
+
+@pytest.mark.parametrize("hangs_up", [True, False])
+@pytest.mark.parametrize("behind", [b"", encode("SET", "late", 1)])
+def test_a_job_goes_back_if_its_client_has_hung_up_during_a_stall(
+    hangs_up: bool, behind: bytes
+) -> None:
+    """The node learns the pop's outcome before it reads the end of the connection."""
+    host = Host()
+    worker, other = host.client(), host.client()
+    other.run("RPUSH", "jobs", "job")
+    ours, theirs = socket.socketpair()
+    with ours, theirs:
+        worker.transport.socket = ours
+        host.cluster.held.add(1)
+        worker.raw(encode("BLPOP", "jobs", 0) + behind)
+        if hangs_up:
+            theirs.close()
+        host.cluster.clock.us += 6_000_000
+        host.member.long_work.was_away(6_000_000, host.cluster.clock.us)
+        host.gateway.drop_old(frozen=False)
+        host.cluster.held.clear()
+        host.turn()
+    assert other.run("LLEN", "jobs") == b":%d\r\n" % hangs_up
+    assert other.run("EXISTS", "late") == b":%d\r\n" % (bool(behind) and not hangs_up)
+    assert (b"job" in worker.taken()) != hangs_up
+    worker.lost()
+    assert not host.member.waiting._gone

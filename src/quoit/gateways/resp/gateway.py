@@ -394,6 +394,10 @@ class RespGateway:
         for client in self.gone(clients):
             client.session.given_up = True
             client.leave()
+            waiting = client.host.member.waiting
+            if waiting.has_waited(client.session):
+                # Its pop may get an element before the node reads the end of the connection.
+                waiting.end_input(client.session)
 
     @staticmethod
     def gone(clients: list[RespConnection]) -> list[RespConnection]:
