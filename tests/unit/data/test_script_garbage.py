@@ -23,3 +23,15 @@ def test_a_script_that_has_read_a_large_value_does_not_slow_down_the_next_one(is
     args = [b"x" * 4_000_000] if is_argument else []
     assert shard.run("EVAL", script, 1, "large", *args) == b":4000000\r\n"
     assert looks_at_the_clock(shard) < 2 * before
+
+
+@pytest.mark.xfail(strict=True, reason="As much garbage stays as libraries have needed.")
+def test_garbage_is_collected_after_a_large_library_was_replaced():
+    shard = Shard()
+    before = looks_at_the_clock(shard)
+    for size in (4_000_000, 1):
+        body = f"local s = ('x'):rep({size}) redis.register_function('f', function() return #s end)"
+        shard.run("FUNCTION", "LOAD", "REPLACE", f"#!lua name=large\n{body}")
+        assert shard.run("FCALL", "f", 0) == b":%d\r\n" % size
+    shard.run("EVAL", "return #ARGV[1]", 0, b"y" * 3_000_000)
+    assert looks_at_the_clock(shard) < 10 * before
