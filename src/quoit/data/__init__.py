@@ -160,6 +160,9 @@ Where it deviates from Redis 7.2, on purpose:
     bytes, aligns only to powers of 2, and unpacks at most 7,000 values. `struct.size` refuses unknown
     options.
   - `cmsgpack` unpacks unsigned integers from 2^63 on as positive numbers; Redis makes them negative.
+    It also unpacks binary strings, and skips a map's entry whose key is nil. Redis refuses both.
+  - `cjson` encodes a table with a numeric key from 2^31 on as an object. If the table also has small keys,
+    Redis may refuse it or leave that key out.
   - In a Lua function with four or more parameters that uses `...`, a parameter named `arg` keeps its value.
     In Redis it is nil.
   - Where Redis cuts a count, a position or a bound to 32 bits, as in `math.random`, `string.rep`, `unpack`
