@@ -9,6 +9,7 @@ import redis
 
 import quoit
 from quoit.client.store import Store
+from quoit.gateways.resp.connection import RespConnection
 
 
 @pytest.mark.parametrize("cause", ["kill", "exception"])
@@ -50,5 +51,34 @@ def test_a_pipeline_that_is_cut_off_after_its_wait_loses_its_select(
     monkeypatch.setattr(Store, "pass_time", lambda *_: other.rpush("jobs", 1))
     pipeline = db.pipeline(transaction=False).select(3).blpop("jobs").set("k", bytes(17 << 20))
     with pytest.raises(quoit.OutcomeUnknown):
+        pipeline.select(2).execute()
+    assert db.client_info()["db"] == 2
+
+
+@pytest.mark.slow
+def test_a_pipeline_that_is_closed_while_another_thread_runs_its_rest_loses_its_select(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    name = secrets.token_hex(4)
+    db, other = quoit.connect(f"memory:{name}?db=2"), quoit.connect(f"memory:{name}?db=3")
+    fill, number = RespConnection.fill, db.client_id()
+
+    def fill_and_switch_threads(connection: RespConnection, *facts: Any) -> None:
+        fill(connection, *facts)
+        if connection.session.id == number and not connection.is_waiting:
+            db.connection_pool.disconnect()
+
+    def push(*_: Any) -> float:
+        with monkeypatch.context() as patch:
+            patch.setattr(RespConnection, "fill", fill_and_switch_threads)
+            other.rpush("jobs", 1)
+        raise KeyboardInterrupt
+
+    monkeypatch.setattr(Store, "pass_time", push)
+    pipeline = db.pipeline(transaction=False).select(3).blpop("jobs")
+    # The store would run the last SELECT of a short pipeline before the wait.
+    for key in range(3000):
+        pipeline.set(str(key), 1)
+    with pytest.raises(KeyboardInterrupt):
         pipeline.select(2).execute()
     assert db.client_info()["db"] == 2

@@ -1333,4 +1333,15 @@ CLIENT_MUTANTS = [
         test="tests/client/test_memory_databases.py"
         "::test_a_select_lasts_if_its_connection_is_closed_just_afterwards",
     ),
+    Mutant(
+        id="xMEMORYDB2",
+        what="a connection in memory keeps the database of a pipeline that another thread is still running",
+        module="quoit.client.memory_channel",
+        function="Channel.lasting_db",
+        old="self.pipe.was_waiting and self.owes > 0",
+        new="False",
+        checks="test",
+        test="tests/client/test_memory_databases.py"
+        "::test_a_pipeline_that_is_closed_while_another_thread_runs_its_rest_loses_its_select",
+    ),
 ]

@@ -119,7 +119,9 @@ class Channel:
     def lasting_db(self) -> int:
         """The database for the next connection. The SELECT of an unfinished pipeline or transaction does not
         count, because the program may have meant to return at its end."""
-        is_unfinished = self.is_cut or self.served.is_waiting or self.in_transaction()
+        # The thread that ends a wait runs the rest of the pipeline, and may be between two commands now.
+        may_go_on = self.served.is_waiting or (self.pipe.was_waiting and self.owes > 0)
+        is_unfinished = self.is_cut or may_go_on or self.in_transaction()
         return self.first_db if is_unfinished else self.served.session.db
 
     def is_subscriber(self) -> bool:

@@ -72,11 +72,12 @@ class Pipe:
             while the node worked. That command may have been applied even if it has no reply
     was_open  whether it was still open when the node had run the latest command or pipeline. Another thread
             can close it before the client looks
+    was_waiting  whether one of these commands had no reply then
     """
 
     def __init__(self) -> None:
         self.replies: list[bytes] = []
-        self.closed = self.in_doubt = self.was_open = False
+        self.closed = self.in_doubt = self.was_open = self.was_waiting = False
         self.notify: Callable[[], object] | None = None
 
     def write(self, data: bytes) -> None:
@@ -312,6 +313,7 @@ class Store:
                     self._raise()
                 if pipe is not None and data:
                     pipe.was_open = not pipe.closed
+                    pipe.was_waiting = connection.is_waiting
             except BaseException:
                 self.damaged = True
                 raise
