@@ -109,6 +109,20 @@ def test_the_log_opens_if_only_a_few_more_files_are_allowed(tmp_path, kernel, mo
     assert recovery.shards[0].entries == entries(1, 3)
 
 
+@pytest.mark.slow
+@pytest.mark.xfail(
+    strict=True, raises=AssertionError, reason="a start with few files left gives up the reserve"
+)
+def test_a_start_with_few_files_left_keeps_room_for_deletions(tmp_path, kernel, monkeypatch):
+    disk = RealDisk(str(tmp_path / "log"))
+    Log.open(disk, 4 * MIB)[0].close()
+    kernel.limit(USER, files=(1000, 960))
+    monkeypatch.setattr(quota, "_read_quotas", lambda descriptor, disk: [kernel.quotas[USER]])
+    give_room(disk)
+    with closing(Log.open(disk, 4 * MIB)[0]) as log:
+        assert not log.is_scarce
+
+
 @pytest.mark.parametrize(("size", "words"), [(50 * MIB, "quota is used up"), (2 * FREE, "is full")])
 def test_the_error_says_whether_the_quota_or_the_disk_lacks_room(
     tmp_path, kernel, monkeypatch, size, words

@@ -493,3 +493,28 @@ def test_a_mark_with_unreadable_slots_does_no_harm() -> None:
     _, recovery = restart(disk)
     assert not recovery.damaged
     assert len(recovery.shards[0].entries) == 3
+
+
+@pytest.mark.xfail(
+    strict=True,
+    raises=AssertionError,
+    reason="before a segment that a start has emptied, only the last indexes show a gap",
+)
+def test_a_missing_segment_before_an_emptied_one_is_damage() -> None:
+    def stop_before_the_mark(operation: str, name: str) -> None:
+        if name == MARK:
+            disk.on_step = lambda operation, name: None
+            raise DiskFault("the process ends")
+
+    disk = new_disk()
+    log, _ = open_log(disk)
+    write(log, update(0, entries(1, 4), hard=(1, 1)))
+    log.end_segment()
+    replacing = write(log, update(0, entries(3, 4, term=2), hard=(2, 2)))
+    log.end_segment()
+    disk.on_step = stop_before_the_mark
+    with pytest.raises(DiskFault):
+        write(log, update(0, entries(4, 5, term=2)))
+    restart(disk)
+    disk.remove(form.segment_name(replacing.segment))
+    assert restart(disk)[1].shards[0].damaged
