@@ -238,7 +238,8 @@ class _Supervisor:
     def _pass_on(self, number: int) -> None:
         for process in self.processes:
             if process.process is not None:
-                process.process.send_signal(number)
+                with contextlib.suppress(ProcessLookupError):
+                    process.process.send_signal(number)
 
     def _is_shut_out(self, process: _Process) -> bool:
         machine = [one.worker.config.data_dir for one in self.processes]

@@ -7,6 +7,7 @@ import sys
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
@@ -138,6 +139,17 @@ def test_a_worker_that_gets_sigquit_while_it_starts_shows_its_stacks_later(
     output.finish(60)
     assert said.getvalue().count("Current thread") == 2
     assert signal.SIGQUIT not in signal.pthread_sigmask(signal.SIG_BLOCK, ())
+
+
+def test_sigquit_reaches_the_other_workers_if_one_has_just_ended(tmp_path: Path) -> None:
+    config = ServeConfig(data_dir=str(tmp_path))
+    machine = [Worker(config=config, words=[])] * 2
+    supervisor = workers._Supervisor(machine, config, Output(io.StringIO()))
+    ended, running = supervisor.processes
+    ended.process = Mock(send_signal=Mock(side_effect=ProcessLookupError))
+    running.process = Mock()
+    supervisor._pass_on(signal.SIGQUIT)
+    running.process.send_signal.assert_called_once_with(signal.SIGQUIT)
 
 
 def removed_worker(directory: Path, refused: str = f"node 2 {WAS_REMOVED}") -> Worker:
