@@ -440,3 +440,32 @@ def test_a_job_goes_back_if_its_client_has_hung_up_during_a_stall(
     assert (b"job" in worker.taken()) != hangs_up
     worker.lost()
     assert not host.member.waiting._gone
+
+
+_TOO_LONG = pytest.mark.xfail(
+    strict=True, reason="a node's own stall uses up the 30 s in which it looks for a lost element"
+)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("stall_s", [12, pytest.param(34, marks=_TOO_LONG)])
+def test_a_job_is_kept_if_the_leader_closes_its_connection_to_a_busy_node(stall_s: int) -> None:
+    """The leader's kernel does so when the busy node's socket has been full for five seconds."""
+    cluster = Cluster()
+    leader = cluster.move_leader() if cluster.leader() == 1 else cluster.leader()
+    host = Host(cluster)
+    worker, other = host.client(), host.client()
+    assert other.run("RPUSH", "jobs", "work") == b":1\r\n"
+    cluster.cut.add((leader, 1))
+    assert not worker.run("BLPOP", "jobs", 0)
+    busy = cluster.nodes.pop(1)
+    cluster.nodes[leader].on_peer(1, False)
+    cluster.pass_s(stall_s)
+    cluster.nodes[1] = busy
+    host.member.long_work.was_away(stall_s * 1_000_000, cluster.clock.us)
+    cluster.cut.clear()
+    cluster.nodes[leader].on_peer(1, True)
+    cluster.pass_s(10)
+    host.turn()
+    has_got_it = b"work" in worker.taken()
+    assert other.run("LLEN", "jobs") == b":%d\r\n" % (not has_got_it)
