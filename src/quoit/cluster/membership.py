@@ -87,7 +87,7 @@ class Operation(msgspec.Struct):
     since_us: int = 0
     """When the current step began, or when its node could last take part."""
     unhindered_us: int = 0
-    """When the operation last did not have to wait for a change of members to be committed."""
+    """When the operation last did not have to wait for a split or a change of members to be committed."""
     copying_us: int = 0
     """When the learner was last not known to have the data."""
     queried_us: int = 0
@@ -382,6 +382,9 @@ class Membership(Service):
         if replica.core.members != members:
             self._wait_for_agreement(operation, "agreement on the change", now_us)
             return
+        if replica.splitting:
+            self._wait_for_agreement(operation, "the end of the shard's split", now_us)
+            return
         try:
             self._begin_step(operation, replica, members, now_us)
             operation.unhindered_us = now_us
@@ -409,9 +412,6 @@ class Membership(Service):
         self, operation: Operation, replica: Replica, members: Members, now_us: int
     ) -> None:
         what, node = operation.steps[operation.step]
-        if replica.splitting:
-            operation.waits_for = "the end of the shard's split"
-            return
         core, holds = replica.core, operation.holds
         ready = what == "vote" and holds is not None and holds >= replica.state.config_index
         if what != "leave":

@@ -400,6 +400,25 @@ def test_an_operation_ends_if_its_change_of_members_cannot_be_committed(cluster)
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("seconds", [20, 35])
+def test_an_operation_waits_only_half_a_minute_for_a_split_that_is_not_committed(cluster, seconds):
+    """No plan is made for any shard while it runs."""
+    leader = cluster.leader(0)
+    replica = cluster.nodes[leader].replicas[0]
+    hangs, dead = (node for node in cluster.followers() if node <= 3)
+    cluster.stop(dead)
+    cluster.held = {hangs}
+    cluster.members[leader].splitting.begin(0, SLOTS // 2, 1, replica.state.epoch)
+    cluster.pass_s(1)
+    operation = begin(cluster, "move", 4, dead)
+    cluster.pass_s(seconds)
+    assert replica.splitting
+    assert operation.state == ("running" if seconds < 30 else "failed")
+    cluster.held = set()
+    finish(cluster, operation if seconds < 30 else begin(cluster, "move", 4, dead))
+
+
+@pytest.mark.slow
 def test_a_disk_that_hangs_before_it_has_its_whole_copy_does_not_block_other_operations(
     cluster, monkeypatch
 ):
