@@ -129,6 +129,17 @@ MEMBER_MUTANTS = [
         "test_a_learner_whose_disk_hangs_gets_no_vote_although_it_has_caught_up",
     ),
     Mutant(
+        id="xOpenRemoval",
+        what="an operation counts on a replica whose removal is in the log already",
+        module="quoit.cluster.membership",
+        function="Membership._advance",
+        old="operation.staying.difference(members.everyone)",
+        new="()",
+        checks="test",
+        test="tests/unit/node/members/test_membership.py::"
+        "test_no_operation_counts_on_a_replica_whose_removal_may_still_take_effect",
+    ),
+    Mutant(
         id="xNM1",
         what="the substitute for a full node is in a zone that has a replica already",
         module="quoit.placement.full",

@@ -98,6 +98,8 @@ class Operation(msgspec.Struct):
     hanging: dict[int, bool] = {}
     """Each node that has answered a query -> whether its disk hung then."""
     handovers: int = 0
+    staying: frozenset[int] = frozenset()
+    """The voters and learners that the plan counts on."""
 
 
 def steps_of(
@@ -330,6 +332,8 @@ class Membership(Service):
         operation = Operation(
             self.next_id, request, plan.steps, replica.core.term, since_us=now, unhindered_us=now
         )
+        before = frozenset((*plan.members.voters, *plan.members.learners))
+        operation.staying = before - {_leaving(request)}
         self.operations[request.shard] = operation
         self.trace("operation_begins", shard=request.shard, kind=request.kind)
         if plan.against:
@@ -378,6 +382,11 @@ class Membership(Service):
             operation.is_blocked = False
         else:
             self._end(operation, "done")
+            return
+        if gone := operation.staying.difference(members.everyone):
+            # An operation that had failed has left its change in the log.
+            reason = f"an earlier request has removed node {min(gone)}'s replica meanwhile"
+            self._end(operation, "failed", reason)
             return
         if replica.core.members != members:
             self._wait_for_agreement(operation, "agreement on the change", now_us)

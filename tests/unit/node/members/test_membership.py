@@ -419,6 +419,36 @@ def test_an_operation_waits_only_half_a_minute_for_a_split_that_is_not_committed
 
 
 @pytest.mark.slow
+def test_no_operation_counts_on_a_replica_whose_removal_may_still_take_effect(cluster):
+    """A job that should leave two of three replicas would leave only one."""
+    leader = cluster.leader(0)
+    hangs, leaves = (node for node in cluster.followers() if node <= 3)
+    cluster.held = {hangs}
+    operation = begin(cluster, "remove-replica", leaves)
+    core = cluster.nodes[leader].replicas[0].core
+    cluster.pass_s(35)
+    assert operation.state == "failed"
+    second = begin(cluster, "remove-replica", hangs)
+    cluster.held = set()
+    cluster.pass_s(2)
+    assert set(core.members.voters) == {leader, hangs}
+    assert f"has removed node {leaves}'s replica" in second.reason
+
+
+@pytest.mark.slow
+@pytest.mark.xfail(
+    strict=True, reason="With Paxos, a failed removal can take effect without a warning."
+)
+def test_a_failed_removal_says_that_it_may_still_take_effect_with_paxos():
+    cluster = Cluster(3, consensus="paxos")
+    hangs, leaves = cluster.followers()
+    cluster.held = {hangs}
+    operation = begin(cluster, "remove-replica", leaves)
+    cluster.pass_s(35)
+    assert "may still take effect" in operation.reason
+
+
+@pytest.mark.slow
 def test_a_disk_that_hangs_before_it_has_its_whole_copy_does_not_block_other_operations(
     cluster, monkeypatch
 ):
