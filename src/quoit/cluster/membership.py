@@ -87,7 +87,7 @@ class Operation(msgspec.Struct):
     since_us: int = 0
     """When the current step began, or when its node could last take part."""
     unhindered_us: int = 0
-    """When the operation last did not have to wait for a change of members to be committed."""
+    """When the operation last did not have to wait for a split or a change of members to be committed."""
     copying_us: int = 0
     """When the learner was last not known to have the data."""
     queried_us: int = 0
@@ -98,6 +98,8 @@ class Operation(msgspec.Struct):
     hanging: dict[int, bool] = {}
     """Each node that has answered a query -> whether its disk hung then."""
     handovers: int = 0
+    staying: frozenset[int] = frozenset()
+    """The voters and learners that the plan counts on."""
 
 
 def steps_of(
@@ -330,6 +332,8 @@ class Membership(Service):
         operation = Operation(
             self.next_id, request, plan.steps, replica.core.term, since_us=now, unhindered_us=now
         )
+        before = frozenset((*plan.members.voters, *plan.members.learners))
+        operation.staying = before - {_leaving(request)}
         self.operations[request.shard] = operation
         self.trace("operation_begins", shard=request.shard, kind=request.kind)
         if plan.against:
@@ -379,8 +383,16 @@ class Membership(Service):
         else:
             self._end(operation, "done")
             return
+        if gone := operation.staying.difference(members.everyone):
+            # An operation that had failed has left its change in the log.
+            reason = f"an earlier request has removed node {min(gone)}'s replica meanwhile"
+            self._end(operation, "failed", reason)
+            return
         if replica.core.members != members:
             self._wait_for_agreement(operation, "agreement on the change", now_us)
+            return
+        if replica.splitting:
+            self._wait_for_agreement(operation, "the end of the shard's split", now_us)
             return
         try:
             self._begin_step(operation, replica, members, now_us)
@@ -409,9 +421,6 @@ class Membership(Service):
         self, operation: Operation, replica: Replica, members: Members, now_us: int
     ) -> None:
         what, node = operation.steps[operation.step]
-        if replica.splitting:
-            operation.waits_for = "the end of the shard's split"
-            return
         core, holds = replica.core, operation.holds
         ready = what == "vote" and holds is not None and holds >= replica.state.config_index
         if what != "leave":

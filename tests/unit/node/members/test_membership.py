@@ -400,6 +400,55 @@ def test_an_operation_ends_if_its_change_of_members_cannot_be_committed(cluster)
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("seconds", [20, 35])
+def test_an_operation_waits_only_half_a_minute_for_a_split_that_is_not_committed(cluster, seconds):
+    """No plan is made for any shard while it runs."""
+    leader = cluster.leader(0)
+    replica = cluster.nodes[leader].replicas[0]
+    hangs, dead = (node for node in cluster.followers() if node <= 3)
+    cluster.stop(dead)
+    cluster.held = {hangs}
+    cluster.members[leader].splitting.begin(0, SLOTS // 2, 1, replica.state.epoch)
+    cluster.pass_s(1)
+    operation = begin(cluster, "move", 4, dead)
+    cluster.pass_s(seconds)
+    assert replica.splitting
+    assert operation.state == ("running" if seconds < 30 else "failed")
+    cluster.held = set()
+    finish(cluster, operation if seconds < 30 else begin(cluster, "move", 4, dead))
+
+
+@pytest.mark.slow
+def test_no_operation_counts_on_a_replica_whose_removal_may_still_take_effect(cluster):
+    """A job that should leave two of three replicas would leave only one."""
+    leader = cluster.leader(0)
+    hangs, leaves = (node for node in cluster.followers() if node <= 3)
+    cluster.held = {hangs}
+    operation = begin(cluster, "remove-replica", leaves)
+    core = cluster.nodes[leader].replicas[0].core
+    cluster.pass_s(35)
+    assert operation.state == "failed"
+    second = begin(cluster, "remove-replica", hangs)
+    cluster.held = set()
+    cluster.pass_s(2)
+    assert set(core.members.voters) == {leader, hangs}
+    assert f"has removed node {leaves}'s replica" in second.reason
+
+
+@pytest.mark.slow
+@pytest.mark.xfail(
+    strict=True, reason="With Paxos, a failed removal can take effect without a warning."
+)
+def test_a_failed_removal_says_that_it_may_still_take_effect_with_paxos():
+    cluster = Cluster(3, consensus="paxos")
+    hangs, leaves = cluster.followers()
+    cluster.held = {hangs}
+    operation = begin(cluster, "remove-replica", leaves)
+    cluster.pass_s(35)
+    assert "may still take effect" in operation.reason
+
+
+@pytest.mark.slow
 def test_a_disk_that_hangs_before_it_has_its_whole_copy_does_not_block_other_operations(
     cluster, monkeypatch
 ):
