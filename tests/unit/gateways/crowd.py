@@ -5,6 +5,7 @@ code, and a connection's code in the middle of a turn, which the simulator leave
 """
 
 import heapq
+import math
 import random
 import re
 from collections import deque
@@ -65,6 +66,7 @@ class Host(Driver):
         dialers = {peer: SimpleNamespace(send=partial(self._send, peer)) for peer in cluster.nodes}
         this.connections = SimpleNamespace(dialers=dialers, follow=lambda: None)
         this.upkeep = SimpleNamespace(flush=lambda token: None)
+        this.stalls = SimpleNamespace(awake_us=math.inf, guard_clients=lambda *_: None)
 
     def _send(self, peer: int, payload: bytes, urgent: bool = False) -> None:
         self.cluster.frames.append((1, peer, payload))
