@@ -22,8 +22,8 @@ from quoit.wire.frames import FrameReader, frame
 __all__ = ["Accepted", "Acceptor"]
 
 _SILENT_US_MAX = FORGET_MS * 1000 // 4
-"""A repetition may have used up two thirds of its receipt's life when a peer forwards it (node/numbering.py),
-and must arrive within the rest."""
+"""The longest silence after which a connection is still read. A repetition may have used up two thirds of its
+receipt's life when a peer forwards it (node/numbering.py), and must arrive within the rest."""
 
 _encode = msgspec.msgpack.Encoder().encode
 _clock = RealClock()

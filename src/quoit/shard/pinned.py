@@ -49,7 +49,7 @@ class Pinned:
             self.with_replies[key] = None
 
     def follow(self, changes: Kept) -> None:
-        """These changes are about to be applied."""
+        """Drop the keys whose receipts are about to change, unless they only lose their replies."""
         for noted in (self._pins, self._others):
             if noted:
                 for key in filter(noted.__contains__, changes):
