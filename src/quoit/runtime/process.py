@@ -33,6 +33,14 @@ _NEEDED_LATER = ("lupa.lua51", "quoit.paxos.paxos")
 
 _Result = TypeVar("_Result")
 
+_malloc_trim = None
+# Some builds of Python lack ctypes, and only glibc has this function.
+with contextlib.suppress(ImportError, OSError, AttributeError):
+    import ctypes
+
+    _malloc_trim = ctypes.CDLL(None).malloc_trim
+    _malloc_trim.argtypes = [ctypes.c_size_t]
+
 
 def run_process(work: Coroutine[Any, Any, _Result]) -> _Result:
     """Run a node in an event loop until it ends, and return the result."""
@@ -90,9 +98,14 @@ def started() -> None:
 
 def _collect(loop: asyncio.AbstractEventLoop) -> None:
     """Free the cycles of references that have ended, such as those of broken connections. The interpreter
-    counts objects, not bytes or time, so it might never do that in a node."""
+    counts objects, not bytes or time, so it might never do that in a node.
+
+    Then give free memory back to the system. By itself, glibc only gives back the end of each heap, so a
+    node would keep the sum of all its threads' peaks."""
     began_s = thread_time()
     gc.collect()
+    if _malloc_trim is not None:
+        _malloc_trim(0)
     loop.call_later(max(_COLLECT_S, _COLLECT_RATIO * (thread_time() - began_s)), _collect, loop)
 
 

@@ -1,7 +1,10 @@
 """A running node collects its garbage from time to time."""
 
 import gc
+import mmap
+import platform
 import weakref
+from pathlib import Path
 
 import pytest
 
@@ -41,6 +44,19 @@ def test_an_old_cycle_is_freed_although_the_node_allocates_nothing(loop):
         del cycle
         loop.timers.pop()[1]()
         assert left() is None
+
+
+def resident_bytes():
+    return int(Path("/proc/self/statm").read_text().split()[1]) * mmap.PAGESIZE
+
+
+@pytest.mark.skipif(platform.libc_ver()[0] != "glibc", reason="other allocators need no help")
+def test_free_memory_between_living_values_goes_back_to_the_system(loop):
+    values = [bytes([number % 256]) * 50_000 for number in range(800)]
+    before = resident_bytes()
+    values[:] = values[9::10]
+    loop.timers.pop()[1]()
+    assert resident_bytes() < before - 20_000_000
 
 
 @pytest.mark.parametrize(("took_s", "delay_s"), [(0.001, 60), (0.25, 500)])
