@@ -134,4 +134,14 @@ EXPIRY_MUTANTS = [
         checks="test",
         test="tests/unit/node/expiry/test_clock_errors.py::test_replies_are_dropped_although_the_clock_was_ahead_during_a_merge",
     ),
+    Mutant(
+        id="xRecentAgain",
+        what="a node passes over the overdue keys of a shard without a quorum again and again",
+        module="quoit.node.services.expiry",
+        function="Expiry._step",
+        old="return bool(rest)",
+        new="return True",
+        checks="test",
+        test="tests/unit/node/expiry/test_expiry.py::test_many_overdue_keys_of_a_shard_without_a_quorum_delay_no_other_shard",
+    ),
 ]

@@ -4,6 +4,10 @@ The engine's index `x` lists expiry times in order. It is derived data that belo
 leader decides each deletion in a batch, like any other effect, and applying it also deletes the index entry.
 Entries without a key that expires then are left over from a FLUSHALL, a snapshot or an older release. A slow
 sweep over the whole index deletes them, because their time may be months away.
+
+A pass over the due entries is slow where it finds nothing to delete, as among those of a shard without a
+quorum. Meanwhile, a second position in the index follows the clock and finds keys that have just expired.
+It sees each entry only once, and leaves to the pass what cannot be deleted then.
 """
 
 from itertools import islice
@@ -80,6 +84,8 @@ class Expiry(Service):
     next_us   when the next one may begin
     times_us  when a step asks the shards for their times again, even if nothing is due by Unix time
     cursor    the index key at which the next step begins; empty for the start of the index
+    recent    the index key from which a step looks for keys that have just expired, if it has found nothing
+              at `cursor`
     swept     the index key at which the next part of the sweep begins, and `sweep_us` when it does
     sweep_entries  how many entries that part has
     passed    the index key up to which `has_expired` has found only lost keys
@@ -95,6 +101,7 @@ class Expiry(Service):
         self.unanswered: dict[int, int] = {}
         self.asked: list[int] = []
         self.cursor = b""
+        self.recent = _INDEX_HIGH
         self.under_way = False
         self.begun_us = 0
         self.next_us = self.times_us = 0
@@ -202,7 +209,7 @@ class Expiry(Service):
 
     def _step(self, late_us: int) -> bool:
         """Read the keys of the next due index entries. `late_us` is for how long the step could not
-        begin. Returns whether there were any such keys, or entries without one."""
+        begin. Returns whether there were any such keys or entries without one, or recent entries are left."""
         now_us = self.clock.now_us()
         if now_us < self.times_us and not (self.cursor or self.has_due(self.clock.wall_ms() + 1)):
             self.asked = []
@@ -215,6 +222,25 @@ class Expiry(Service):
         }
         wall_ms = self.clock.wall_ms()
         high = _INDEX_LOW + max([wall_ms, *times.values()]).to_bytes(8, "big")
+        due_everywhere = _INDEX_LOW + min([wall_ms, *times.values()]).to_bytes(8, "big")
+        low = self.cursor or _INDEX_LOW
+        self.cursor, is_productive = self._read_due(low, high, times, late_us)
+        if low <= self.recent:
+            self.recent = max(self.recent, self.cursor or high)
+        if self.recent >= due_everywhere:
+            self.recent = due_everywhere
+        elif times and not is_productive:
+            rest, _ = self._read_due(self.recent, due_everywhere, times, late_us)
+            self.recent = rest or due_everywhere
+            return bool(rest)
+        return is_productive
+
+    def _read_due(
+        self, low: bytes, high: bytes, times: dict[int, int], late_us: int
+    ) -> tuple[bytes, bool]:
+        """Read the first keys in this part of the index that are due by their shards' `times`. Returns where
+        to go on (empty at the end), and whether there were any such keys, or entries without one."""
+        wall_ms = self.clock.wall_ms()
         most = min(max(_READS_MIN, late_us * _READS_PER_MS // 1000), _READS_MAX)
         until_us = self.clock.now_us() + max(_LOOKING_US_MIN, late_us // _LOOKING_SHARE)
         slot_to_shard = self.commands.router.slot_to_shard
@@ -223,9 +249,8 @@ class Expiry(Service):
         hashes: list[tuple[int, int, bytes]] = []
         looks = 0
         read_max = self.read_bytes + _STEP_BYTES * most // _READS_MIN
-        self.cursor, cursor = b"", self.cursor
-        entries = self.engine.scan(cursor or _INDEX_LOW, high)
-        for number, (index_key, _) in enumerate(entries, 1):
+        rest = b""
+        for number, (index_key, _) in enumerate(self.engine.scan(low, high), 1):
             expire_ms, physical = split_index_key(index_key)
             db, key = split_physical(physical)
             shard = slot_to_shard[slot_of(key) if db == 0 else home_slot(db)]
@@ -251,7 +276,7 @@ class Expiry(Service):
                 or number >= _SKIPPED_PER_READ * most
                 or (not number % 32 and self.clock.now_us() >= until_us)
             ):
-                self.cursor = index_key + b"\0"
+                rest = index_key + b"\0"
                 break
         if stale:
             self.engine.write([([], stale)])
@@ -261,7 +286,7 @@ class Expiry(Service):
                 self._read(shard, db, [b"EXISTS", *names[at : at + _KEYS_PER_COMMAND]])
         for shard, db, name in hashes:
             self._read(shard, db, [b"HLEN", name])
-        return bool(self.asked or stale)
+        return rest, bool(self.asked or stale)
 
     def _removable(self, shard: int, key: Key, now_ms: int) -> int:
         """How many fields a read of this hash will remove. Clients' writes wait for all reads of a step."""

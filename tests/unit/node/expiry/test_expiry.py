@@ -118,9 +118,14 @@ def test_keys_expire_although_another_shard_cannot_commit():
     assert replicas[fine].state.counts == {}
 
 
+_WAITS_FOR_THE_PASS = pytest.mark.xfail(
+    strict=True, reason="a key that cannot be deleted when it expires waits for the next pass"
+)
+
+
 @pytest.mark.slow
-@pytest.mark.xfail(strict=True, reason="each pass reads the overdue keys of all shards, slowly")
-def test_many_overdue_keys_of_a_shard_without_a_quorum_delay_no_other_shard(monkeypatch):
+@pytest.mark.parametrize("late", [False, pytest.param(True, marks=_WAITS_FOR_THE_PASS)])
+def test_many_overdue_keys_of_a_shard_without_a_quorum_delay_no_other_shard(monkeypatch, late):
     cluster = Cluster(5, shards=5)
     node, client = cluster.nodes[1], Client(cluster, 1)
     fine = next(iter(node.serving.values()))
@@ -135,10 +140,20 @@ def test_many_overdue_keys_of_a_shard_without_a_quorum_delay_no_other_shard(monk
     monkeypatch.setattr(expiry, "_READS_MIN", 5)
     monkeypatch.setattr(expiry, "_READS_MAX", 5)
     cluster.pass_s(1)
-    for _ in range(2):
-        assert client.ask("SET", tags[fine.id], "v", "PX", "10") == OK
-        cluster.pass_ms(500)
+    steps = []
+    step = Expiry._step
+    monkeypatch.setattr(Expiry, "_step", lambda own, us: steps.append(own) or step(own, us))
+    for _ in range(3):
+        cluster.held = set(voters) if late else set()
+        client.send("SET", tags[fine.id], "v", "PX", "10")
+        cluster.run()
+        assert late or fine.state.counts[0] == 1
+        cluster.pass_ms(200)
+        cluster.held = set()
+        cluster.pass_ms(300)
         assert fine.state.counts == {}
+    # The overdue keys do not keep the node busy.
+    assert steps.count(cluster.members[1].expiry) <= 30
 
 
 def test_a_follower_deletes_nothing_by_itself():
@@ -322,6 +337,12 @@ def test_keys_that_live_on_cost_little_although_another_shards_time_is_ahead(mon
     monkeypatch.setattr(Expiry, "_step", lambda *args: steps.append(1) or step(*args))
     cluster.pass_ms(500)
     assert len(steps) <= 6
+    with monkeypatch.context() as slow:
+        slow.setattr(expiry, "_READS_MAX", 5)
+        cluster.pass_ms(200)
+        client.ask("PEXPIRE", names.pop(), "10")
+        cluster.pass_ms(200)
+        assert held(cluster)[1] == len(names) + 1
     # The shard whose time is ahead still deletes its keys.
     client.ask("SET", "ahead", "v", "PX", "50")
     cluster.pass_ms(2_000)
