@@ -218,6 +218,16 @@ TESTED_MUTANTS = [
         test="tests/unit/node/splits/test_merging.py::test_a_shard_that_has_lost_keys_gives_the_right_counts_away",
     ),
     Mutant(
+        id="xMergeForgets",
+        what="a merge judges the age of receipts by the shard's time, which can jump",
+        module="quoit.node.services.splitting",
+        function="Splitting._forgets_receipts",
+        old="outdated(now_ms, now_us, [])",
+        new="outdated(now_ms, now_ms * 1000, [])",
+        checks="test",
+        test="tests/unit/node/splits/test_merging.py::test_a_merge_deletes_only_receipts_that_the_leader_knows_to_be_old",
+    ),
+    Mutant(
         id="xZ16",
         what="long commands of a pipeline run all at once",
         module="quoit.shard.account",

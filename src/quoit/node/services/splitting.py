@@ -176,7 +176,7 @@ class Splitting(Service):
             # A late request must not find a smaller shard and merge it after all. So change the epoch
             # first, and refuse then. A lower epoch is no reason to refuse, because this node may be deposed,
             # and its successor may give the slots. If it does lead, the epoch catches up.
-            if replica.core.takes_proposals():
+            if replica.core.takes_proposals() and not self._forgets_receipts(replica):
                 self.trace("merge_refused", shard=shard)
                 replica.core.propose(b"%d" % shard, self.clock.now_us(), GIVE)
         elif self._reaches_leader(taker) and self._knows_of(
@@ -185,6 +185,18 @@ class Splitting(Service):
             self.splits[shard] = Running(0, taker, epoch, replica.core.term, 0, GIVE)
             self.trace("merge_begins", shard=shard, taker=taker)
         return ""
+
+    def _forgets_receipts(self, replica: Replica) -> bool:
+        """Propose to delete the receipts that a write would delete now, because an idle shard could otherwise
+        stay too large to merge. Returns whether such an entry is under way."""
+        if replica.inflight:
+            return any(batch.effects.receipts and not batch.items for batch in replica.inflight)
+        core, now_us = replica.core, self.clock.now_us()
+        if not core.hears(core.members.voters, now_us):
+            return False  # With write-all, an open batch would stop reads.
+        now_ms = replica.now_ms()
+        old = replica.receipts.forgetting.outdated(now_ms, now_us, [])
+        return bool(old) and replica.propose_own(old, {}, now_ms, now_us)
 
     def _estate(self, replica: Replica) -> Take | None:
         state = replica.state

@@ -10,6 +10,7 @@ from quoit.node.numbering import Claim, Counted
 from quoit.node.services.snapshot_sending import SnapshotChunk
 from quoit.node.services.splitting import Splitting
 from quoit.runtime.lost import Loss, LossyEngine, marks_of
+from quoit.shard import forgetting
 from quoit.shard.state import state_key
 from tests.unit.node.harness import Client, Cluster
 from tests.unit.node.letters import letters
@@ -568,11 +569,8 @@ def test_lost_keys_still_get_an_error_after_a_replayed_split_and_merge():
     assert Client(cluster, 1).ask("GET", "{a}kept") == b"$1\r\nv\r\n"
 
 
-_KEEPS_RECEIPTS = pytest.mark.xfail(strict=True, reason="only writes remove old receipts")
-
-
 @pytest.mark.slow
-@pytest.mark.parametrize("writes", [True, pytest.param(False, marks=_KEEPS_RECEIPTS)])
+@pytest.mark.parametrize("writes", [True, False])
 def test_a_shard_merges_some_minutes_after_its_large_jobs_were_popped(monkeypatch, writes):
     monkeypatch.setattr(limits, "BATCH_BYTES_MAX", 20_000)
     cluster = Cluster(1, shards=2)
@@ -586,3 +584,60 @@ def test_a_shard_merges_some_minutes_after_its_large_jobs_were_popped(monkeypatc
         if writes:
             client.ask("INCR", "a")
     give(cluster, 1, 0)
+
+
+def with_popped_jobs(monkeypatch, **settings):
+    """A cluster whose shard 1 is empty, but has too many receipts to merge. They stay for a second."""
+    monkeypatch.setattr(limits, "BATCH_BYTES_MAX", 20_000)
+    monkeypatch.setattr(forgetting, "FORGET_MS", 1_000)
+    cluster = Cluster(shards=2, **settings)
+    client = Client(cluster, cluster.leader(1))
+    client.session.numbering = Counted(Claim(b"consumer", 1), 1)
+    client.ask("RPUSH", "a", "j" * 15_000)
+    client.ask("LPOP", "a")
+    return cluster
+
+
+def is_refused(cluster):
+    """Ask shard 1 for one merge, and repeat the request as the leader of the meta shard does."""
+    leader = cluster.leader(1)
+    state = cluster.nodes[leader].replicas[1].state
+    epoch = state.epoch
+    for _ in range(10):
+        if any(cluster.members[leader].splitting.give(1, 0, epoch) for _ in range(2)):
+            return True
+        cluster.pass_ms(10)
+    assert state.given is not None
+    return False
+
+
+@pytest.mark.slow
+def test_a_merge_deletes_only_receipts_that_the_leader_knows_to_be_old(monkeypatch):
+    cluster = with_popped_jobs(monkeypatch)
+    lead(cluster, 1, cluster.leader(1) % 3 + 1)
+    assert is_refused(cluster)
+    cluster.clock.wall_shift_ms = 3_600_000
+    assert is_refused(cluster)
+    cluster.pass_ms(1_200)
+    assert not is_refused(cluster)
+
+
+@pytest.mark.slow
+@pytest.mark.xfail(strict=True, reason="only writes and merges begin to count a receipt's age")
+def test_a_new_leader_does_not_refuse_the_first_merge_for_old_receipts(monkeypatch):
+    cluster = with_popped_jobs(monkeypatch)
+    lead(cluster, 1, cluster.leader(1) % 3 + 1)
+    cluster.pass_ms(2_500)
+    assert not is_refused(cluster)
+
+
+@pytest.mark.slow
+@pytest.mark.only("paxos")
+def test_a_merge_opens_no_batch_while_a_write_all_shard_lacks_a_replica(monkeypatch):
+    cluster = with_popped_jobs(monkeypatch, consensus="paxos", quorum="all")
+    leader = cluster.leader(1)
+    replica = cluster.nodes[leader].replicas[1]
+    cluster.stop(leader % 3 + 1)
+    cluster.pass_s(3)
+    cluster.members[leader].splitting.give(1, 0, replica.state.epoch)
+    assert not replica.inflight
