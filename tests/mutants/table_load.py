@@ -21,6 +21,17 @@ LOAD_MUTANTS = [
         "::test_a_change_that_has_waited_for_its_line_needs_its_caller",
     ),
     Mutant(
+        id="xLATEACL",
+        what="a change of users counts as new after it has waited behind others that failed in an outage",
+        module="quoit.gateways.resp.commands.acl",
+        function="_change",
+        old="ticket >= held_until",
+        new="True",
+        checks="test",
+        test="tests/unit/runtime/test_late_pipelines_of_changes.py"
+        "::test_the_wait_behind_failed_changes_counts",
+    ),
+    Mutant(
         id="xHIDDENHANGUP",
         what="a change undoes a newer one after any wait, if a proxy hides that its caller has hung up",
         module="quoit.runtime.pulse",

@@ -73,6 +73,8 @@ class RespConnection(Outlet):
     trusted   whether this is a client of the data directory's socket
     no_evict  whether the client stays connected when all clients hold too much memory (room.py)
     completing  whether later commands wait for one of the gateway, such as an AUTH or a SELECT in a MULTI
+    failed_change  since when its last change of users had waited, and the ticket after the commands that
+              were behind it when it failed in an outage; otherwise that ticket is 0
     publishing  (ticket, transaction) while the node runs an EXEC with a PUBLISH; otherwise None
     _eof      whether the client will send nothing more
     _special  whether commands have to go through `run_checked` (gate.py)
@@ -94,8 +96,9 @@ class RespConnection(Outlet):
     __slots__ = (
         "_backlog", "_backlog_bytes", "_counted", "_crowded", "_eof", "_gave_way", "_is_paused", "_is_stale",
         "_kept", "_large_waits", "_later", "_ordered", "_parser", "_postponed", "_reading_paused",
-        "_running", "_special", "_wants_turn", "caching", "client", "completing", "former", "guest", "host",
-        "multi", "no_evict", "publishing", "rights", "skip", "subscriptions", "trusted", "user",
+        "_running", "_special", "_wants_turn", "caching", "client", "completing", "failed_change", "former",
+        "guest", "host", "multi", "no_evict", "publishing", "rights", "skip", "subscriptions", "trusted",
+        "user",
     )  # fmt: skip
 
     def __init__(
@@ -115,6 +118,7 @@ class RespConnection(Outlet):
         self.caching: Caching | None = None
         self.skip: float = 0
         self.completing = False
+        self.failed_change = (0, 0)
         self.publishing: tuple[int, Transaction] | None = None
         self.no_evict = False
         self._parser = RequestParser(
@@ -1034,6 +1038,11 @@ class RespConnection(Outlet):
     def limit(self, bulk_bytes_max: int) -> None:
         """Change the maximum length of an argument."""
         self._parser.limit(bulk_bytes_max)
+
+    @property
+    def commands_received(self) -> int:
+        """How many commands the node has read from the client, whole or in part."""
+        return self.next_ticket + len(self._backlog) + bool(self._parser.waiting_bytes())
 
     def buffered(self) -> tuple[int, int, int]:
         """The bytes of incomplete commands, the number of waiting replies, and their bytes."""

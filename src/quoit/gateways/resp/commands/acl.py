@@ -211,7 +211,9 @@ def _change(connection: "RespConnection", ticket: int, plan: Callable[[], _Plan]
     _refuse_repetition(connection.session.numbering, ticket)
     # Without a record, the node has let the client in by its settings. The record may overrule them.
     is_provisional = not (is_owner or users.has_record)
-    began_us = users.clock.now_us()
+    began_us, held_until = connection.failed_change
+    if ticket >= held_until:
+        began_us = users.clock.now_us()
 
     def begin(outcome: str) -> None:
         if outcome:
@@ -260,6 +262,9 @@ def _change(connection: "RespConnection", ticket: int, plan: Callable[[], _Plan]
 
     def go_on(reply: bytes) -> bytes:
         connection.completing = False
+        # In an outage, each change of a pipeline fails after some seconds, and the later ones grow old.
+        is_outage = reply.startswith((b"-CLUSTERDOWN", b"-UNKNOWN"))
+        connection.failed_change = (began_us, connection.commands_received if is_outage else 0)
         return reply
 
     connection.completing = True
