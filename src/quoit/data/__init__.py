@@ -184,10 +184,9 @@ Where it deviates from Redis 7.2, on purpose:
   - If a Lua pattern could take long on a string, a slower search runs that the time limit can stop. So
     `(.*),(.*);` needs about a second to find no match in 3,000 bytes with 1,500 commas. Unless a pattern
     begins with plain text that is rare in the string, a few megabytes can exceed the time limit.
-  - A zero byte does not end a script's error or status, a JSON text, or a pattern in the slower search.
-    In that search, `gsub` keeps a single `%` at the end of a replacement, where Redis writes a zero byte,
+  - A zero byte does not end a script's error or status, or a JSON text.
+  - In the slower search, `gsub` keeps a single `%` that ends a replacement, where Redis writes a zero byte,
     and an exhausted iterator of `gmatch` may return nil instead of no value.
-    A zero byte in a pattern matches any character there, so write `%z` instead.
   - Lua hashes at most 32 bytes of a string, so a script is slow with many long strings that have the same
     length and differ in only a few bytes. Reading 50,000 such JSON texts can exceed the time limit. If a
     table has keys of 32 bytes or more, `pairs`, `cjson` and `cmsgpack` may list its keys in another order.

@@ -59,7 +59,17 @@ def test_each_search_for_a_long_text_looks_at_the_clock(shard):
     assert b"ran for too long" in shard.run("EVAL", source, 0, "a" * 20_000)
 
 
-@pytest.mark.xfail(strict=True, reason="In the slower search, a zero byte matches any character.")
-def test_a_zero_byte_in_a_pattern_does_not_match_a_letter(shard):
-    source = r"return (('a'):rep(9000):match('^a-a-a-\0'))"
-    assert shard.run("EVAL", source, 0) in (b"$0\r\n\r\n", b"$-1\r\n")
+def test_a_zero_byte_ends_a_pattern_in_a_long_string(shard):
+    source = r"return (('a'):rep(9000):match('^a-a-a-$\0b'))"
+    assert shard.run("EVAL", source, 0).startswith(b"$9000\r\n")
+
+
+def test_removing_zero_bytes_removes_no_letters(shard):
+    source = r"return #('a'):rep(6e6):gsub('\0', '', 10)"
+    assert shard.run("EVAL", source, 0) == b":6000000\r\n"
+
+
+@pytest.mark.parametrize("length", [10, 3_000_000])
+def test_find_takes_special_characters_after_a_zero_byte_for_plain_text(shard, length):
+    source = rf"return (('a'):rep({length}) .. '\0.b'):find('a\0.b')"
+    assert shard.run("EVAL", source, 0) == b":%d\r\n" % length

@@ -625,9 +625,9 @@ def test_our_pattern_matching_is_that_of_lua():
     )
     rng = random.Random(1)
     words = "a b c . %a %A %w [ab] [^a] [%a-] * + - ? * + - ? ( ) () (a (.- %1 %b() %baa %f[%a] ^ $ %% %"
-    pieces = words.split(" ")
+    pieces = [*words.split(" "), "\0", "%z"]
     for _ in range(4000):
-        subject = "".join(rng.choice("aabbc() ") for _ in range(rng.randrange(9))).encode()
+        subject = "".join(rng.choice("aabbc() \0") for _ in range(rng.randrange(9))).encode()
         if rng.random() < 0.1:
             subject = b"%^" * 100 + subject  # Only long subjects are searched for plain text first.
         pattern = "".join(rng.choice(pieces) for _ in range(rng.randrange(1, 7))).encode()

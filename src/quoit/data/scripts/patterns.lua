@@ -12,7 +12,7 @@ local MANY = 1e4
 local find, match, gmatch, gsub = string.find, string.match, string.gmatch, string.gsub
 local byte, char, sub = string.byte, string.char, string.sub
 
-local SPECIALS = '[%^%$%*%+%?%.%(%[%%%-]'
+local SPECIAL_OR_ZERO = '[%^%$%*%+%?%.%(%[%%%-%z]'
 local OPEN, POSITION = -1, -2
 
 -- Patterns as lists of items {kind, ...}
@@ -48,8 +48,10 @@ local function class_end(pattern, at)
   return at + 1
 end
 
--- Compile a pattern. Like Lua's own functions, report a malformed item only when the search reaches it.
+-- Compile a pattern. Like Lua's own functions, end it at a zero byte, and report a malformed item only when the search
+-- reaches it.
 local function compile(pattern, at)
+  pattern = match(pattern, '^%Z*')
   local items = {}
   while at <= #pattern do
     local first, two = sub(pattern, at, at), sub(pattern, at, at + 1)
@@ -273,7 +275,7 @@ local function prefix_of(items)
   local prefix = ''
   for _, item in ipairs(items) do
     if item[1] ~= '(' and item[1] ~= 'position' then
-      local plain = item[1] == 'one' and (match(item[2].text, '^[^.%z]$') or match(item[2].text, '^%%(%p)$'))
+      local plain = item[1] == 'one' and (match(item[2].text, '^[^.]$') or match(item[2].text, '^%%(%p)$'))
       if not plain or #prefix == PREFIX_MAX then
         break
       end
@@ -341,11 +343,17 @@ local function quick(subject, pattern)
   return count < STEPS
 end
 
+-- Whether `find` takes all of `pattern` for plain text. Lua sees no special characters after a zero byte.
+local function is_plain(pattern)
+  local first = match(pattern, SPECIAL_OR_ZERO)
+  return not first or first == '\0'
+end
+
 local safe = {}
 
 function safe.find(subject, pattern, from, plain)
   subject, pattern = text_of(subject), text_of(pattern)
-  if type(pattern) == 'string' and (plain or not find(pattern, SPECIALS)) then
+  if type(pattern) == 'string' and (plain or is_plain(pattern)) then
     if #pattern > MANY or type(subject) == 'string' and #subject > MANY then
       check()
     end
