@@ -25,13 +25,26 @@ def test_a_script_that_has_read_a_large_value_does_not_slow_down_the_next_one(is
     assert looks_at_the_clock(shard) < 2 * before
 
 
-@pytest.mark.xfail(strict=True, reason="As much garbage stays as libraries have needed.")
-def test_garbage_is_collected_after_a_large_library_was_replaced():
-    shard = Shard()
-    before = looks_at_the_clock(shard)
+def replace_a_large_library(shard: Shard) -> None:
     for size in (4_000_000, 1):
         body = f"local s = ('x'):rep({size}) redis.register_function('f', function() return #s end)"
         shard.run("FUNCTION", "LOAD", "REPLACE", f"#!lua name=large\n{body}")
         assert shard.run("FCALL", "f", 0) == b":%d\r\n" % size
+
+
+def test_a_large_library_that_is_gone_leaves_no_room_for_garbage():
+    shard = Shard()
+    before = looks_at_the_clock(shard)
+    replace_a_large_library(shard)
+    until_collected = "local s = ('x'):rep(1e4) for i = 1, 2000 do local garbage = s .. i end"
+    assert shard.run("EVAL", until_collected, 0) == b"$-1\r\n"
     shard.run("EVAL", "return #ARGV[1]", 0, b"y" * 3_000_000)
+    assert looks_at_the_clock(shard) < 2 * before
+
+
+@pytest.mark.xfail(strict=True, reason="A replaced library counts until the next collection.")
+def test_a_large_library_is_collected_as_soon_as_it_is_replaced():
+    shard = Shard()
+    before = looks_at_the_clock(shard)
+    replace_a_large_library(shard)
     assert looks_at_the_clock(shard) < 10 * before
