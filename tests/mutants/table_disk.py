@@ -41,6 +41,16 @@ _TEST_DIGESTS = "tests/unit/node/damage/test_digests.py::"
 
 DISK_MUTANTS = [
     Mutant(
+        id="xEmptiedSegment",
+        what="a start that moves a segment's only record does not say where the segment before ends",
+        module=_RECOVERY,
+        function="_Recovery.run",
+        old="self.end = self.before",
+        new="self.end = (segment, offset)",
+        checks="test",
+        test=_TEST_RECOVERY + "test_a_lost_record_before_an_emptied_segment_is_damage",
+    ),
+    Mutant(
         id="xE1",
         what="starts of which no peer has heard hide that the directory is an old copy",
         module="quoit.storage.log",

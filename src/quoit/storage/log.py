@@ -216,6 +216,9 @@ class Log:
         note_unheard(self._disk, segment, known)
         if not found.damaged and found.end_segment in self._highest:
             self._segments.cut(found.end_segment, found.end_offset)
+            is_ordinary = all(item[0] != form.ORIGIN for item in found.unproven)
+            if is_ordinary and found.last[0] > found.end_segment:
+                self._segments.cut(found.last[0], 0)  # It had only the unproven record.
         for number in self._highest:
             self._sizes[number] = size_of(self._disk, form.segment_name(number))
         shards = {shard: scan.result(shard) for shard, scan in sorted(scans.items())}

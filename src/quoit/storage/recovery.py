@@ -105,6 +105,7 @@ class _Recovery:
 
     sequence  number of the last accepted record; `end` is the (segment, offset) after it
     pending   (segment, offset, payload) of that record. It is applied when a later record proves its sync
+    before    the end of the records before that one, or its own beginning if there are none
     suspect   whether something invalid was found. Later records are only examined, not accepted
     spoiled   whether the disk has spoiled a sector of the last record, so that it may have been acknowledged
     hides_end whether the invalid bytes after the last valid record may have been records that are newer than
@@ -121,7 +122,7 @@ class _Recovery:
         self.scans: dict[ShardId, ShardScan] = {}
         self.highest: dict[int, dict[ShardId, Index]] = {number: {} for number in numbers}
         self.sequence = 0
-        self.end = (0, 0)
+        self.before = self.end = (0, 0)
         self.pending: tuple[int, int, bytes] | None = None
         self.suspect = self.spoiled = self.hides_end = False
         self.damaged = False
@@ -153,7 +154,8 @@ class _Recovery:
             else:
                 unproven = list(form.items(payload, offset + form.RECORD_HEAD))
                 # `Log.open` writes a new FIRST record, which must still refer to the end of the earlier ones.
-                self.end = (segment, offset)
+                # The beginning of this record's segment would not show whether those are complete.
+                self.end = self.before
                 if unproven and unproven[0][0] == form.ORIGIN:
                     self.end = unproven[0][3], unproven[0][4]
         torn_bytes = 0 if self.damaged else self.gap_bytes
@@ -187,6 +189,7 @@ class _Recovery:
             record = reader.record(offset)
             if record is None or not self._continues(record):
                 break
+            self.before = (reader.number, offset) if self.pending is None else self.end
             if self.pending is not None:
                 self._apply(*self.pending)
             _, self.sequence, payload = record

@@ -495,12 +495,9 @@ def test_a_mark_with_unreadable_slots_does_no_harm() -> None:
     assert len(recovery.shards[0].entries) == 3
 
 
-@pytest.mark.xfail(
-    strict=True,
-    raises=AssertionError,
-    reason="before a segment that a start has emptied, only the last indexes show a gap",
-)
-def test_a_missing_segment_before_an_emptied_one_is_damage() -> None:
+def stopped_at_a_new_segment() -> tuple[SimDisk, Write]:
+    """A log whose last segment has only an unproven record, and the write before, which replaces an entry."""
+
     def stop_before_the_mark(operation: str, name: str) -> None:
         if name == MARK:
             disk.on_step = lambda operation, name: None
@@ -510,11 +507,37 @@ def test_a_missing_segment_before_an_emptied_one_is_damage() -> None:
     log, _ = open_log(disk)
     write(log, update(0, entries(1, 4), hard=(1, 1)))
     log.end_segment()
-    replacing = write(log, update(0, entries(3, 4, term=2), hard=(2, 2)))
+    write(log, update(0, hard=(2, 2)))
+    replacing = write(log, update(0, entries(3, 4, term=2)))
     log.end_segment()
     disk.on_step = stop_before_the_mark
     with pytest.raises(DiskFault):
         write(log, update(0, entries(4, 5, term=2)))
+    return disk, replacing
+
+
+def test_a_missing_segment_before_an_emptied_one_is_damage() -> None:
+    disk, replacing = stopped_at_a_new_segment()
     restart(disk)
     disk.remove(form.segment_name(replacing.segment))
     assert restart(disk)[1].shards[0].damaged
+
+
+def test_a_lost_record_before_an_emptied_segment_is_damage() -> None:
+    disk, replacing = stopped_at_a_new_segment()
+    restart(disk)
+    disk.open(form.segment_name(replacing.segment)).pwrite(
+        replacing.offset, bytes(len(replacing.data))
+    )
+    assert restart(disk)[1].shards[0].damaged
+
+
+def test_a_segment_whose_only_record_was_moved_takes_no_room_and_is_not_needed() -> None:
+    disk, replacing = stopped_at_a_new_segment()
+    restart(disk)
+    name = form.segment_name(replacing.segment + 1)
+    assert disk.open(name).size() == 0
+    disk.remove(name)
+    shard = restart(disk)[1].shards[0]
+    assert not shard.damaged
+    assert shard.entries == entries(1, 3) + entries(3, 5, term=2)
