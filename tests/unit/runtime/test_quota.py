@@ -1,6 +1,7 @@
 """A user's or group's quota limits the free space. Only root can set one, so the kernel is imitated."""
 
 import os
+import random
 import struct
 from contextlib import closing
 
@@ -121,6 +122,53 @@ def test_a_start_with_few_files_left_keeps_room_for_deletions(tmp_path, kernel, 
     give_room(disk)
     with closing(Log.open(disk, 4 * MIB)[0]) as log:
         assert not log.is_scarce
+
+
+@pytest.mark.slow
+@pytest.mark.xfail(
+    strict=True, raises=AssertionError, reason="each start takes one of the last files"
+)
+def test_restarts_do_not_use_up_the_last_files(tmp_path, kernel, monkeypatch):
+    disk = RealDisk(str(tmp_path / "log"))
+    with closing(Log.open(disk, SEGMENT_BYTES)[0]) as log:
+        write(log, update(0, entries(1, 3)))
+    kernel.limit(USER, files=(1000, 990))
+    monkeypatch.setattr(quota, "_read_quotas", lambda descriptor, disk: [kernel.quotas[USER]])
+    before = len(disk.list())
+    for _ in range(10):
+        give_room(disk)
+        with closing(Log.open(disk, SEGMENT_BYTES)[0]) as log:
+            log.release()
+            write(log)
+    assert len(disk.list()) < before + 10
+
+
+@pytest.mark.slow
+@pytest.mark.xfail(
+    strict=True, raises=AssertionError, reason="with few files left, deletions make no room"
+)
+def test_deleted_data_give_their_files_back_if_few_are_left(tmp_path, kernel, free_bytes):
+    with closing(RocksEngine(str(tmp_path / "data"), free_bytes)) as engine:
+        engine.fill({b"mkey": b"value"})
+        engine.flush()
+        kernel.limit(USER, files=(1000, 937))
+        engine.write([([(b"m", b"n")], {})])
+        engine.compact()
+        assert not engine.tables()
+
+
+@pytest.mark.slow
+@pytest.mark.xfail(
+    strict=True, raises=AssertionError, reason="the engine chooses the size of tables at its start"
+)
+def test_tables_get_their_usual_size_after_a_start_on_a_full_disk(tmp_path, kernel, free_bytes):
+    kernel.limit(USER, 100, 99)
+    with closing(RocksEngine(str(tmp_path / "data"), free_bytes)) as engine:
+        kernel.limit(USER)
+        engine.fill({b"m%d" % key: random.Random(key).randbytes(5000) for key in range(300)})
+        engine.flush()
+        engine.erase()
+        assert len(engine.tables()) == 1
 
 
 @pytest.mark.parametrize(("size", "words"), [(50 * MIB, "quota is used up"), (2 * FREE, "is full")])
