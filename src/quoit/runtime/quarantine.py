@@ -26,6 +26,7 @@ a disk damages files for the fourth time within an hour, the node stays down, be
 the machine.
 """
 
+import errno
 import shutil
 from collections.abc import Callable, Sequence
 from pathlib import Path
@@ -67,6 +68,10 @@ _HOPELESS = (
     "shows a leader for every shard and for `record`, you can replace this node instead"
 )
 _MAY_PASS = "; nothing was removed: check the disk, then start the node again"
+_IN_IMAGE = (
+    "; overlayfs cannot rename a folder of a container's image: replace that folder by a copy of itself, "
+    "then start the node again"
+)
 _GIVEN_UP = (
     "the newest data file could not be read, and the log was older than the data, so the writes behind the "
     "end of the log were given up"
@@ -115,6 +120,11 @@ def _discard(fresh: Path) -> None:
             f"{fresh} is left from an earlier salvage and could not be deleted: check the disk, delete or "
             "rename that directory, then start the node again"
         )
+
+
+def _advised(error: OSError) -> str:
+    """Why a folder could not be renamed, and what to do if the cause is known."""
+    return f"{error}{_IN_IMAGE}" if error.errno == errno.EXDEV else str(error)
 
 
 class Quarantine:
@@ -303,7 +313,7 @@ class Quarantine:
         try:
             old.rename(new)
         except OSError as error:
-            raise DiskFault(f"{old} could not be renamed: {error}") from error
+            raise DiskFault(f"{old} could not be renamed: {_advised(error)}") from error
         self._disk.sync_directory()
 
     def _set_aside(self) -> None:
@@ -317,7 +327,9 @@ class Quarantine:
             elif exists(data):
                 data.rename(aside)
         except OSError as error:
-            raise DiskFault(f"the damaged data could not be set aside: {error}") from error
+            raise DiskFault(
+                f"the damaged data could not be set aside: {_advised(error)}"
+            ) from error
         self._disk.sync_directory()
         self._write(_Note(note.found_ms, note.reason, False))
         logger.warning(

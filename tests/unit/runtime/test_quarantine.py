@@ -84,6 +84,21 @@ def test_a_damaged_engine_from_a_container_image_is_set_aside(tmp_path, monkeypa
     assert kept(tmp_path) == "one"
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize("alone", [False, True])
+def test_the_error_says_what_to_do_with_a_folder_of_a_container_image(tmp_path, monkeypatch, alone):
+    def refuse(old, new):
+        raise OSError(errno.EXDEV, "Invalid cross-device link")
+
+    (store if alone else fill)(tmp_path)
+    opened(tmp_path).found(EngineDamaged("block 7"), 1000, alone=alone)
+    with monkeypatch.context() as lower, pytest.raises(DiskFault, match="a copy of itself"):
+        lower.setattr(Path, "rename", refuse)
+        opened(tmp_path).repair(lambda: Recovery({}), 1)
+    opened(tmp_path).repair(lambda: Recovery({}), 1)
+    assert stored(tmp_path) == b"one" if alone else kept(tmp_path) == "one"
+
+
 def test_damage_while_the_data_are_rebuilt_keeps_what_was_there_first(tmp_path):
     fill(tmp_path)
     for text in ("half", "half again"):
