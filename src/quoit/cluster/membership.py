@@ -146,6 +146,13 @@ def _adding(node: int, members: Members) -> list[Step]:
     return [("vote", node)] if node in members.learners else [("learn", node), ("vote", node)]
 
 
+def _has_open_change(leader: Replica, applied: Members) -> bool:
+    """Whether the leader's log has a change of members that is not applied yet. Raft uses the new members at
+    once. Paxos keeps the old ones, but takes no proposals meanwhile."""
+    core = leader.core
+    return core.members != applied or not (core.takes_proposals() or core.transfer_to)
+
+
 class ReplicaQuery(msgspec.Struct, frozen=True, array_like=True, tag=1):
     """Asks a node what it has of the shard."""
 
@@ -388,7 +395,7 @@ class Membership(Service):
             reason = f"an earlier request has removed node {min(gone)}'s replica meanwhile"
             self._end(operation, "failed", reason)
             return
-        if replica.core.members != members:
+        if _has_open_change(replica, members):
             self._wait_for_agreement(operation, "agreement on the change", now_us)
             return
         if replica.splitting:

@@ -436,9 +436,6 @@ def test_no_operation_counts_on_a_replica_whose_removal_may_still_take_effect(cl
 
 
 @pytest.mark.slow
-@pytest.mark.xfail(
-    strict=True, reason="With Paxos, a failed removal can take effect without a warning."
-)
 def test_a_failed_removal_says_that_it_may_still_take_effect_with_paxos():
     cluster = Cluster(3, consensus="paxos")
     hangs, leaves = cluster.followers()
@@ -446,6 +443,20 @@ def test_a_failed_removal_says_that_it_may_still_take_effect_with_paxos():
     operation = begin(cluster, "remove-replica", leaves)
     cluster.pass_s(35)
     assert "may still take effect" in operation.reason
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("consensus", ["raft", "paxos"])
+def test_a_handover_does_not_wait_for_ever_behind_an_open_change_of_members(consensus):
+    """No plan is made for any shard while it runs."""
+    cluster = Cluster(3, consensus=consensus)
+    hangs, leaves = cluster.followers()
+    cluster.held = {hangs}
+    begin(cluster, "remove-replica", leaves)
+    cluster.pass_s(31)
+    operation = begin(cluster, "leader", leaves)
+    cluster.pass_s(31)
+    assert operation.state == "failed"
 
 
 @pytest.mark.slow
