@@ -511,6 +511,17 @@ MEMBER_MUTANTS = [
         "::test_an_operator_cannot_remove_the_only_copy_at_a_node_that_has_forgotten_the_move",
     ),
     Mutant(
+        id="xHalfLeft",
+        what="a node does not report a half of which it is still a member",
+        module="quoit.cluster.reports",
+        function="Reports._has_left",
+        old=" and self.config.node_id not in known.members.everyone",
+        new="",
+        checks="test",
+        test="tests/unit/cluster/test_leaving_with_a_hanging_disk.py"
+        "::test_it_reports_the_half_as_long_as_it_is_a_member",
+    ),
+    Mutant(
         id="xCLOSEDOBS",
         what="a node stays live although only an observer reaches it",
         module="quoit.cluster.rebalancer",

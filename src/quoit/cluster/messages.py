@@ -88,6 +88,7 @@ class NodeReport(msgspec.Struct, frozen=True, array_like=True, tag=142):
     """The version of the sender's copy of the record when it made this report; -1 if it runs release 6bffdb3,
     which does not report this and the next field."""
     replicas: int = 0
-    """How many replicas the sender has, of whichever state, including those that a split will create."""
+    """How many replicas the sender has, of whichever state, including those that a split will create
+    unless their shards have removed it."""
     connected: tuple[int, ...] | None = None
     """The peers that have accepted the sender's connection; None if it runs build 86ac28cd or older."""

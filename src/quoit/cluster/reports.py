@@ -14,6 +14,7 @@ from quoit.data.tally import keys_of_databases
 from quoit.node.config import NodeConfig
 from quoit.node.disk import Disk
 from quoit.node.service import Service
+from quoit.node.services.announcements import Announcements
 from quoit.node.services.snapshot_receiving import IncomingSnapshots
 from quoit.node.services.snapshots import Snapshots
 from quoit.node.shards import Shards
@@ -56,6 +57,7 @@ class Reports(Service):
         membership: Membership,
         snapshots: Snapshots,
         incoming: IncomingSnapshots,
+        announcements: Announcements,
     ) -> None:
         self.config = config
         self.disk = disk
@@ -63,6 +65,7 @@ class Reports(Service):
         self.membership = membership
         self.snapshots = snapshots
         self.incoming = incoming
+        self.announcements = announcements
         self.samples: dict[int, Sample] = {}
         self.epochs: dict[int, int] = {}
         self.ops: dict[int, tuple[int, int]] = {}
@@ -149,11 +152,18 @@ class Reports(Service):
             for shard, replica in self.shards.serving.items()
             if self.includes(shard)
         }
-        here = len(self.shards.replicas.keys() | self.shards.unborn.keys())
+        halves = {shard for shard in self.shards.unborn if not self._has_left(shard)}
+        here = len(self.shards.replicas.keys() | halves)
         connected = tuple(self.shards.links.connected)
         return NodeReport(
             self.load, shards, self.snapshots.job, self.snapshots.costs(), version, here, connected
         )
+
+    def _has_left(self, half: int) -> bool:
+        """Whether the leader of a new shard has announced members without this node. That would end a
+        replica, but a half stays until the next flush, which never ends on a disk that hangs."""
+        known = self.announcements.known.get(half)
+        return known is not None and self.config.node_id not in known.members.everyone
 
     def shard(self, replica: Replica) -> ShardReport:
         """The report about a shard that this node leads."""

@@ -137,6 +137,7 @@ class Model:
             membership,
             SimpleNamespace(costs=list, job=0),
             SimpleNamespace(incoming={}, paused={}),
+            SimpleNamespace(known={}),
         )
         self.rebalancer = ModelRebalancer(
             own,

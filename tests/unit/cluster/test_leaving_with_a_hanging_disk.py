@@ -1,5 +1,5 @@
 """A node is replaced because its flushes hang. The new node causes a split, whose upper half never begins
-on the old one, but counts as a replica there."""
+on the old one."""
 
 import pytest
 
@@ -10,19 +10,35 @@ pytestmark = pytest.mark.slow
 
 
 @pytest.fixture
-def site():
+def split():
     site = Site(4, shards=1)
     site.cluster.still.add(3)
     site.join(4)
     site.until(lambda: site.cluster.nodes[3].shards.unborn)
+    return site
+
+
+@pytest.fixture
+def site(split):
+    site = split
     site.insist("decommission", "n3")
     site.until(lambda: not site.cluster.nodes[3].replicas)
     return site
 
 
-@pytest.mark.xfail(strict=True, reason="A half that waits for a flush holds up its node's removal.")
+def test_it_reports_the_half_as_long_as_it_is_a_member(split):
+    member = split.cluster.members[3]
+    (half,) = member.shards.unborn
+    reports = member.rebalancer.reports
+    assert reports.report(0).replicas == len(member.shards.replicas) + 1
+    split.until(lambda: half in member.announcements.known)
+    assert reports.report(0).replicas == len(member.shards.replicas) + 1
+
+
 def test_it_is_removed_while_it_runs(site):
     site.until(lambda: site.state.node(3).state == REMOVED, 20)
+    site.wait(5)
+    site.check_whole()
 
 
 def test_it_is_removed_once_it_is_stopped(site):
