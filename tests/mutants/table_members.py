@@ -522,6 +522,17 @@ MEMBER_MUTANTS = [
         "::test_it_reports_the_half_as_long_as_it_is_a_member",
     ),
     Mutant(
+        id="xJOINNAME",
+        what="a new node removes a joining namesake with the only copy of a shard",
+        module="quoit.gateways.admin.nodes",
+        function="NodeRoutes.join",
+        old="check_namesake(self.host.member, record)",
+        new="pass",
+        checks="test",
+        test="tests/unit/cluster/test_joining_with_replicas.py"
+        "::test_a_new_node_with_its_name_and_address_does_not_remove_the_only_copy",
+    ),
+    Mutant(
         id="xCLOSEDOBS",
         what="a node stays live although only an observer reaches it",
         module="quoit.cluster.rebalancer",

@@ -8,12 +8,14 @@ import pytest
 from quoit.base.slots import META_SHARD
 from quoit.cluster.changes import Join
 from quoit.cluster.state import DEAD, JOINING, LIVE, REMOVED, NodeRecord
-from tests.unit.cluster.site import NotYet, Site
+from quoit.gateways.admin import nodes
+from tests.unit.cluster.site import NotYet, Refused, Request, Site
 from tests.unit.node import harness
 
 pytestmark = pytest.mark.slow
 
 NEW = 4
+PORT = 7401
 
 
 def _moved_to_joining_node(factor, **fields):
@@ -85,12 +87,47 @@ def test_an_operator_can_remove_a_node_that_has_never_connected():
     assert site.state.node(NEW).state == REMOVED
 
 
-@pytest.mark.xfail(strict=True, reason="a join takes a joining node's name without any check")
-def test_a_new_node_with_its_name_and_address_does_not_remove_the_only_copy(monkeypatch):
-    monkeypatch.setattr(harness, "PeerAddress", partial(harness.PeerAddress, peer_port=7401))
-    site, _ = _moved_to_joining_node(1, peer_port=7401, request="first")
+@pytest.fixture
+def join(monkeypatch):
+    """Asks the admin port to take in a node with the new one's name and address. Returns its number."""
+    monkeypatch.setattr(harness, "PeerAddress", partial(harness.PeerAddress, peer_port=PORT))
+    monkeypatch.setattr(nodes, "proven_join", lambda request, _: nodes.asked(request, nodes.Joins))
+
+    def ask(site, nonce):
+        ports = {"peer_port": PORT, "resp_port": 0, "admin_port": 0}
+        body = {"name": "n4", "host": site.state.node(1).host, "nonce": nonce, **ports}
+        return site._ask(nodes.NodeRoutes, "join", 0, Request(body))["id"]
+
+    return ask
+
+
+@pytest.mark.parametrize("restarted", [(), (1, 2, 3)])
+def test_a_new_node_with_its_name_and_address_does_not_remove_the_only_copy(join, restarted):
+    site, _ = _moved_to_joining_node(1, peer_port=PORT, request="first")
     site.cluster.stop(NEW)
-    emptied = NodeRecord(id=0, name="n4", peer_port=7401, request="second")
-    site.cluster.members[1].cluster.propose(Join(emptied), lambda outcome: None)
+    for number in restarted:
+        site.cluster.power_off(number)
+        site.cluster.start(number)
+    site.wait(3)
+    with pytest.raises(Refused, match="still needed"):
+        join(site, "second")
+    assert join(site, "first") == NEW
+    site.cluster.start(NEW)
+    site.check_whole()
+
+
+def test_a_new_node_takes_its_name_if_the_other_replicas_are_enough(join):
+    site, shard = _moved_to_joining_node(3, peer_port=PORT, request="first")
+    site.cluster.stop(NEW)
     site.wait(1)
-    assert site.state.node(NEW).state != REMOVED
+    assert join(site, "second") == NEW + 1
+    assert site.state.node(NEW).state == REMOVED
+    site.settings(rebalance=True)
+    site.until(lambda: NEW not in site.members_of(shard), 15)
+
+
+def test_a_new_node_takes_the_name_of_one_that_has_never_connected(join):
+    site = Site(3)
+    site.wait(1)
+    assert [join(site, "first"), join(site, "second")] == [NEW, NEW + 1]
+    assert site.state.node(NEW).state == REMOVED

@@ -20,7 +20,7 @@ from quoit.gateways.admin.answers import Wrong, error
 from quoit.gateways.admin.health import CATCHING_UP, losses
 from quoit.node.router import UNHEARD
 
-__all__ = ["check_decommission", "check_drain", "check_remove"]
+__all__ = ["check_decommission", "check_drain", "check_remove", "shards_on"]
 
 
 def _refuse(text: str) -> Wrong:
@@ -125,11 +125,7 @@ def check_remove(member: Member, state: ClusterState, record: NodeRecord) -> Non
     them must have told this node. No shard needs an observer, and repeating a removal changes nothing."""
     if record.observer or record.state == REMOVED:
         return
-    keeps = [
-        shard
-        for shard in member.every_shard()
-        if record.id in member.announcements.members_of(shard).everyone
-    ]
+    keeps = shards_on(member, record.id)
     if keeps and record.state != DEAD:
         advice = _instead_of_remove(member, state, record)
         raise _refuse(f"{record.name} keeps {_replicas_text(keeps)}; {advice}")
@@ -141,6 +137,12 @@ def check_remove(member: Member, state: ClusterState, record: NodeRecord) -> Non
     if unclear := _unclear(member, state, record):
         text = f"{record.name} may have data that are still needed, because {unclear}"
         raise Wrong(error(503, "NOT_YET", f"{text}; nothing was changed, try again"))
+
+
+def shards_on(member: Member, node: int) -> list[int]:
+    """The shards of which `node` is a member, as far as this node knows."""
+    members_of = member.announcements.members_of
+    return [shard for shard in member.every_shard() if node in members_of(shard).everyone]
 
 
 def _replicas_text(shards: list[int]) -> str:

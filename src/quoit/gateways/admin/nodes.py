@@ -36,7 +36,7 @@ from quoit.cluster.status import NodeStatus
 from quoit.gateways.admin.access import is_loopback
 from quoit.gateways.admin.answers import Wrong, as_json, asked, error
 from quoit.gateways.admin.leaving import check_decommission, check_drain, check_remove
-from quoit.gateways.admin.predecessor import remove_predecessor
+from quoit.gateways.admin.predecessor import check_namesake, remove_predecessor
 from quoit.gateways.admin.proposing import agreed, no_record, proposed
 from quoit.gateways.admin.routes import Route, errors
 from quoit.gateways.admin.trust import Trust
@@ -255,6 +255,7 @@ class NodeRoutes:
             )  # fmt: skip
             if body.replaces and self.trust.is_node(request):
                 await remove_predecessor(self.host.member, body.replaces, record)
+            check_namesake(self.host.member, record)
             digest = hashlib.sha256(body.token.encode()).hexdigest() if body.token else ""
             # A token with a fingerprint is worth as much as the secret.
             proposal = await proposed(self.host.member, Join(record, digest, "." in body.token))

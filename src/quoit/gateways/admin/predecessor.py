@@ -10,15 +10,32 @@ from functools import partial
 import msgspec
 
 from quoit.base.words import url_host
-from quoit.cluster.changes import SetState
+from quoit.cluster.changes import Join, NotYet, Refused, SetState
 from quoit.cluster.fields import unfit_node
 from quoit.cluster.member import Member
+from quoit.cluster.rules import change_cluster
 from quoit.cluster.state import DEAD, JOINING, REMOVED, ClusterState, NodeRecord
 from quoit.gateways.admin.answers import Wrong, error
-from quoit.gateways.admin.leaving import check_remove
+from quoit.gateways.admin.leaving import check_remove, shards_on
 from quoit.gateways.admin.proposing import agreed
 
-__all__ = ["remove_predecessor"]
+__all__ = ["check_namesake", "remove_predecessor"]
+
+
+def check_namesake(member: Member, new: NodeRecord) -> None:
+    """Raise Wrong if the join of `new` would remove a node that a shard may need. The record's rules remove
+    a joining node with the same name and address, but cannot know whether it has got replicas by hand."""
+    state = member.cluster.state
+    try:
+        after = change_cluster(state, Join(new), member.clock.wall_ms())
+    except (NotYet, Refused):
+        return  # The cluster decides whether the new node may join.
+    removed = {node.id for node in after.nodes if node.state == REMOVED}
+    for old in state.nodes:
+        if old.state == JOINING and old.id in removed:
+            # It no longer runs, so it may go with its replicas unless a quorum needs them.
+            dead = msgspec.structs.replace(old, state=DEAD)
+            check_remove(member, state, dead if shards_on(member, old.id) else old)
 
 
 async def remove_predecessor(member: Member, number: int, new: NodeRecord) -> None:
