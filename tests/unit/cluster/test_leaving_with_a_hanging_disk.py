@@ -46,3 +46,12 @@ def test_it_is_removed_once_it_is_stopped(site):
     site.until(lambda: site.state.node(3).state == REMOVED, 20)
     site.wait(5)
     site.check_whole()
+
+
+@pytest.mark.xfail(strict=True, reason="A split does not wait for a flush that hangs.")
+def test_a_split_keeps_all_keys_available_if_the_quorum_needs_the_node():
+    site = Site(3, shards=1, replication_factor=2)
+    follower = next(one for one in site.members_of(0) if one != site.cluster.leader(0))
+    site.cluster.still.add(follower)
+    site.wait(16)
+    assert not site.writer.refused
