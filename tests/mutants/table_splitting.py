@@ -318,6 +318,28 @@ SPLITTING_MUTANTS = [
         "test_a_shard_whose_merge_was_undone_survives_a_start_without_the_records_file",
     ),
     Mutant(
+        id="xRevivedGiver",
+        what="a write-all giver that a crash has brought back waits for ever for a replica that has ended",
+        module="quoit.node.shards",
+        function="Shards.end_merged",
+        old="_inherits_gift(replica)",
+        new="False",
+        checks="test",
+        test="tests/unit/node/splits/test_revived_givers.py::"
+        "test_a_giver_that_can_never_commit_again_ends",
+    ),
+    Mutant(
+        id="xNoGift",
+        what="a write-all leader that has not committed yet ends only because the record says so",
+        module="quoit.node.shards",
+        function="_inherits_gift",
+        old="return False",
+        new="return core.is_leader",
+        checks="test",
+        test="tests/unit/node/splits/test_revived_givers.py::"
+        "test_a_leader_that_cannot_commit_stays_if_only_the_record_says_that_it_has_merged",
+    ),
+    Mutant(
         id="xSoleChild",
         what="a sole voter drops a merged child whose log has to repeat a further split",
         module="quoit.node.shards",
