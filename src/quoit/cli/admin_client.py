@@ -195,7 +195,8 @@ def _exchange(
     try:
         return _attempt(connection, admin, path, body, headers)
     except (*_CLOSED, WrongPort) as error:
-        if isinstance(error, WrongPort) and not isinstance(error.__cause__, _CLOSED):
+        is_cut_off = body is None and isinstance(error.__cause__, _CLOSED)
+        if isinstance(error, WrongPort) and not is_cut_off:
             raise
     # The node also closes the connections that come while it closes the old ones.
     time.sleep(_RETRY_S)
@@ -224,13 +225,28 @@ def _attempt(
             f"{certificate_advice(error, advice)}"
         ) from None
     except (OSError, http.client.HTTPException) as error:
-        if may_be_applied and not _is_another_protocol(error):
+        if may_be_applied and not _is_wrong_port(connection, error):
             raise Unanswered(str(error)) from error
-        if not isinstance(error, http.client.HTTPException):
+        if not (may_be_applied or isinstance(error, http.client.HTTPException)):
             raise
         raise WrongPort(f"{admin} does not speak the admin API") from error
     finally:
         connection.close()
+
+
+def _is_wrong_port(connection: _Connection, error: Exception) -> bool:
+    """Whether a POST that ended with `error` went to something other than an HTTP server. A Redis port hangs
+    up on a POST, as a dying node does, but it answers a GET without headers."""
+    if isinstance(error, ConnectionError):
+        connection.close()
+        try:
+            connection.connect()
+            connection.send(b"GET /livez HTTP/1.0\r\n\r\n")
+            with http.client.HTTPResponse(connection.sock) as response:
+                response.begin()
+        except (OSError, http.client.HTTPException) as answer:
+            return _is_another_protocol(answer)
+    return _is_another_protocol(error)
 
 
 def _is_another_protocol(error: Exception) -> bool:

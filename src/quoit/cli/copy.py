@@ -276,6 +276,8 @@ def _errors(as_json: bool, *, only_check: bool = False) -> Iterator[None]:
         if _HUNG_UP.match(str(error)):
             hint = "if that store needs TLS, write rediss:// and give --ca FILE"
             hint += f"; otherwise {again}" if again else ""
+        if "as reply type byte" in str(error):
+            hint = "that port does not speak the Redis protocol; a node's Redis port is 7379 by default"
         fail(shared.CONNECT, "CANNOT_CONNECT", str(error), hint, as_json=as_json)
     except (QuoitError, sqlite3.Error) as error:
         hint = trust if "this port needs TLS" in str(error) else again

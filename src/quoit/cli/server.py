@@ -137,6 +137,11 @@ class Server:
                 fail(CONNECT, "MAYBE_APPLIED", message,
                      "the change may have been applied; check before you repeat it",
                      as_json=self.as_json)  # fmt: skip
+            if isinstance(error, redis.InvalidResponse):
+                fail(CONNECT, "CANNOT_CONNECT",
+                     f"{without_password(self.url)} does not speak the Redis protocol",
+                     "--url and QUOIT_URL take a node's Redis port (7379 by default), not its admin port",
+                     as_json=self.as_json)  # fmt: skip
             if str(error).startswith(UNREADABLE_TLS_FILE):
                 message = str(error)
             fail(CONNECT, "CANNOT_CONNECT", message,
