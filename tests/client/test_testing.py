@@ -685,15 +685,28 @@ def test_a_lock_survives_the_death_of_a_node_under_many_commands() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.xfail(
-    strict=True, raises=quoit.OutcomeUnknown, reason="a simulated client has only ten retries"
-)
-def test_a_waiting_pop_survives_many_restarts() -> None:
+@pytest.mark.parametrize("is_async", [False, True])
+def test_a_waiting_pop_survives_many_restarts(is_async: bool) -> None:
     cluster = SimulatedCluster(nodes=1)
     for second in range(4, 48, 4):
         cluster.after(second, cluster.kill, 1)
         cluster.after(second + 0.1, cluster.restart, 1)
-    assert cluster.client().blpop("jobs", 5) is None
+
+    async def pop() -> Any:
+        async with cluster.async_client() as db:
+            return await db.blpop("jobs", 5)
+
+    assert (asyncio.run(pop()) if is_async else cluster.client().blpop("jobs", 5)) is None
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("dead", [(1, 2, 3), (1, 2)])
+def test_a_waiting_pop_gives_up_if_the_cluster_stays_down(dead: tuple[int, ...]) -> None:
+    cluster = SimulatedCluster()
+    for node in dead:
+        cluster.after(4, cluster.kill, node)
+    with pytest.raises(quoit.OutcomeUnknown):
+        cluster.client().blpop("jobs", 5)
 
 
 @pytest.mark.slow

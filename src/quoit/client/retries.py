@@ -50,6 +50,7 @@ _DOUBLINGS_MAX = 32
 
 _Result = TypeVar("_Result")
 _RetryRule = Callable[[Exception], bool]
+_NewLimit = Callable[[Numbers | None], _RetryRule]
 
 
 class Retry(RetryBase):
@@ -59,6 +60,7 @@ class Retry(RetryBase):
     patience_s  after this time, no attempt follows the second failure
     numbers     those of the connection
     deadline    that of the connection, if it has one. It takes the place of `patience_s`
+    new_limit   makes a further rule for each call. Simulated clients need one, because their time is virtual
     has_written  whether the connection's last commands include a write that was not refused. An error
                 reply may then concern only one of them, and the node would run the others again
     """
@@ -66,6 +68,7 @@ class Retry(RetryBase):
     patience_s = math.inf
     numbers: Numbers | None = None
     deadline: Deadline | None = None
+    new_limit: _NewLimit | None = None
     has_written = False
 
     def call_with_retry(
@@ -124,6 +127,7 @@ class AsyncRetry(AsyncRetryBase):
     patience_s = math.inf
     numbers: Numbers | None = None
     deadline: Deadline | None = None
+    new_limit: _NewLimit | None = None
     has_written = False
 
     async def call_with_retry(
@@ -300,6 +304,7 @@ def _retry_rule(policy: Retry | AsyncRetry, is_retryable: _RetryRule | None) -> 
     patience_s, numbers, deadline = policy.patience_s, policy.numbers, policy.deadline
     until_s = real_s() + patience_s
     failures = 0
+    limit = None if policy.new_limit is None else policy.new_limit(numbers)
 
     def should_retry(error: Exception) -> bool:
         nonlocal failures, until_s
@@ -320,6 +325,8 @@ def _retry_rule(policy: Retry | AsyncRetry, is_retryable: _RetryRule | None) -> 
             if not deadline.failed(error):
                 return False
         elif failures > 1 and real_s() > until_s:
+            return False
+        if limit is not None and not limit(error):
             return False
         return is_retryable is None or is_retryable(error)
 

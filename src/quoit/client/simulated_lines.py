@@ -18,6 +18,7 @@ from quoit.client.careful import AsyncRetry, Retry
 from quoit.client.kinds import Sent
 from quoit.client.news import NEWS
 from quoit.client.nodes import AsyncNodeConnection, NodeConnection, arguments
+from quoit.client.numbers import Numbers
 from quoit.client.place import NODES, PORT, Place
 from quoit.client.pool import AsyncPool, Pool, without_unset
 from quoit.client.rule import has_subscriber
@@ -31,6 +32,9 @@ __all__ = ["async_pool", "pool"]
 
 _RETRIES = 10
 _PAUSE_S = 0.2
+_WAITED_S = 3.0
+"""A command that has blocked for this long before it loses its node starts its retries anew, as in
+retries.py."""
 _FOREVER_S = 1000.0
 """The time-out of clients that have none, so that no test hangs for ever."""
 _SLICE_S = 0.01
@@ -306,6 +310,22 @@ class _Pause(AbstractBackoff):
         await asyncio.sleep(0)
         self.cluster.run(max(0.0, end_s - self.cluster.now))
 
+    def new_limit(self, numbers: Numbers | None) -> Callable[[Exception], bool]:
+        """A function that counts the retries of one call. redis-py's own count cannot start anew."""
+        failures, since_s = 0, self.cluster.now
+
+        def has_retry(error: Exception) -> bool:
+            nonlocal failures, since_s
+            now_s = self.cluster.now
+            blocks = numbers is not None and (numbers.waits or numbers.blocks_s > 0)
+            # Time-outs and refusals take long as well, but they could go on for ever.
+            if blocks and "closed by server" in str(error) and now_s > since_s + _WAITED_S:
+                failures = 0
+            failures, since_s = failures + 1, now_s
+            return failures <= _RETRIES
+
+        return has_retry
+
     def __deepcopy__(self, memo: object) -> "_Pause":
         # Each connection copies its retry policy, but the copies must share the cluster.
         return self
@@ -348,13 +368,17 @@ def _suitable(options: dict[str, Any]) -> dict[str, Any]:
 
 def pool(cluster: "SimulatedCluster", nodes: list[int], options: dict[str, Any]) -> Pool:
     """A pool of connections to these nodes."""
-    mine = {"connection_class": SimulatedConnection, "retry": Retry(_Pause(cluster), _RETRIES)}
+    pause = _Pause(cluster)
+    retry = Retry(pause, -1)
+    retry.new_limit = pause.new_limit
+    mine = {"connection_class": SimulatedConnection, "retry": retry}
     return Pool(**{**OPTIONS, **_common(cluster, nodes), **mine, **_suitable(options)})
 
 
 def async_pool(cluster: "SimulatedCluster", nodes: list[int], options: dict[str, Any]) -> AsyncPool:
     """Like `pool`, for asyncio."""
-    retry = _AsyncRetry(NoBackoff(), _RETRIES)
+    retry = _AsyncRetry(NoBackoff(), -1)
     retry.pause = _Pause(cluster)
+    retry.new_limit = retry.pause.new_limit
     mine = {"connection_class": AsyncSimulatedConnection, "retry": retry}
     return AsyncPool(**{**ASYNC_OPTIONS, **_common(cluster, nodes), **mine, **_suitable(options)})
