@@ -776,7 +776,7 @@ def test_no_thread_enters_a_store_in_memory_with_the_lock_of_its_pool(
     feed = store.feed
     held = []
 
-    def note(*arguments: Any) -> bool:
+    def note(*arguments: Any) -> str:
         held.append(db.connection_pool._lock._is_owned())
         return feed(*arguments)
 

@@ -750,11 +750,11 @@ def test_a_transaction_is_not_repeated_if_its_client_is_closed_before_the_reply(
     db = quoit.connect(f"memory:{name}")
     feed = Store.feed
 
-    def feed_and_close(*args: Any) -> bool:
+    def feed_and_close(*args: Any) -> str:
         monkeypatch.undo()
-        known = feed(*args)
+        progress = feed(*args)
         db.close()
-        return known
+        return progress
 
     def count(pipeline: Any) -> None:
         if not db.exists("n"):
@@ -782,7 +782,7 @@ def test_a_transaction_fails_if_its_client_is_closed_while_it_waits_for_the_stor
     db = quoit.connect(f"memory:{name}")
     feed = Store.feed
 
-    def close_and_feed(*args: Any) -> bool:
+    def close_and_feed(*args: Any) -> str:
         monkeypatch.undo()
         db.close()
         return feed(*args)

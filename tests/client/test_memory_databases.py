@@ -8,7 +8,8 @@ import pytest
 import redis
 
 import quoit
-from quoit.client.store import Store
+from quoit.client.memory_channel import Channel
+from quoit.client.store import Progress, Store
 from quoit.gateways.resp.connection import RespConnection
 
 
@@ -20,8 +21,8 @@ def test_a_select_lasts_if_its_connection_is_closed_just_afterwards(
     name = secrets.token_hex(4)
     other, feed = quoit.connect(f"memory:{name}"), Store.feed
 
-    def feed_and_switch_threads(store: Store, connection: Any, data: bytes) -> bool:
-        has_run = feed(store, connection, data)
+    def feed_and_switch_threads(store: Store, connection: Any, data: bytes) -> Progress:
+        progress = feed(store, connection, data)
         if b"SELECT" in data:
             monkeypatch.setattr(Store, "feed", feed)
             if cause == "kill":
@@ -29,7 +30,7 @@ def test_a_select_lasts_if_its_connection_is_closed_just_afterwards(
             else:
                 store.crash(RecursionError())
                 other.ping()
-        return has_run
+        return progress
 
     monkeypatch.setattr(Store, "feed", feed_and_switch_threads)
     db = connect(f"memory:{name}?db={2 if in_address else 0}")
@@ -82,3 +83,25 @@ def test_a_pipeline_that_is_closed_while_another_thread_runs_its_rest_loses_its_
     with pytest.raises(KeyboardInterrupt):
         pipeline.select(2).execute()
     assert db.client_info()["db"] == 2
+
+
+@pytest.mark.xfail(
+    strict=True, reason="a pipeline that has waited counts as unfinished until its replies are read"
+)
+def test_a_pipeline_that_is_closed_during_its_last_reply_keeps_its_select(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    address = f"memory:{secrets.token_hex(4)}?db=2"
+    db, other = quoit.connect(address), quoit.connect(address)
+    next_reply, number = Channel.next_reply, db.client_id()
+
+    def switch_threads_and_read(channel: Channel, *facts: Any) -> Any:
+        if channel.served.session.id == number and channel.owes == 1:
+            db.connection_pool.disconnect()
+        return next_reply(channel, *facts)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(Channel, "next_reply", switch_threads_and_read)
+        patch.setattr(Store, "pass_time", lambda *_: other.rpush("jobs", 1))
+        assert db.pipeline(transaction=False).blpop("jobs").select(4).execute()[-1]
+    assert db.client_info()["db"] == 4

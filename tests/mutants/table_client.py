@@ -1327,8 +1327,8 @@ CLIENT_MUTANTS = [
         what="a connection in memory that is closed just after its SELECT goes on in database 0",
         module="quoit.client.memory_channel",
         function="Channel.send",
-        old="not (has_run and self.pipe.was_open)",
-        new="self.pipe.closed",
+        old="has_run = ",
+        new='self.progress = "cut" if self.pipe.closed else progress; has_run = ',
         checks="test",
         test="tests/client/test_memory_databases.py"
         "::test_a_select_lasts_if_its_connection_is_closed_just_afterwards",
@@ -1338,8 +1338,8 @@ CLIENT_MUTANTS = [
         what="a connection in memory keeps the database of a pipeline that another thread is still running",
         module="quoit.client.memory_channel",
         function="Channel.lasting_db",
-        old="self.pipe.was_waiting and self.owes > 0",
-        new="False",
+        old=" and not self.owes",
+        new="",
         checks="test",
         test="tests/client/test_memory_databases.py"
         "::test_a_pipeline_that_is_closed_while_another_thread_runs_its_rest_loses_its_select",

@@ -17,7 +17,7 @@ from quoit.client.retries import BROKEN, AsyncSingleAttempt, SingleAttempt
 from quoit.client.rule import has_subscriber
 from quoit.client.selection import is_raising
 from quoit.client.signals import uninterrupted
-from quoit.client.store import Pipe, store_named
+from quoit.client.store import Pipe, Progress, store_named
 from quoit.client.versions import NOT_ENOUGH_DATA
 from quoit.gateways.resp.connection import RespConnection
 
@@ -61,7 +61,7 @@ class Channel:
     is_reported  whether an error has told the program that its transaction has ended with the connection
     outer   the exception that the program was handling when the transaction began (its id)
     first_db  the database in which the latest command, pipeline or transaction began
-    is_cut  whether the connection was closed, or the store raised an exception, while it ran that
+    progress  how far the store got with the latest command or pipeline. An exception counts as "cut"
     user    the thread that has sent a command and not put the connection back, or 0
     owes    the number of replies that nobody has read. Without a cache, only those to the latest command or
             pipeline count
@@ -80,7 +80,7 @@ class Channel:
         self.left = self.lost_watch = self.is_bound = self.is_reported = False
         self.outer = 0
         self.first_db = 0
-        self.is_cut = False
+        self.progress: Progress = "done"
         self.user = 0
         self.owes = 0
         self.listens = False
@@ -100,11 +100,11 @@ class Channel:
         was_bound, self.is_bound = self.in_transaction(), False
         if not was_bound:
             self.outer = id(sys.exc_info()[1])
-            if not self.is_cut:
+            if self.progress in ("done", "waiting"):
                 self.first_db = self.served.session.db
-        self.is_cut = True
-        has_run = self.store.feed(self.served, data)
-        self.is_cut = not (has_run and self.pipe.was_open)
+        self.progress = "cut"
+        self.progress = progress = self.store.feed(self.served, data)
+        has_run = progress != "not run"
         self.is_bound = was_bound and self.in_transaction()
         if not has_run:
             self.pipe.in_doubt = False
@@ -120,8 +120,8 @@ class Channel:
         """The database for the next connection. The SELECT of an unfinished pipeline or transaction does not
         count, because the program may have meant to return at its end."""
         # The thread that ends a wait runs the rest of the pipeline, and may be between two commands now.
-        may_go_on = self.served.is_waiting or (self.pipe.was_waiting and self.owes > 0)
-        is_unfinished = self.is_cut or may_go_on or self.in_transaction()
+        is_done = self.progress == "done" or (self.progress == "waiting" and not self.owes)
+        is_unfinished = not is_done or self.served.is_waiting or self.in_transaction()
         return self.first_db if is_unfinished else self.served.session.db
 
     def is_subscriber(self) -> bool:
@@ -189,7 +189,7 @@ class Channel:
             return True
         if self.served.is_waiting or self.lost_watch:
             self.owes, self.lost_watch = 0, False
-            self.is_cut = self.is_reported = True
+            self.progress, self.is_reported = "cut", True
             self.close()
             raise redis.WatchError("a blocking command was interrupted after WATCH; begin again")
         self.pipe.replies.clear()
@@ -216,8 +216,9 @@ class Channel:
         if not self.pipe.closed:
             # A signal handler may have used the same connection between a command and its reply.
             return redis.ConnectionError(f"{_MAYBE}: there is no reply")
-        # The rest of a pipeline that has waited runs after `send` has returned.
-        self.is_cut |= self.owes > 0
+        if self.owes:
+            # The rest of a pipeline that has waited runs after `send` has returned.
+            self.progress = "cut"
         # OutcomeUnknown does not reset a pipeline, so the program may go on to its EXEC.
         self.is_reported |= not self.is_in_doubt()
         closed = f"the store closed the connection{self.reason}"
@@ -246,7 +247,7 @@ class Channel:
         is_left = self.owes and self.served.is_waiting and self.pipe.notify is None
         if is_left and self.user == get_ident() and not self.is_subscriber():
             self.lost_watch |= self.in_transaction()
-            self.is_cut = True
+            self.progress = "cut"
             self.close()
 
     def released(self) -> None:

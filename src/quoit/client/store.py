@@ -16,7 +16,7 @@ from asyncio import AbstractEventLoop
 from collections.abc import Callable, Iterator
 from functools import partial
 from threading import get_ident
-from typing import Any, cast
+from typing import Any, Literal, cast
 
 import redis
 
@@ -39,8 +39,16 @@ from quoit.storage.memory import MemoryEngine
 from quoit.storage.sorted_keys import SortedKeys
 from quoit.storage.volatile import VolatileLog
 
-__all__ = ["Pipe", "Store", "forget", "store_named"]
+__all__ = ["Pipe", "Progress", "Store", "forget", "store_named"]
 
+Progress = Literal["not run", "cut", "waiting", "done"]
+"""How far the store got with a command or pipeline.
+
+not run  the node no longer knows the connection, for example because it has started again
+cut      the connection is closed, so the last commands may not have run
+waiting  a command has no reply yet. The thread that ends its wait also runs the rest of the pipeline
+done     all commands have run
+"""
 
 _BUGS = (
     ArithmeticError,
@@ -70,14 +78,11 @@ class Pipe:
     notify  called when there is something new, if somebody waits for it
     in_doubt  whether an exception has stopped the node since the latest command, or the client has hung up
             while the node worked. That command may have been applied even if it has no reply
-    was_open  whether it was still open when the node had run the latest command or pipeline. Another thread
-            can close it before the client looks
-    was_waiting  whether one of these commands had no reply then
     """
 
     def __init__(self) -> None:
         self.replies: list[bytes] = []
-        self.closed = self.in_doubt = self.was_open = self.was_waiting = False
+        self.closed = self.in_doubt = False
         self.notify: Callable[[], object] | None = None
 
     def write(self, data: bytes) -> None:
@@ -288,9 +293,9 @@ class Store:
                 self.user = 0
         return connection
 
-    def feed(self, connection: RespConnection, data: bytes) -> bool:
-        """Run the commands in `data` and put their replies into the connection's pipe. Returns False if the
-        node has started again since the client connected. Then nothing was done."""
+    def feed(self, connection: RespConnection, data: bytes) -> Progress:
+        """Run the commands in `data` and put their replies into the connection's pipe. The caller could not
+        work out the result later, because another thread may close the pipe or end the wait."""
         if self.user or self.process != os.getpid():
             self._check()
         with self.lock:
@@ -311,15 +316,16 @@ class Store:
                     self._turns()
                 if self.error is not None:
                     self._raise()
-                if pipe is not None and data:
-                    pipe.was_open = not pipe.closed
-                    pipe.was_waiting = connection.is_waiting
+                if pipe is None:
+                    return "not run"
+                if pipe.closed:
+                    return "cut"
+                return "waiting" if connection.is_waiting else "done"
             except BaseException:
                 self.damaged = True
                 raise
             finally:
                 self.user = 0
-        return pipe is not None
 
     def hang_up(self, connection: RespConnection) -> None:
         """Mark a connection whose client is gone. The garbage collector may call this at any moment, even
