@@ -251,3 +251,31 @@ def test_an_older_leader_tells_a_waiting_read_whether_its_pipeline_was_repeated(
     cluster.pass_ms(1600)
     assert attempts[0].replies[2].startswith(b"-CLUSTERDOWN") == is_repeated
     assert attempts[-1].replies == {1: b"*-1\r\n", 2: b":1\r\n"}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("is_pushed", [False, True])
+def test_an_older_leader_takes_a_late_return_once(releases, monkeypatch, is_pushed):
+    monkeypatch.setattr(releases[NEW].part("node.services.returning"), "_LATE_US", 0)
+    cluster = cluster_of(releases)
+    cluster.pass_ms(2000)
+    cluster.lead(1)
+    cluster.client(1).ask("RPUSH", "queue", "job")
+    worker, numbering = cluster.client(NEW), releases[NEW].part("node.numbering")
+    worker.session.numbering = numbering.Counted(numbering.Claim(b"a-client", 1), 1)
+    cluster.slow = {(1, NEW)}
+    worker.ask("BLPOP", "queue", "0")
+    commands = cluster.nodes[NEW].commands
+    commands.close_session(worker.session)
+    cluster.release()
+    cluster.slow = {(NEW, 1)}
+    cluster.run()
+    # The node stops waiting for the push, so it releases the element next.
+    _, sent = commands.forwarder.sent.popitem()
+    assert sent.item.once.gives_back
+    commands.unknown(sent.shard, sent.item)
+    if not is_pushed:
+        cluster.waiting.clear()
+    cluster.release()
+    cluster.pass_ms(1000)
+    assert cluster.client(1).ask("LLEN", "queue") == b":1\r\n"

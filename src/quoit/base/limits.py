@@ -160,6 +160,11 @@ REPLIES_TURN_BYTES_MAX = 8 * 1024 * 1024
 FORWARDED_REPLY_BYTES_MAX = PEER_QUEUE_BYTES_MAX // 2
 # How many small replies to a peer are sent again after its connection broke (node/kept_replies.py).
 KEPT_REPLIES_MAX = 20_000
+# How long a node tries to put back a popped element (node/services/returning.py). Then, how many pops and
+# bytes it keeps after their first 30 seconds. They count as pending, so they must leave room for clients.
+RETURN_US_MAX = 86_400_000_000
+LATE_RETURNS_MAX = 250
+LATE_RETURN_BYTES_MAX = PEER_QUEUE_BYTES_MAX // 16
 APPEND_BYTES_MAX = 1024 * 1024
 SNAPSHOT_CHUNK_BYTES = 1024 * 1024
 

@@ -442,13 +442,8 @@ def test_a_job_goes_back_if_its_client_has_hung_up_during_a_stall(
     assert not host.member.waiting._gone
 
 
-_TOO_LONG = pytest.mark.xfail(
-    strict=True, reason="a node's own stall uses up the 30 s in which it looks for a lost element"
-)
-
-
 @pytest.mark.slow
-@pytest.mark.parametrize("stall_s", [12, pytest.param(34, marks=_TOO_LONG)])
+@pytest.mark.parametrize("stall_s", [12, 34])
 def test_a_job_is_kept_if_the_leader_closes_its_connection_to_a_busy_node(stall_s: int) -> None:
     """The leader's kernel does so when the busy node's socket has been full for five seconds."""
     cluster = Cluster()

@@ -29,6 +29,7 @@ ON_ONE_PROTOCOL = {
     "test_kept_replies.py",
     "test_large_removals.py",
     "test_late_repetitions.py",
+    "test_late_returns.py",
     "test_later_writes.py",
     "test_leadership.py",
     "test_leftovers.py",

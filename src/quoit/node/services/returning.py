@@ -17,6 +17,16 @@ in the middle of a pipeline, the node probes only when their late replies arrive
 If the receipt is in another shard, the push is a transaction over both, which fails if a key is too large to
 be lent. Then one command releases the element in the receipt, and an ordinary push follows if that succeeds.
 Elements that may be too much for one write are released in the same way, and go back in several pushes.
+
+How long a command may be repeated depends on what a forgotten receipt would do:
+
+- A seal takes nothing, so it is safe at any time.
+- A push with the node's own number that was refused has not run. It begins anew, under a new number.
+- A push whose outcome is unknown could run twice. Under a client's number, a merge could bring back an old
+  copy of the receipt, which lacks a holder. These commands end while their receipts surely live.
+
+A return is *late* once its command has failed for 30 seconds. It then makes longer pauses, and releases its
+element, so that the push no longer depends on the client's receipt.
 """
 
 from msgspec.structs import replace
@@ -40,9 +50,15 @@ __all__ = ["RETURNABLE", "Return", "Returns", "finds_nothing"]
 
 RETURNABLE = ("BLPOP", "BRPOP", "BLMPOP", "BZPOPMIN", "BZPOPMAX", "BZMPOP")
 """What these have taken can be put back. It is safe in another list or in a group after the others."""
-_PATIENCE_US = FORGET_MS * 250
-"""How long a command is repeated. Its receipt lives much longer."""
+_PATIENCE_US = FORGET_MS * 1000 * 2 // 3
+"""How long a command that needs its receipt is repeated. Clients have the same limit (node/numbering.py)."""
+_LATE_US = FORGET_MS * 250
+"""Each command is repeated for at least this time, and without long pauses."""
+_PAUSE_US = 5_000_000
+"""The pause between the attempts of a late return whose push is refused."""
 _TOO_LARGE = resp.error(TOO_MUCH_LENT)
+_CONTRACT_ERRORS = (TOO_LATE, NOT_STORED, _TOO_LARGE)
+"""The replies to a push whose contract cannot use its keys now."""
 _WORD_BYTES = 4
 """About what an element or a score takes in a page besides its text."""
 
@@ -51,11 +67,13 @@ class Returns:
     """The elements that are on their way back from one node.
 
     paused  the returns whose latest command has failed. They go on when `resume` is called
+    late    the late returns, paused or not, with their sizes in bytes
     """
 
     def __init__(self, commands: Dispatcher) -> None:
         self.commands = commands
         self.paused: list[Return] = []
+        self.late: dict[Return, int] = {}
 
     def number(self, pipeline: Pipeline) -> Once | None:
         """What makes the pipeline's next write recognizable; None if the cluster's level is too low. The node
@@ -98,12 +116,27 @@ class Returns:
         self.paused.append(one)
         self.commands.pending += 1
 
-    def resume(self) -> None:
-        """Repeat the commands that have failed."""
+    def admit_late(self, one: "Return", size: int) -> bool:
+        """Count a return as late until `forget_late`. False if there is no room for it."""
+        room = limits.LATE_RETURN_BYTES_MAX - sum(self.late.values())
+        if len(self.late) >= limits.LATE_RETURNS_MAX or size > room:
+            return False
+        self.late[one] = size
+        return True
+
+    def forget_late(self, one: "Return") -> None:
+        """The return has got a reply, or has ended."""
+        self.late.pop(one, None)
+
+    def resume(self, now_us: int, *, is_stopping: bool) -> None:
+        """Repeat the commands whose pauses are over, or all if the node is about to stop."""
         paused, self.paused = self.paused, []
         self.commands.pending -= len(paused)
         for one in paused:
-            one.repeat()
+            if is_stopping or one.due_us <= now_us:
+                one.repeat()
+            else:
+                self.pause(one)
 
 
 class Return(Origin):
@@ -113,15 +146,19 @@ class Return(Origin):
     proto      the client's version of RESP, because it may get the pop's reply from the receipt
     once       its number, or None
     first_key  if the client has numbered the pop: its first key, in whose shard the receipt is
-    sent_us    when the command was sent first
+    until_us   until when the command's receipt surely lives for long enough
+    failed_us  when the command failed first, or None
+    due_us     when its pause ends
+    pause_us   its next pause as a late return, if its attempts are costly
+    begins_anew  whether no attempt of the push can have run, so that it gets a new number
     probes     whether it probes instead of sending the pop
     releases   whether the push waits until the element is released in the receipt
     later      the pushes that follow this one, if the elements go back in parts
     """
 
     __slots__ = (
-        "_owner", "args", "db", "first_key", "later", "once", "probes", "proto", "releases", "returns",
-        "sent_us",
+        "_owner", "args", "begins_anew", "db", "due_us", "failed_us", "first_key", "later", "once",
+        "pause_us", "probes", "proto", "releases", "returns", "until_us",
     )  # fmt: skip
 
     def __init__(
@@ -133,6 +170,7 @@ class Return(Origin):
         pop: list[bytes],
         once: Once | None,
         first_key: bytes | None,
+        sent_us: int,
     ) -> None:
         self.returns = returns
         self._owner = owner
@@ -141,8 +179,11 @@ class Return(Origin):
         self.args = pop
         self.once = once
         self.first_key = first_key
-        self.sent_us = 0
-        self.probes = self.releases = False
+        self.until_us = sent_us + _PATIENCE_US
+        self.failed_us: int | None = None
+        self.due_us = 0
+        self.pause_us = _LATE_US
+        self.probes = self.releases = self.begins_anew = False
         self.later: list[list[bytes]] = []
 
     @property
@@ -155,9 +196,8 @@ class Return(Origin):
         """Whether every leader would recognize the command."""
         return self.once is not None and (self.first_key is None or self.once.attempt != 0)
 
-    def find_out(self, sent_us: int) -> None:
-        """Learn what the pop that was sent at this time has taken, and put that back."""
-        self.sent_us = sent_us
+    def find_out(self) -> None:
+        """Learn what the pop has taken, and put that back."""
         self.returns.pause(self)
 
     def fence(self) -> bool:
@@ -177,7 +217,8 @@ class Return(Origin):
     def probe(self) -> None:
         """Put back what the pop's receipt has for this attempt, without running the pop."""
         self.probes = True
-        self.sent_us = self.returns.commands.clock.now_us()
+        self.failed_us = None
+        self.until_us = max(self.until_us, self.returns.commands.clock.now_us() + _LATE_US)
         self.repeat()
 
     def put_back(self, reply: bytes) -> None:
@@ -190,29 +231,61 @@ class Return(Origin):
         if self.first_key is None or self.can_repeat:
             self.args, *self.later = _in_parts(self.args)
             self.releases = bool(self.later) and self.first_key is not None
+        self.failed_us = None
         self._begin_push()
 
     def _begin_push(self) -> None:
-        once = self.once
+        once, now_us = self.once, self.returns.commands.clock.now_us()
+        self.begins_anew = False
         if once is None or self.first_key is None:
             self.once = self.returns.number(self._owner)
+            self.until_us = now_us + _PATIENCE_US
         else:
             self.once = Once(once.place, once.number, gives_back=True, attempt=once.attempt)
             self.once.is_kept = self.releases
-        self.sent_us = self.returns.commands.clock.now_us()
+            self.until_us = max(self.until_us, now_us + _LATE_US)
         self._send()
 
     def repeat(self) -> None:
         """Send the command again, unless it is too old for that."""
-        if self.returns.commands.clock.now_us() < self.sent_us + _PATIENCE_US:
+        if self.begins_anew:
+            self._begin_push()
+        elif self._seals or self.returns.commands.clock.now_us() < self.until_us:
             if self.once is not None:
                 self.once = replace(self.once, is_kept=self.releases, is_again=True, since_us=0)
             self._send()
+        else:
+            self.returns.forget_late(self)
+
+    def _try_later(self, reply: bytes) -> None:
+        """Pause after a failed attempt, or give up if the return exceeds a limit."""
+        # The dispatcher turns the refusal of a repetition into UNKNOWN.
+        self.begins_anew = self.first_key is None and not self._pops and reply != UNKNOWN
+        self.due_us = now_us = self.returns.commands.clock.now_us()
+        if self.failed_us is None:
+            self.failed_us = now_us
+        if self._is_late:
+            size = sum(
+                len(word) + _WORD_BYTES for args in (self.args, *self.later) for word in args
+            )
+            is_over = now_us >= self.failed_us + limits.RETURN_US_MAX
+            if is_over or not self.returns.admit_late(self, size):
+                return
+            if self.first_key is not None:
+                # Its time is short, so it makes no long pauses.
+                self.releases = not self._pops
+            elif reply in _CONTRACT_ERRORS or (now_us >= self.until_us and self._seals_at_leader):
+                # Each attempt may lock a whole database, or fill a slow link with its reply.
+                self.due_us += self.pause_us
+                self.pause_us *= 2
+            elif reply != UNKNOWN:
+                self.due_us += _PAUSE_US
+        self.returns.pause(self)
 
     def _send(self) -> None:
         db, args, first_key = self.db, self.args, self.first_key
         item = Item(self, 0, COMMANDS[args[0].upper()], args, db, self.proto, self.once)
-        if first_key is None and self._pops and self.returns.commands.level >= HOLDERS_LEVEL:
+        if self._seals:
             self.returns.seal(item)
             return
         if self.probes and self._pops:
@@ -235,16 +308,36 @@ class Return(Origin):
         return self.args[0].upper().decode() in RETURNABLE
 
     @property
+    def _seals(self) -> bool:
+        return (
+            self.first_key is None and self._pops and self.returns.commands.level >= HOLDERS_LEVEL
+        )
+
+    @property
+    def _seals_at_leader(self) -> bool:
+        """Whether the command is a seal, and its shard has a leader to send it to."""
+        commands = self.returns.commands
+        key = keys_of(COMMANDS[self.args[0].upper()], self.args)[0]
+        shard = commands.router.shard(self.db, key)
+        return self._seals and commands.leaders.first_unreachable([shard]) is None
+
+    @property
+    def _is_late(self) -> bool:
+        now_us = self.returns.commands.clock.now_us()
+        return self.failed_us is not None and now_us >= self.failed_us + _LATE_US
+
+    @property
     def _is_transaction(self) -> bool:
         """Whether it pushes to another key than the one with the receipt."""
         return not self._pops and self.first_key not in (None, self.args[1])
 
     def deliver(self, ticket: int, reply: bytes) -> None:
         """See Origin."""
+        self.returns.forget_late(self)
         if self.first_key is not None and not self.can_repeat:
             return
         if reply.startswith(REFUSALS) or (reply == UNKNOWN and self.can_repeat):
-            self.returns.pause(self)
+            self._try_later(reply)
         elif self._pops and reply[:1] == b"*" and reply[1:2] != b"-":
             self.put_back(reply)
         elif self._pops and finds_nothing(reply):
@@ -252,16 +345,15 @@ class Return(Origin):
         elif reply == _TOO_LARGE and self._is_transaction and not self.releases:
             self.releases = True
             self.repeat()
-        elif reply in (TOO_LATE, NOT_STORED, _TOO_LARGE) and not self._pops:
-            # A contract cannot use its keys now. A push with its own number may get the error for ever.
-            if self.first_key is None:
-                self.once = self.returns.number(self._owner)
-            self.returns.pause(self)
+        elif reply in _CONTRACT_ERRORS and not self._pops:
+            self._try_later(reply)
         elif self.releases and reply[:1] == b"*":
             self.first_key, self.releases = None, False
+            if not self._is_late:
+                self.failed_us = None
             self._begin_push()
         elif self.later and not self.releases:
-            self.args = self.later.pop(0)
+            self.args, self.failed_us = self.later.pop(0), None
             self._begin_push()
 
 

@@ -109,6 +109,7 @@ class Waiting(Service):
     def __init__(self, clock: Clock, links: Links, shards: Shards, commands: Dispatcher) -> None:
         self.clock = clock
         self.links = links
+        self.shards = shards
         self.commands = commands
         self.of: dict[Session, Wait] = {}
         self.lines = Lines()
@@ -394,7 +395,7 @@ class Waiting(Service):
             reply = wait.null
         elif can_return and reply == UNKNOWN and (way_back := self._return_of(wait)).can_repeat:
             # The client cannot ask again what this has taken, or may never do so.
-            way_back.find_out(wait.tried_us)
+            way_back.find_out()
         elif can_return and wait.may_hold and (way_back := self._return_of(wait)).can_repeat:
             way_back.probe()
         elif took or wait.seals or not (can_return and wait.keys and self._return_of(wait).fence()):
@@ -505,7 +506,9 @@ class Waiting(Service):
         counted = wait.item.once is not None
         first_key = wait.keys[0][1] if counted else None
         db, proto = wait.item.db, wait.item.proto
-        return Return(self.returns, wait.owner, db, proto, wait.args, wait.once, first_key)
+        return Return(
+            self.returns, wait.owner, db, proto, wait.args, wait.once, first_key, wait.tried_us
+        )
 
     def _give_back(self, wait: Wait, reply: bytes) -> None:
         """Put back what was taken for a client that has gone."""
@@ -617,7 +620,7 @@ class Waiting(Service):
         if now_us < self._look_us:
             return
         self._look_us = now_us + _LOOK_US
-        self.returns.resume()
+        self.returns.resume(now_us, is_stopping=self.shards.stopping)
         # A busy node looks less often, but must still reach all commands before their proofs expire.
         probes_max = max(_RECEIPTS_MAX, len(self.of) * (now_us - self._looked_us) // _RECEIPT_US)
         self._looked_us = now_us

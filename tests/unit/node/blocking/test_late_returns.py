@@ -1,0 +1,168 @@
+"""An element goes back after a long outage, unless that could double it."""
+
+import pytest
+from msgspec.structs import replace
+
+from quoit.base import limits
+from quoit.node.node import Node
+from quoit.node.services.participant import Vote
+from tests.contracts.shop import library
+from tests.unit.node.disk.test_full_disk import fill
+from tests.unit.node.harness import Client, Cluster
+from tests.unit.node.held_letters import HeldLetters, another_leaders_shard, key_in
+from tests.unit.node.receipts.test_receipts import count
+
+pytestmark = pytest.mark.slow
+
+
+@pytest.fixture(autouse=True)
+def without_checks(monkeypatch):
+    """The nodes' checks would take most of the time of these minutes."""
+    monkeypatch.setattr(Node, "check", lambda node: None)
+
+
+def abandon(cluster, node, queue="q", *, counts=False):
+    """A client of this node pops a job and hangs up. The reply waits for `cluster.release`."""
+    other, client = Client(cluster, cluster.leader()), Client(cluster, node)
+    assert other.ask("RPUSH", queue, "job") == b":1\r\n"
+    if counts:
+        count(client, 1)
+    cluster.slow.add((other.number, node))
+    client.ask("BLPOP", queue, "0")
+    assert other.ask("LLEN", queue) == b":0\r\n"
+    client.node.commands.close_session(client.session)
+
+
+def wait(cluster, seconds):
+    cluster.pass_ms(seconds * 1000, tick_ms=100)
+
+
+def length(cluster, queue="q"):
+    return int(Client(cluster, cluster.leader()).ask("LLEN", queue)[1:])
+
+
+def lose_replies(source, target, frame):
+    return replace(frame, replies=[])
+
+
+def with_full_disks(*queues, **settings):
+    """A cluster that has refused a job of each queue for over 30 seconds, and the node that has them."""
+    cluster = Cluster(**settings)
+    node = cluster.follower()
+    for queue in queues:
+        abandon(cluster, node, queue)
+    fill(cluster)
+    cluster.release()
+    wait(cluster, 32)
+    return cluster, cluster.nodes[node]
+
+
+def make_room(cluster):
+    for disk in cluster.disks.values():
+        disk.full(False)
+
+
+def test_a_refused_push_outlives_all_receipts():
+    cluster, _ = with_full_disks("q")
+    wait(cluster, 100)
+    make_room(cluster)
+    wait(cluster, 6)
+    assert length(cluster) == 1 and cluster.idle()
+
+
+def test_a_stopping_node_does_not_wait_for_the_end_of_a_pause():
+    cluster, node = with_full_disks("q")
+    make_room(cluster)
+    node.begin_stop()
+    wait(cluster, 2)
+    assert length(cluster) == 1
+
+
+def test_a_node_gives_up_after_a_day():
+    cluster, _ = with_full_disks("q")
+    cluster.clock.us += limits.RETURN_US_MAX
+    wait(cluster, 2)
+    assert cluster.idle()
+
+
+@pytest.mark.parametrize("limit, most", [("LATE_RETURNS_MAX", 1), ("LATE_RETURN_BYTES_MAX", 40)])
+def test_a_node_keeps_only_so_many_late_returns(limit, most, monkeypatch):
+    monkeypatch.setattr(limits, limit, most)
+    cluster, _ = with_full_disks("q", "r")
+    wait(cluster, 6)
+    make_room(cluster)
+    wait(cluster, 6)
+    assert length(cluster, "q") + length(cluster, "r") == 1 and cluster.idle()
+
+
+_TOO_OLD = pytest.mark.xfail(
+    strict=True, reason="a pop that its client has numbered is repeated for only 80 seconds"
+)
+
+
+@pytest.mark.parametrize(
+    "counts, seconds", [(False, 130), (True, 70), pytest.param(True, 90, marks=_TOO_OLD)]
+)
+def test_a_node_that_was_cut_off_finds_what_its_pop_has_taken(counts, seconds):
+    cluster = Cluster()
+    node = cluster.follower()
+    abandon(cluster, node, counts=counts)
+    others = sorted(set(cluster.nodes) - {node})
+    for other in others:
+        cluster.disconnect(node, other)
+    cluster.release()
+    wait(cluster, seconds)
+    for other in others:
+        cluster.connect(node, other)
+    wait(cluster, 7)
+    assert length(cluster) == 1 and cluster.idle()
+
+
+def test_a_node_rarely_asks_for_a_reply_that_never_gets_through():
+    cluster = Cluster()
+    node = cluster.follower()
+    abandon(cluster, node)
+    cluster.edit = lose_replies
+    cluster.release()
+    wait(cluster, 88)
+    before = cluster.nodes[node].counters["forwards"]
+    wait(cluster, 15)
+    assert cluster.nodes[node].counters["forwards"] == before
+    cluster.edit = None
+    wait(cluster, 20)
+    assert length(cluster) == 1 and cluster.idle()
+
+
+@pytest.mark.parametrize("counts, seconds", [(False, 160), (True, 45)])
+def test_a_push_whose_replies_are_lost_counts_once(counts, seconds):
+    cluster = Cluster()
+    node = cluster.follower()
+    abandon(cluster, node, counts=counts)
+    cluster.release()
+    cluster.step()
+    cluster.edit = lose_replies
+    for _ in range(seconds):
+        wait(cluster, 1)
+        # Only a shard with writes forgets receipts.
+        Client(cluster, cluster.leader()).ask("INCR", "n")
+        assert length(cluster) == 1
+    cluster.edit = None
+    wait(cluster, 10)
+    assert length(cluster) == 1 and cluster.idle()
+
+
+@pytest.mark.parametrize("counts", [False, True])
+def test_a_push_outlasts_a_slow_shard_of_its_contract_and_rarely_locks_the_database(counts):
+    cluster = Cluster(shards=2)
+    queue, far = key_in(cluster, 0, "q"), another_leaders_shard(cluster)
+    Client(cluster, 1).ask("FUNCTION", "LOAD", library("q*", "redis.call('KEYS', 'worker:*')"))
+    abandon(cluster, min(set(cluster.followers()) - {cluster.leader(far)}), queue, counts=counts)
+    votes = HeldLetters(cluster, Vote)
+    cluster.release()
+    wait(cluster, 40)
+    before = len(votes.held)
+    wait(cluster, 50)
+    assert len(votes.held) - before <= 2
+    votes.release()
+    wait(cluster, 45)
+    assert length(cluster, queue) == 1 and cluster.idle()
