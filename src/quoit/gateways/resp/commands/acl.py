@@ -214,13 +214,14 @@ def _change(connection: "RespConnection", ticket: int, plan: Callable[[], _Plan]
     began_us, held_until = connection.failed_change
     if ticket >= held_until:
         began_us = users.clock.now_us()
+    is_outage = False
 
     def begin(outcome: str) -> None:
         if outcome:
-            answer(_reply(_NO_RECORD if outcome == UNKNOWN else outcome, b""))
+            report(b"", _NO_RECORD if outcome == UNKNOWN else outcome)
             return
         if is_provisional and (DEFAULT in users.all or not users.has_record):
-            answer(resp.error(_NO_RECORD))
+            report(b"", _NO_RECORD)
             return
         prepare, success = plan()
         access.logins.offload(partial(_or_error, prepare), partial(write_line, success))
@@ -251,10 +252,13 @@ def _change(connection: "RespConnection", ticket: int, plan: Callable[[], _Plan]
             # Hashing can take long, and whoever took the right away meanwhile has not waited for it.
             answer(resp.error(f"NOPERM {denial.text(by)}"))
         else:
-            users.change(
-                change, lambda outcome: answer(_reply(outcome, success)), connection.session
-            )
+            users.change(change, partial(report, success), connection.session)
         connection.kick()
+
+    def report(success: bytes, outcome: str) -> None:
+        nonlocal is_outage
+        is_outage = bool(outcome)
+        answer(_reply(outcome, success))
 
     def answer(reply: bytes) -> None:
         access.changing.discard(connection)
@@ -263,7 +267,6 @@ def _change(connection: "RespConnection", ticket: int, plan: Callable[[], _Plan]
     def go_on(reply: bytes) -> bytes:
         connection.completing = False
         # In an outage, each change of a pipeline fails after some seconds, and the later ones grow old.
-        is_outage = reply.startswith((b"-CLUSTERDOWN", b"-UNKNOWN"))
         connection.failed_change = (began_us, connection.commands_received if is_outage else 0)
         return reply
 
