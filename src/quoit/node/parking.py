@@ -41,6 +41,7 @@ Each shard that they ask counts as a key, because the node refuses commands if t
 _AGAIN_US_MAX = FORGET_MS * 250
 """How long a command may wait until it is sent again. Its receipt lives much longer."""
 _NO_ANSWER = b"-CLUSTERDOWN %b did not answer in time; nothing was changed, try again\r\n"
+_GIVEN_UP = b"-CLUSTERDOWN this connection is ending; nothing was changed, try again\r\n"
 _AFTER_DOUBT = (
     b"-CLUSTERDOWN an earlier command of this pipeline failed or may have run; this one did not\r\n"
 )
@@ -263,6 +264,8 @@ class Parking:
 
     def _refusal(self, owner: Pipeline, shard: int, item: Item) -> bytes:
         """The reply to a command that has waited for the shard in vain."""
+        if owner.given_up and isinstance(owner, Session):
+            return _GIVEN_UP
         if self._commands.clock.now_us() < owner.retry_us.get(shard, 0):
             # The shard has a leader, which has just sent a command of this pipeline back.
             return self.no_answer(shard, item)

@@ -351,7 +351,25 @@ def test_a_hang_up_behind_a_full_socket_costs_one_element_unless_it_is_moved(lin
     assert host.cluster.idle()
 
 
-def test_after_a_pause_a_half_closed_client_can_hear_that_a_healthy_shard_has_no_leader() -> None:
+def test_when_a_pause_runs_out_a_half_closed_client_of_a_port_does_not_hear_of_a_missing_leader() -> (
+    None
+):
+    host = Host(Cluster(1, shards=2))
+    client, admin = host.client(), host.client()
+    client.connection.trusted = False
+    ours, theirs = socket.socketpair()
+    with ours, theirs:
+        client.transport.socket = ours
+        client.connection.data_received(encode("SET", "a", 1) + encode("MSET", "a", 2, "b", 2))
+        admin.connection.data_received(encode("CLIENT", "PAUSE", 600_000, "WRITE"))
+        client.connection.data_received(encode("SET", "a", 3))
+        theirs.shutdown(socket.SHUT_WR)
+        host.wait()
+    assert client.taken().startswith(b"+OK\r\n-CLUSTERDOWN this connection is ending;")
+    assert host.client().run("GET", "a") == b"$1\r\n1\r\n"
+
+
+def test_after_a_pause_a_half_closed_client_hears_why_its_commands_did_not_run() -> None:
     host = Host()
     client, admin = host.client(), host.client()
     ours, theirs = socket.socketpair()
@@ -365,7 +383,8 @@ def test_after_a_pause_a_half_closed_client_can_hear_that_a_healthy_shard_has_no
         admin.run("CLIENT", "UNPAUSE")
         host.wait()
         replies = client.taken().splitlines()
-    assert replies[-2].startswith(b"-CLUSTERDOWN shard 0 has no leader; nothing was changed")
+    assert replies[-2].startswith(b"-CLUSTERDOWN this connection is ending; nothing was changed")
+    assert b"leader" not in b"".join(replies)
     assert admin.run("GET", "a") == b"$-1\r\n"
 
 
