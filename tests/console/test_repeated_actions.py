@@ -1,15 +1,20 @@
 """A browser sends a request again if its connection closes before the answer, as it does after a freeze."""
 
+import os
 import select
+import signal
 import socket
 import socketserver
 import threading
+import time
 from contextlib import contextmanager, suppress
+from functools import partial
 
 import pytest
 
+from quoit.runtime.pulse import FROZEN_US
 from tests.real.console import Browser
-from tests.real.nodes import Cluster
+from tests.real.nodes import Cluster, client_at, log_of, port_of, sure, until
 
 pytestmark = [pytest.mark.long, pytest.mark.real]
 
@@ -42,7 +47,18 @@ def losing_the_first_change(admin, meanwhile):
             server.shutdown()
 
 
-@pytest.mark.xfail(strict=True, reason="the browser repeats an action whose connection closes")
+def change_to(window, seconds):
+    """Change `dead_after_s`, and return what the page says about it."""
+    window.button("Change dead_after_s").click()
+    window.page.get_by_label("New value").fill(str(seconds))
+    window.says(f"dead_after_s {seconds}", "dialog")
+    window.button("Do it").click()
+    return window.says(".", ".note, dialog [role=alert]")
+
+
+@pytest.mark.xfail(
+    strict=True, reason="the browser repeats an action whose connection a proxy closes"
+)
 def test_an_action_whose_connection_was_closed_does_not_undo_a_newer_change(window, tmp_path):
     with Cluster(tmp_path).started(1) as cluster:
         api = Browser(cluster.nodes[0]["admin"])
@@ -52,9 +68,28 @@ def test_an_action_whose_connection_was_closed_does_not_undo_a_newer_change(wind
 
         with losing_the_first_change(api.address, newer_change) as relay:
             window.open({"admin": relay}, "settings")
-            window.button("Change dead_after_s").click()
-            window.page.get_by_label("New value").fill("111")
-            window.says("dead_after_s 111", "dialog")
-            window.button("Do it").click()
-            window.says(".", ".note, dialog [role=alert]")
+            change_to(window, 111)
         assert api.get("/v1/settings")["dead_after_s"] == 222
+
+
+def test_an_action_from_before_a_freeze_does_not_undo_a_newer_change(window, tmp_path):
+    with Cluster(tmp_path).started(1) as cluster:
+        api = Browser(cluster.nodes[0]["admin"])
+        with client_at(port_of(cluster.nodes[0])) as client:
+            pid = client.info("server")["process_id"]
+
+        def freeze_and_change():
+            os.kill(pid, signal.SIGSTOP)
+            time.sleep(FROZEN_US / 1e6 + 2)
+            os.kill(pid, signal.SIGCONT)
+            until(lambda: "was_frozen" in log_of(cluster.nodes[0]))
+            change = partial(api.sure, "POST", "/v1/settings", {"dead_after_s": 222})
+            sure(change, (OSError,))
+
+        with losing_the_first_change(api.address, freeze_and_change) as relay:
+            window.open({"admin": relay}, "settings")
+            answer = change_to(window, 111)
+            assert api.get("/v1/settings")["dead_after_s"] == 222
+            assert "was frozen" in answer
+            window.button("Close").click()
+            assert "has accepted" in change_to(window, 333)

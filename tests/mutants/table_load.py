@@ -32,6 +32,17 @@ LOAD_MUTANTS = [
         "::test_the_wait_behind_failed_changes_counts",
     ),
     Mutant(
+        id="xRESENTACTION",
+        what="an action that a browser repeats after a freeze undoes a newer change",
+        module="quoit.gateways.admin.server",
+        function="_close_connections",
+        old="periods.begin_next()",
+        new="pass",
+        checks="test",
+        test="tests/unit/runtime/test_admin_after_freeze.py"
+        "::test_a_change_that_a_browser_repeats_after_a_freeze_does_not_run",
+    ),
+    Mutant(
         id="xHIDDENHANGUP",
         what="a change undoes a newer one after any wait, if a proxy hides that its caller has hung up",
         module="quoit.runtime.pulse",

@@ -6,6 +6,7 @@ from contextlib import asynccontextmanager, nullcontext
 from http.client import HTTPConnection
 from types import SimpleNamespace
 
+import aiohttp
 import pytest
 
 from quoit.cli.admin_client import Unanswered, ask
@@ -112,5 +113,35 @@ def test_a_node_that_was_busy_makes_changes_only_for_callers_that_still_wait(tmp
                     driver.stalls.wake()
                 await until(lambda: cluster.state.settings.rebalance_moves == 7)
             assert cluster.state.settings.rebalance_latency_ms != 1111
+
+    run(main)
+
+
+@pytest.mark.slow
+def test_a_change_that_a_browser_repeats_after_a_freeze_does_not_run(tmp_path):
+    async def main():
+        async with _serving(tmp_path) as (driver, port):
+
+            async def send(method, path, period, body=None):
+                url = f"http://127.0.0.1:{port.getsockname()[1]}/v1/{path}"
+                headers = {"Quoit-Period": period}
+                async with aiohttp.request(method, url, headers=headers, json=body) as answer:
+                    return answer.status, answer.headers.get("Quoit-Period", "")
+
+            _, old = await send("GET", "settings", "")
+            driver.pulse.was_frozen = lambda since_us: True
+            driver.stalls.awake_us -= 2 * FROZEN_US
+            await until(lambda: not driver.stalls.has_just_thawed())
+            status, new = await send("POST", "settings", old, {"rebalance_moves": 7})
+            assert status == 504
+            assert driver.member.cluster.state.settings.rebalance_moves != 7
+            action = {"action": "set", "name": "rebalance_moves", "value": 7}
+            assert await send("POST", "preview", old, action) == (200, new)
+            assert await send("GET", "settings", old) == (200, new)
+            assert await send("DELETE", "session", old) == (200, new)
+            for period in (new, "", "of-another-process.0"):
+                assert await send("POST", "settings", period, {"rebalance_moves": 7}) == (200, new)
+            driver.stalls.has_just_thawed = lambda: True
+            assert await send("POST", "settings", old, {"rebalance_moves": 7}) == (504, new)
 
     run(main)

@@ -41,6 +41,7 @@ from quoit.gateways.admin.metrics import StatusCollector
 from quoit.gateways.admin.nodes import node_routes
 from quoit.gateways.admin.overview import AT, NOT_KEPT, overview_routes, past_status
 from quoit.gateways.admin.page import add_page
+from quoit.gateways.admin.periods import Periods
 from quoit.gateways.admin.preview import preview_routes
 from quoit.gateways.admin.queues import queue_routes
 from quoit.gateways.admin.relay import Relay
@@ -135,10 +136,12 @@ async def serve_admin(
     await runner.setup()
     http = cast(web.Server, runner.server)
     http.request_factory = partial(_make_request, http.request_factory)
+    periods = Periods()
+    http.request_handler = partial(periods.unless_ended, http.request_handler)
     http.request_handler = _in_turns(partial(_without_unpacking_the_rest, http.request_handler))
     if stalls is not None:
-        stalls.guard_admin(servers, partial(_close_connections, http, servers))
-        http.request_handler = partial(_unless_old, stalls, http.request_handler)
+        stalls.guard_admin(servers, partial(_close_connections, http, servers, periods))
+        http.request_handler = partial(_unless_old, stalls, periods, http.request_handler)
     accept: Callable[[], Any] = partial(_accept, http, app)
     if encryption is not None:
         accept = encryption.guarded("local admin" if local else "admin", accept)
@@ -208,8 +211,9 @@ async def _without_unpacking_the_rest(
     return response
 
 
-def _close_connections(http: web.Server, ports: list[Port]) -> None:
+def _close_connections(http: web.Server, ports: list[Port], periods: Periods) -> None:
     """Callers may have given up during a freeze, and made newer changes through another node."""
+    periods.begin_next()
     for port in ports:
         port.refuse_waiting()
     for connection in http.connections:
@@ -219,12 +223,14 @@ def _close_connections(http: web.Server, ports: list[Port]) -> None:
 
 async def _unless_old(
     stalls: Stalls,
+    periods: Periods,
     handle: Callable[[web.BaseRequest], Awaitable[web.StreamResponse]],
     request: web.BaseRequest,
 ) -> web.StreamResponse:
     """Refuses a change that the event loop has accepted or read before anything noticed a freeze, or whose
-    caller has given up while the node was busy."""
-    if request.method not in ("GET", "HEAD"):
+    caller has given up while the node was busy. What `periods` refuses must not hear that nothing was
+    changed."""
+    if request.method not in ("GET", "HEAD") and not periods.refuses(request):
         if stalls.has_just_thawed():
             return _error(503, "NOT_YET", "this node was frozen; nothing was changed, try again")
         if stalls.was_just_busy() and _has_hung_up(request.transport):

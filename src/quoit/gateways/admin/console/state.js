@@ -38,14 +38,17 @@ export const frame = () => (ui.at !== null && ui.past) || ui.live;
 export const isNow = () => ui.at === null && !ui.silent;
 export const may = (right) => isNow() && ui.session.may[right];
 
+// The node uses this to recognise an action that the browser repeats after a freeze (periods.py).
+let period = '';
 /** The answer of the admin API. Throws an error with a `message` for people. */
 export async function call(path, method = 'GET', body = undefined) {
-  const headers = { 'Quoit-Console': '1', 'Content-Type': 'application/json' };
+  const headers = { 'Quoit-Console': '1', 'Quoit-Period': period, 'Content-Type': 'application/json' };
   const signal = AbortSignal.timeout(method === 'GET' ? 10000 : 30000);
   const failed = () => {
     throw new Error(`The node did not answer.${method === 'GET' || path === '/v1/preview' ? '' : ' It may have acted all the same.'}`);
   };
   const response = await fetch(path, { method, headers, signal, body: body && JSON.stringify(body) }).catch(failed);
+  period = response.headers.get('Quoit-Period') ?? period;
   if (response.ok) return response.json().catch(failed);
   const answer = await response.json().catch(() => ({}));
   if (response.status === 401) leave();
