@@ -91,7 +91,8 @@ class Engine(Protocol):
 
     @property
     def wants_compaction(self) -> bool:
-        """Whether so much was deleted that the node should flush soon and then call `compact`."""
+        """Whether the node should flush soon and then call `compact`, because much was deleted or the room
+        on the disk has changed."""
         ...
 
     def compact(self) -> None:

@@ -61,6 +61,8 @@ class Compactor:
         """See Engine. After a compaction that had no room, this is False until the disk has more of it, or
         another range was deleted. To find that out again would take as long as the first time."""
         self._room.hold_back(0)  # A full disk may have room again although nobody writes.
+        if self._room.changed_size() is not None:
+            return True
         if self._postponed:
             return self._now_s() >= self._pause_s or self._is_ample(self._room.free_bytes())
         if self._lacked:
@@ -83,6 +85,7 @@ class Compactor:
         """See Engine. RocksDB first writes what is left of some tables and then removes the old ones. So on a
         disk with little space, this does nothing if the tables are too large, or if a flush has to wait."""
         try:
+            self._follow_disk()
             if self._room.crowded:
                 self._merge_new()
                 was_deleted = self.deletions or self._dropped
@@ -95,9 +98,17 @@ class Compactor:
     def erase(self) -> None:
         """See Engine, and `compact` for disks with little space."""
         try:
+            self._follow_disk()
             self._compact(erases=True)
         finally:
             self._end_compaction()
+
+    def _follow_disk(self) -> None:
+        """Adapt to the room on the disk. This happens only between compactions, because each one counts on
+        the size of its steps."""
+        if (room := self._room.changed_size()) is not None:
+            self._room.resize(room)
+            self._step_limit = self._rocks.step_tables
 
     def _compact(self, *, erases: bool = False) -> None:
         if not self._flush_if_tight():

@@ -35,6 +35,8 @@ _TABLES = 128
 """A disk has room for so many small tables at least, so that a full one has room to compact a few."""
 _LARGER_TABLES = 512
 """It has room for so many tables of a larger size."""
+_BASE_TABLES = 4
+"""The level into which new tables are merged holds so many tables, as with RocksDB's defaults."""
 STEP_TABLES = 5
 """How many tables RocksDB compacts at a time on a small disk, besides those of which it needs only a part."""
 _LARGE_STEP_TABLES = 25
@@ -73,15 +75,12 @@ class Rocks:
         # full disk there are more, and the event loop would wait for seconds once the disk has room again.
         options.set_level_zero_slowdown_writes_trigger(_NEVER)
         options.set_level_zero_stop_writes_trigger(_NEVER)
-        small = min(_SMALL_TABLE_BYTES, max(room // _TABLES, _SMALL_TABLE_BYTES // 4))
-        table_bytes = min(_TABLE_BYTES, max(room // _LARGER_TABLES, small))
-        self.step_tables = _LARGE_STEP_TABLES
-        if table_bytes < _TABLE_BYTES:
+        self.table_size, self.step_tables = _sizes_for(room)
+        if self.table_size < _TABLE_BYTES:
             options.set_max_open_files(min(_LARGER_TABLES, open_max))
-            options.set_max_bytes_for_level_base(4 * table_bytes)
-            self.step_tables = STEP_TABLES
-        options.set_target_file_size_base(table_bytes)
-        options.set_max_compaction_bytes(self.step_tables * table_bytes)
+        options.set_target_file_size_base(self.table_size)
+        options.set_max_bytes_for_level_base(_BASE_TABLES * self.table_size)
+        options.set_max_compaction_bytes(self.step_tables * self.table_size)
         table = BlockBasedOptions()
         table.set_block_cache(Cache(_CACHE_BYTES))
         table.set_bloom_filter(10, False)
@@ -95,8 +94,19 @@ class Rocks:
         except Exception as error:
             raise translated(error, f"the data in {path} cannot be opened") from error
         self.db.set_write_options(self.write_options)
-        self.table_size = table_bytes
         self.interrupted = False
+
+    def resize(self, room: int) -> None:
+        """Write future tables as after a start with this `room`. The limit of open tables stays, because
+        rocksdict cannot change it."""
+        sizes = _sizes_for(room)
+        if sizes != (self.table_size, self.step_tables):
+            self.table_size, self.step_tables = sizes
+            self.set_options(
+                target_file_size_base=str(self.table_size),
+                max_bytes_for_level_base=str(_BASE_TABLES * self.table_size),
+                max_compaction_bytes=str(self.step_tables * self.table_size),
+            )
 
     def set_options(self, **options: str) -> None:
         """Change options of the open database."""
@@ -133,6 +143,13 @@ class Rocks:
         """See Engine."""
         self.interrupted = True
         self.db.cancel_all_background(False)
+
+
+def _sizes_for(room: int) -> tuple[int, int]:
+    """The size of a table on a disk with this much room, and the number of tables in a compaction's step."""
+    small = min(_SMALL_TABLE_BYTES, max(room // _TABLES, _SMALL_TABLE_BYTES // 4))
+    size = min(_TABLE_BYTES, max(room // _LARGER_TABLES, small))
+    return size, STEP_TABLES if size < _TABLE_BYTES else _LARGE_STEP_TABLES
 
 
 def _pairs(cursor: Any, low: bytes, high: bytes, reverse: bool) -> Iterator[tuple[bytes, bytes]]:

@@ -45,6 +45,7 @@ class Room:
     written  how many bytes were written in total; _flushed of them were so before the last flush began
     deleted  the same for the marks of deleted records; _deleted_before: before the last flush began
     _stored  (written, deleted) without the write that is under way, which a flush may miss
+    _size    the room for which the tables' size and the next two fields were chosen; _size_min: at the start
     _step_bytes  how much room RocksDB needs to compact small tables, a few at a time
     reserve_max  the most of the disk that is kept free for compactions that keep up with the writes
     _reserve  how much the next compaction needs, as far as that is allowed
@@ -62,14 +63,37 @@ class Room:
         self.free_bytes = free_bytes
         self.written = self._flushed = self.deleted = self._deleted_before = 0
         self._stored = (0, 0)
-        self._step_bytes = (STEP_TABLES + 1) * rocks.table_size
+        self._size_min = room
+        self._plan_for(room)
         self._holds: bool | None = None
         self._closed = False
-        self.reserve_max = room // _RESERVE_SHARE
         self._reserve = self.step = self._backlog = 0
         self.crowded = False
         self._pins: list[Any] = []
         self._pins_room = 0
+
+    def _plan_for(self, room: int) -> None:
+        self._size = room
+        self._step_bytes = (STEP_TABLES + 1) * self._rocks.table_size
+        self.reserve_max = room // _RESERVE_SHARE
+
+    def changed_size(self) -> int | None:
+        """The room for `resize`, if it has grown by over a quarter, or has lost over half since then.
+
+        Smaller changes are common, and RocksDB syncs several files for each change of its options. Tables
+        that a compaction or a scan has on the disk twice can take half of the room for a while."""
+        room = self.free_bytes() + self._rocks.table_bytes()
+        if room > with_margin(self._size):
+            return room
+        if room < self._size // 2 and self._size > self._size_min:
+            return max(room, self._size_min)
+        return None
+
+    def resize(self, room: int) -> None:
+        """Choose the size of tables and the reserve as a start with this `room` would."""
+        self._rocks.resize(room)
+        self._plan_for(room)
+        self.look_ahead()
 
     def note_stored(self) -> None:
         """Note that RocksDB has all writes that were counted so far."""

@@ -158,9 +158,6 @@ def test_deleted_data_give_their_files_back_if_few_are_left(tmp_path, kernel, fr
 
 
 @pytest.mark.slow
-@pytest.mark.xfail(
-    strict=True, raises=AssertionError, reason="the engine chooses the size of tables at its start"
-)
 def test_tables_get_their_usual_size_after_a_start_on_a_full_disk(tmp_path, kernel, free_bytes):
     kernel.limit(USER, 100, 99)
     with closing(RocksEngine(str(tmp_path / "data"), free_bytes)) as engine:
