@@ -57,6 +57,8 @@ class Machine:
 def machine(tmp_path, monkeypatch):
     # RocksDB's own compactions stay off, so the tables do not depend on timing.
     monkeypatch.setattr(Room, "hold_back", lambda room, size: None)
+    # An enlarged disk would be another reason to compact.
+    monkeypatch.setattr(Room, "changed_size", lambda room: None)
     machine = Machine(tmp_path)
     with closing(machine.engine):
         yield machine
