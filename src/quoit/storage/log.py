@@ -29,7 +29,7 @@ from quoit.storage.entry_reader import EntryFiles, ShardReader
 from quoit.storage.history import OldSegments
 from quoit.storage.history_files import Chores
 from quoit.storage.mark import MarkBuilder, MarkFile
-from quoit.storage.recovery import Found, recover
+from quoit.storage.recovery import Found, emptied_segment, recover
 from quoit.storage.salvage import Sole, salvage
 from quoit.storage.segments import Segments, size_of
 from quoit.storage.shard_scan import ShardScan
@@ -172,6 +172,7 @@ class Log:
         recovery.py), and the state of every shard after them."""
         scans = found.scans
         known = known_sequence(self._disk, self._segment, found.sequence)
+        emptied = emptied_segment(self._disk, found)
         segment = self._segment + 1
         for item in found.unproven:
             if item[0] not in (form.ORIGIN, form.AMNESIA):
@@ -216,9 +217,8 @@ class Log:
         note_unheard(self._disk, segment, known)
         if not found.damaged and found.end_segment in self._highest:
             self._segments.cut(found.end_segment, found.end_offset)
-            is_ordinary = all(item[0] != form.ORIGIN for item in found.unproven)
-            if is_ordinary and found.last[0] > found.end_segment:
-                self._segments.cut(found.last[0], 0)  # It had only the unproven record.
+            if emptied:
+                self._segments.cut(emptied, 0)
         for number in self._highest:
             self._sizes[number] = size_of(self._disk, form.segment_name(number))
         shards = {shard: scan.result(shard) for shard, scan in sorted(scans.items())}

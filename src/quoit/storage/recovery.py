@@ -35,6 +35,7 @@ from quoit.storage.shard_scan import ShardScan
 __all__ = [
     "VOID",
     "Found",
+    "emptied_segment",
     "look_at",
     "newer",
     "origin_of",
@@ -93,6 +94,19 @@ def look_at(disk: Disk) -> Found:
     for scan in found.scans.values():
         scan.finish()
     return found
+
+
+def emptied_segment(disk: Disk, found: Found) -> int:
+    """The segment whose only record is the unproven one, also if interrupted starts have written that record
+    again since. 0 if there is none, or if it is a FIRST record, which says which earlier segments count."""
+    number = found.end_segment + 1
+    if number > found.last[0] or number not in found.highest:
+        return 0
+    with SegmentReader(disk, number, None) as reader:
+        record = reader.record(0)
+        if record is None or record[0] == form.FIRST:
+            return 0
+        return number if reader.record(form.RECORD_HEAD + len(record[2])) is None else 0
 
 
 def segment_numbers(disk: Disk) -> list[int]:

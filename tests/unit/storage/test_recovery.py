@@ -541,3 +541,17 @@ def test_a_segment_whose_only_record_was_moved_takes_no_room_and_is_not_needed()
     shard = restart(disk)[1].shards[0]
     assert not shard.damaged
     assert shard.entries == entries(1, 3) + entries(3, 5, term=2)
+
+
+def test_a_segment_whose_only_record_was_moved_twice_takes_no_room() -> None:
+    def stop_before_the_mark(operation: str, name: str) -> None:
+        if name == MARK and form.segment_name(replacing.segment + 2) in disk.list():
+            disk.on_step = lambda operation, name: None
+            raise DiskFault("the start ends here")
+
+    disk, replacing = stopped_at_a_new_segment()
+    disk.on_step = stop_before_the_mark
+    with pytest.raises(DiskFault):
+        restart(disk)
+    restart(disk)
+    assert disk.open(form.segment_name(replacing.segment + 1)).size() == 0
