@@ -1,17 +1,15 @@
-"""While nothing matches, a consumer with a name should store its offset about once a minute."""
+"""While nothing matches, a consumer with a name stores its offset now and then."""
+
+from unittest.mock import Mock
 
 import pytest
 
 import quoit
 from quoit.client.changes import Changes
 from quoit.client.simulated import SimulatedCluster
+from quoit.node.services import history
 
 pytestmark = pytest.mark.slow
-
-
-def _limit(value, reason):
-    mark = pytest.mark.xfail(strict=True, raises=AssertionError, reason=reason)
-    return pytest.param(value, marks=mark)
 
 
 def consume(db, pattern):
@@ -21,22 +19,19 @@ def consume(db, pattern):
     return db.get("changes:sum")
 
 
-@pytest.mark.parametrize(
-    "pattern", ["order:*", _limit("*", "only a write that does not match gives progress")]
-)
-def test_the_offset_moves_on_in_a_store_without_other_writes(pattern):
+@pytest.mark.parametrize(("pattern", "quiet_ms"), [("order:*", 90_000), ("*", 3_700_000)])
+def test_the_offset_moves_on_in_a_store_without_other_writes(pattern, quiet_ms):
     """An offset that stays gets GONE once the history is erased."""
     cluster = SimulatedCluster(1)
     db = cluster.client()
     db.set("order:1", 1)
-    first = consume(db, pattern)
-    cluster._machine(1).clock.jump_wall(90_000)
-    assert consume(db, pattern) != first
+    for _ in range(3):
+        before = consume(db, pattern)
+        cluster._machine(1).clock.jump_wall(quiet_ms)
+        assert consume(db, pattern) != before
 
 
-@pytest.mark.parametrize(
-    "ahead_ms", [30_000, _limit(90_000, "a node judges the age of an ID by its own clock")]
-)
+@pytest.mark.parametrize("ahead_ms", [30_000, 90_000, 7_200_000])
 def test_a_loop_ends_although_the_clock_of_its_node_is_ahead(ahead_ms, monkeypatch):
     cluster = SimulatedCluster()
     follower = cluster.leader("order:1") % 3 + 1
@@ -52,3 +47,16 @@ def test_a_loop_ends_although_the_clock_of_its_node_is_ahead(ahead_ms, monkeypat
 
     monkeypatch.setattr(Changes, "commit", counted)
     assert consume(db, "order:*")
+
+
+def test_a_node_whose_clock_is_ahead_does_not_keep_asking_for_marks(monkeypatch):
+    cluster = SimulatedCluster()
+    follower = cluster.leader("order:1") % 3 + 1
+    cluster._machine(follower).clock.jump_wall(7_200_000)
+    db, stream = cluster.client(node=follower), "__keyspace@0__:*"
+    db.set("order:1", 1)
+    (change,) = quoit.changes(db, block=False)
+    mark = Mock(wraps=history.mark)
+    monkeypatch.setattr(history, "mark", mark)
+    assert not db.xread({stream: change.id}, block=2000)
+    assert not mark.called
