@@ -166,7 +166,8 @@ class FeedReader:
         return [progress(self.told)]
 
     def read(self, count: int, wall_us: int) -> Asking[list[Change]]:
-        """The next changes, at most `count`. Raises Gone and Stalled."""
+        """The next changes, at most `count`. If `wall_us` is 0, no ID counts as old. Raises Gone and
+        Stalled."""
         if self.cursors or self.after[0]:
             return (yield from self._next(count, wall_us))
         try:

@@ -6,6 +6,7 @@ from quoit.node.services.history import PASS
 from tests.unit.node.backups.test_feed import Consumer, entries, write
 from tests.unit.node.backups.test_history import lose_history
 from tests.unit.node.backups.test_old_segments import small
+from tests.unit.node.harness import Client, Cluster
 
 OVER_AN_HOUR_MS = 3_700_000
 
@@ -66,3 +67,20 @@ def test_a_read_does_not_fail_for_a_mark_that_only_renews_its_id():
     history.ask = ask
     cluster.clock.wall_shift_ms += 61_000
     assert consumer.read() == [{"progress": "1"}]
+
+
+@pytest.mark.slow
+def test_a_quiet_consumer_does_not_stop_the_reads_of_the_last_write_all_replica():
+    cluster = Cluster(consensus="paxos", quorum="all")
+    leader, (dead, last) = cluster.leader(), cluster.followers()
+    consumer = Consumer(cluster, last)
+    assert write(cluster, "v") == consumer.read_all()
+    cluster.stop(dead)
+    pass_hours(cluster, consumer)
+    cluster.pass_ms(500)
+    cluster.stop(leader)
+    cluster.pass_ms(3000)
+    client = Client(cluster, last)
+    client.send("GET", "k0")
+    cluster.pass_ms(100)
+    assert client.replies == {1: b"$1\r\nv\r\n"}
