@@ -599,8 +599,16 @@ class Membership(Service):
         # A node that only waits for its first copy writes nothing to the log.
         waited_us = max(disk.writing_us(now_us), self.incoming.flushing_us(message.shard, now_us))
         is_blocked = not disk.space.has_room or waited_us > self.config.disk_hang_us
+        is_blocked |= replica is None and self._waits_for_half(message.shard)
         reply = ReplicaReply(message.shard, message.operation, applied, is_blocked)
         self.links.send(peer, self.number, reply)
+
+    def _waits_for_half(self, shard: int) -> bool:
+        """Whether some of the shard's slots belong to a half of a split that waits for this node's flush.
+        No replica can begin there until then."""
+        owners = self.shards.router.slot_to_shard
+        halves = self.shards.unborn.values()
+        return any(shard in owners[half.slot_low : half.slot_high + 1] for half in halves)
 
     def _answered(self, peer: int, reply: ReplicaReply) -> None:
         operation = self.operations.get(reply.shard)

@@ -3,6 +3,7 @@ on the old one."""
 
 import pytest
 
+from quoit.cluster.membership import Request
 from quoit.cluster.state import REMOVED
 from tests.unit.cluster.site import Site
 
@@ -55,3 +56,31 @@ def test_a_split_keeps_all_keys_available_if_the_quorum_needs_the_node():
     site.cluster.still.add(follower)
     site.wait(16)
     assert not site.writer.refused
+
+
+def _add_it_again(site, shard):
+    """Move the shard off the node, and begin to add it again. Shard 1 is the half, and 2 a part of it."""
+    cluster = site.cluster
+    site.until(lambda: site.state.jobs and not site.state.running())
+    site.operate("move", shard, min({1, 2, 4}.difference(site.members_of(shard))), 3)
+    site.settings(rebalance=False)
+    site.wait(2)
+    request = Request(kind="add-replica", shard=shard, node=3)
+    return cluster.members[cluster.leader(shard)].membership.begin(request)
+
+
+@pytest.mark.parametrize("shard", [1, 2])
+def test_a_new_replica_does_not_wait_for_ever_for_the_slots_of_the_half(split, shard):
+    """No plan is made for any shard while the operation runs."""
+    operation = _add_it_again(split, shard)
+    split.cluster.pass_s(32)
+    assert "its disk is full or hangs" in operation.reason
+    split.insist("decommission", "n3")
+    split.until(lambda: split.state.node(3).state == REMOVED, 20)
+
+
+def test_it_gets_a_new_replica_when_the_flush_has_ended(split):
+    operation = _add_it_again(split, 1)
+    split.wait(2)
+    split.cluster.still.clear()
+    split.until(lambda: operation.state == "done", 20)
