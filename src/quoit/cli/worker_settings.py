@@ -283,10 +283,14 @@ def check_directory(config: ServeConfig) -> bool:
             config.join if found.workers < wanted.workers else _can_shrink(place, found, wanted)
         ):
             return True
+        if found.node_id:
+            numbers = f" from node {found.node_id} up"
+            flags = f"--node-id {found.node_id} --workers {found.workers}"
+        else:  # The cluster has numbered them.
+            numbers, flags = "", f"--workers {found.workers} and without --node-id"
         raise BadRequest(
-            f"{place} holds the data of {found.workers} workers from node {found.node_id} up; start them "
-            f"with --node-id {found.node_id} --workers {found.workers}; to add workers, also give --join "
-            "with the address of another machine"
+            f"{place} holds the data of {found.workers} workers{numbers}; start them with {flags}; "
+            "to add workers, also give --join with the address of another machine"
         )
     return True
 

@@ -14,7 +14,7 @@ from quoit.cli.config import ServeConfig, node_options
 from quoit.cli.listening import Unusable
 from quoit.cli.main import dispatch
 from quoit.cli.ports import choose
-from quoit.cli.worker_settings import remember_workers, workers_of
+from quoit.cli.worker_settings import check_directory, remember_workers, workers_of
 from quoit.cluster.state import DEAD, REMOVED, ClusterState, NodeRecord
 from quoit.node.config import NodeConfig, PeerAddress
 from quoit.runtime.directory import DirectoryLock
@@ -337,3 +337,23 @@ def test_new_workers_of_a_founder_ask_for_fixed_numbers_without_a_node_id(tmp_pa
     """docs/how-to/change-a-cluster.md states this limit."""
     raised = raised_founders(tmp_path, "aa") | {"workers": 4, "join": "there:1"}
     assert "--node-id 3" in " ".join(workers_of({}, raised)[2].words)
+
+
+@pytest.mark.parametrize(
+    ("node_id", "advice"),
+    [
+        (0, "2 workers; start them with --workers 2 and without --node-id;"),
+        (4, "2 workers from node 4 up; start them with --node-id 4 --workers 2;"),
+    ],
+)
+def test_a_start_without_workers_is_told_only_real_numbers(
+    tmp_path: Path, node_id: int, advice: str
+) -> None:
+    first = ServeConfig(data_dir=str(tmp_path), node_id=node_id, workers=2)
+    remember_workers(first)
+    worker = tmp_path / "worker-1"
+    worker.mkdir()
+    (worker / "node.json").touch()
+    with pytest.raises(BadRequest, match=advice):
+        check_directory(ServeConfig(data_dir=str(tmp_path)))
+    assert check_directory(first)
