@@ -1418,3 +1418,10 @@ def test_a_screen_reader_is_told_when_a_node_falls_silent(tab, tmp_path):
     """
     said = tab(script, [large_frame(4, 1), large_frame(4, 1, down=(3,))])
     assert said == ["The only shard has a leader.", "n3 does not answer."]
+
+
+@pytest.mark.slow
+def test_shards_at_risk_are_not_said_to_stop_together(tab):
+    """They may depend on different nodes, so that no single loss stops them all."""
+    script = "const f = prepare(given); for (const s of f.shards) s.tight = true; say(promises(f).at(-1)[2]);"
+    assert tab(script, large_frame(6, 6)) == ["6 shards cannot lose a replica"]

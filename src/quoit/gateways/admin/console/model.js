@@ -219,7 +219,7 @@ export function promises(f) {
     ['Every key can be read and written', stuck || f.has_lost || f.has_unserved || noRoom ? 'bad' : full.length || tight || needed.length ? 'warn' : 'good',
       stuck ? `not those of ${count(stuck, 'shard')}` : f.has_lost ? 'lost keys cannot be read' : f.has_unserved ? 'no shard serves some slots'
         : noRoom ? `too little disk space for writes to ${count(noRoom, 'shard')}` : full.length ? `${names(full)} may refuse writes for lack of disk space`
-          : tight ? `${count(tight, 'shard')} would stop with the next loss`
+          : tight ? `${count(tight, 'shard')} cannot lose a replica`
             : needed.length ? `writes would stop without ${names(needed, 'or')}` : 'each shard can lose a replica'],
   ].filter(Boolean);
 }
