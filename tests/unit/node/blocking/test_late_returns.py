@@ -1,11 +1,14 @@
 """An element goes back after a long outage, unless that could double it."""
 
+from contextlib import contextmanager
+
 import pytest
 from msgspec.structs import replace
 
 from quoit.base import limits
 from quoit.node.node import Node
 from quoit.node.services.participant import Vote
+from quoit.shard import forgetting
 from tests.contracts.shop import library
 from tests.unit.node.disk.test_full_disk import fill
 from tests.unit.node.harness import Client, Cluster
@@ -35,6 +38,18 @@ def abandon(cluster, node, queue="q", *, counts=False):
 
 def wait(cluster, seconds):
     cluster.pass_ms(seconds * 1000, tick_ms=100)
+
+
+@contextmanager
+def cut_off(cluster, node):
+    """The node has no connections, and the frames that wait for `cluster.release` are lost."""
+    others = sorted(set(cluster.nodes) - {node})
+    for other in others:
+        cluster.disconnect(node, other)
+    cluster.release()
+    yield
+    for other in others:
+        cluster.connect(node, other)
 
 
 def length(cluster, queue="q"):
@@ -107,13 +122,8 @@ def test_a_node_that_was_cut_off_finds_what_its_pop_has_taken(counts, seconds):
     cluster = Cluster()
     node = cluster.follower()
     abandon(cluster, node, counts=counts)
-    others = sorted(set(cluster.nodes) - {node})
-    for other in others:
-        cluster.disconnect(node, other)
-    cluster.release()
-    wait(cluster, seconds)
-    for other in others:
-        cluster.connect(node, other)
+    with cut_off(cluster, node):
+        wait(cluster, seconds)
     wait(cluster, 7)
     assert length(cluster) == 1 and cluster.idle()
 
@@ -166,3 +176,55 @@ def test_a_push_outlasts_a_slow_shard_of_its_contract_and_rarely_locks_the_datab
     votes.release()
     wait(cluster, 45)
     assert length(cluster, queue) == 1 and cluster.idle()
+
+
+def loses(reason, value):
+    """A parameter with which the job is lost."""
+    return pytest.param(value, marks=pytest.mark.xfail(strict=True, reason=reason))
+
+
+@pytest.mark.parametrize("forget_ms", [120_000, loses("only the receipt has the element", 2000)])
+def test_a_job_goes_back_although_its_shard_has_writes_while_the_node_is_away(
+    forget_ms, monkeypatch
+):
+    monkeypatch.setattr(forgetting, "FORGET_MS", forget_ms)
+    cluster = Cluster()
+    node = cluster.follower()
+    abandon(cluster, node)
+    with cut_off(cluster, node):
+        for _ in range(6):
+            wait(cluster, 1)
+            Client(cluster, cluster.leader()).ask("INCR", "n")
+    wait(cluster, 3)
+    assert length(cluster) == 1
+
+
+@pytest.mark.parametrize(
+    "seconds", [70, loses("a push that may have run ends after 80 seconds", 90)]
+)
+def test_a_job_goes_back_although_its_push_is_lost(seconds):
+    cluster = Cluster()
+    node = cluster.follower()
+    abandon(cluster, node)
+    cluster.release()
+    cluster.slow.add((node, cluster.leader()))
+    cluster.run()
+    with cut_off(cluster, node):
+        wait(cluster, seconds)
+        assert length(cluster) == 0
+    wait(cluster, 7)
+    assert length(cluster) == 1
+
+
+@pytest.mark.parametrize("most", [2, loses("the node cannot know which pops are empty", 1)])
+def test_an_empty_pop_leaves_room_for_a_late_job(most, monkeypatch):
+    monkeypatch.setattr(limits, "LATE_RETURNS_MAX", most)
+    cluster = Cluster()
+    node = cluster.follower()
+    cluster.slow.add((cluster.leader(), node))
+    Client(cluster, node).ask("BLPOP", "empty", "1")
+    abandon(cluster, node)
+    with cut_off(cluster, node):
+        wait(cluster, 40)
+    wait(cluster, 3)
+    assert length(cluster) == 1
