@@ -231,6 +231,8 @@ class Forwards(Numbering):
 
     def answered(self, once: Once) -> None:
         """See Numbering."""
-        # A blocking command may have the number that its client has given it.
-        if once.place.startswith(self._name):
-            heappush(self._free, once.place)
+        # A blocking command may have the number that its client has given it. A return, which is alone in its
+        # pipeline, can get replies under one number for a day (services/returning.py).
+        free, place = self._free, once.place
+        if place.startswith(self._name) and not (free and free[0] == place):
+            heappush(free, place)

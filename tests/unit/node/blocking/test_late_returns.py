@@ -228,3 +228,13 @@ def test_an_empty_pop_leaves_room_for_a_late_job(most, monkeypatch):
         wait(cluster, 40)
     wait(cluster, 3)
     assert length(cluster) == 1
+
+
+def test_a_return_does_not_grow_with_its_attempts():
+    cluster = Cluster()
+    node = cluster.follower()
+    abandon(cluster, node)
+    (sent,) = cluster.nodes[node].commands.forwarder.sent.values()
+    with cut_off(cluster, node):
+        wait(cluster, 10)
+    assert len(sent.item.origin.owner.numbering._free) == 1
