@@ -799,9 +799,9 @@ ONCE_MUTANTS = [
         id="xTXG1",
         what="an element is lost if the contract of its list finds its keys too late",
         module="quoit.node.services.returning",
-        function="Return.repeat",
-        old="if self.begins_anew:",
-        new="if False:",
+        function="Return._try_later",
+        old="self.once = None",
+        new="pass",
         checks="test",
         test="tests/unit/node/blocking/test_waiting.py::"
         + "test_an_element_goes_back_although_a_shard_of_its_contract_is_silent_for_seconds",

@@ -66,13 +66,13 @@ _WORD_BYTES = 4
 class Returns:
     """The elements that are on their way back from one node.
 
-    paused  the returns whose latest command has failed. They go on when `resume` is called
+    paused  the returns whose latest command has failed, each with the time from which `resume` repeats it
     late    the late returns, paused or not, with their sizes in bytes
     """
 
     def __init__(self, commands: Dispatcher) -> None:
         self.commands = commands
-        self.paused: list[Return] = []
+        self.paused: list[tuple[Return, int]] = []
         self.late: dict[Return, int] = {}
 
     def number(self, pipeline: Pipeline) -> Once | None:
@@ -111,9 +111,9 @@ class Returns:
             read.once.attempt = attempt_number(0, is_again=False)
         self.commands.dispatch(self.commands.router.shard(item.db, key), read, True)
 
-    def pause(self, one: "Return") -> None:
+    def pause(self, one: "Return", due_us: int = 0) -> None:
         """Keep a return until `resume`. It counts as pending, so that a node that stops waits for it."""
-        self.paused.append(one)
+        self.paused.append((one, due_us))
         self.commands.pending += 1
 
     def admit_late(self, one: "Return", size: int) -> bool:
@@ -132,11 +132,11 @@ class Returns:
         """Repeat the commands whose pauses are over, or all if the node is about to stop."""
         paused, self.paused = self.paused, []
         self.commands.pending -= len(paused)
-        for one in paused:
-            if is_stopping or one.due_us <= now_us:
+        for one, due_us in paused:
+            if is_stopping or due_us <= now_us:
                 one.repeat()
             else:
-                self.pause(one)
+                self.pause(one, due_us)
 
 
 class Return(Origin):
@@ -144,21 +144,19 @@ class Return(Origin):
 
     db, args   the command under way: first the pop, then the push
     proto      the client's version of RESP, because it may get the pop's reply from the receipt
-    once       its number, or None
+    once       its number, or None. A paused push has none if no attempt can have run
     first_key  if the client has numbered the pop: its first key, in whose shard the receipt is
     until_us   until when the command's receipt surely lives for long enough
     failed_us  when the command failed first, or None
-    due_us     when its pause ends
     pause_us   its next pause as a late return, if its attempts are costly
-    begins_anew  whether no attempt of the push can have run, so that it gets a new number
     probes     whether it probes instead of sending the pop
     releases   whether the push waits until the element is released in the receipt
     later      the pushes that follow this one, if the elements go back in parts
     """
 
     __slots__ = (
-        "_owner", "args", "begins_anew", "db", "due_us", "failed_us", "first_key", "later", "once",
-        "pause_us", "probes", "proto", "releases", "returns", "until_us",
+        "_owner", "args", "db", "failed_us", "first_key", "later", "once", "pause_us", "probes", "proto",
+        "releases", "returns", "until_us",
     )  # fmt: skip
 
     def __init__(
@@ -181,9 +179,8 @@ class Return(Origin):
         self.first_key = first_key
         self.until_us = sent_us + _PATIENCE_US
         self.failed_us: int | None = None
-        self.due_us = 0
         self.pause_us = _LATE_US
-        self.probes = self.releases = self.begins_anew = False
+        self.probes = self.releases = False
         self.later: list[list[bytes]] = []
 
     @property
@@ -236,7 +233,6 @@ class Return(Origin):
 
     def _begin_push(self) -> None:
         once, now_us = self.once, self.returns.commands.clock.now_us()
-        self.begins_anew = False
         if once is None or self.first_key is None:
             self.once = self.returns.number(self._owner)
             self.until_us = now_us + _PATIENCE_US
@@ -248,11 +244,10 @@ class Return(Origin):
 
     def repeat(self) -> None:
         """Send the command again, unless it is too old for that."""
-        if self.begins_anew:
+        if self.once is None:
             self._begin_push()
         elif self._seals or self.returns.commands.clock.now_us() < self.until_us:
-            if self.once is not None:
-                self.once = replace(self.once, is_kept=self.releases, is_again=True, since_us=0)
+            self.once = replace(self.once, is_kept=self.releases, is_again=True, since_us=0)
             self._send()
         else:
             self.returns.forget_late(self)
@@ -260,8 +255,9 @@ class Return(Origin):
     def _try_later(self, reply: bytes) -> None:
         """Pause after a failed attempt, or give up if the return exceeds a limit."""
         # The dispatcher turns the refusal of a repetition into UNKNOWN.
-        self.begins_anew = self.first_key is None and not self._pops and reply != UNKNOWN
-        self.due_us = now_us = self.returns.commands.clock.now_us()
+        if self.first_key is None and not self._pops and reply != UNKNOWN:
+            self.once = None
+        due_us = now_us = self.returns.commands.clock.now_us()
         if self.failed_us is None:
             self.failed_us = now_us
         if self._is_late:
@@ -276,11 +272,11 @@ class Return(Origin):
                 self.releases = not self._pops
             elif reply in _CONTRACT_ERRORS or (now_us >= self.until_us and self._seals_at_leader):
                 # Each attempt may lock a whole database, or fill a slow link with its reply.
-                self.due_us += self.pause_us
+                due_us += self.pause_us
                 self.pause_us *= 2
             elif reply != UNKNOWN:
-                self.due_us += _PAUSE_US
-        self.returns.pause(self)
+                due_us += _PAUSE_US
+        self.returns.pause(self, due_us)
 
     def _send(self) -> None:
         db, args, first_key = self.db, self.args, self.first_key
