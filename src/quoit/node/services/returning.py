@@ -29,6 +29,8 @@ A return is *late* once its command has failed for 30 seconds. It then makes lon
 element, so that the push no longer depends on the client's receipt.
 """
 
+from collections import deque
+
 from msgspec.structs import replace
 
 from quoit.base import limits
@@ -56,6 +58,8 @@ _LATE_US = FORGET_MS * 250
 """Each command is repeated for at least this time, and without long pauses."""
 _PAUSE_US = 5_000_000
 """The pause between the attempts of a late return whose push is refused."""
+_SEAL_PAUSE_US_MAX = 240_000_000
+"""The longest pause of a seal whose replies do not get through."""
 _TOO_LARGE = resp.error(TOO_MUCH_LENT)
 _CONTRACT_ERRORS = (TOO_LATE, NOT_STORED, _TOO_LARGE)
 """The replies to a push whose contract cannot use its keys now."""
@@ -68,12 +72,17 @@ class Returns:
 
     paused  the returns whose latest command has failed, each with the time from which `resume` repeats it
     late    the late returns, paused or not, with their sizes in bytes
+    _line   the late pushes that their contracts have failed. Each attempt may lock a whole database, so they
+            take turns. `_trying` is the one under way, and the next does not begin before `_turn_us`
     """
 
     def __init__(self, commands: Dispatcher) -> None:
         self.commands = commands
         self.paused: list[tuple[Return, int]] = []
         self.late: dict[Return, int] = {}
+        self._line: deque[Return] = deque()
+        self._trying: Return | None = None
+        self._turn_us = 0
 
     def number(self, pipeline: Pipeline) -> Once | None:
         """What makes the pipeline's next write recognizable; None if the cluster's level is too low. The node
@@ -116,6 +125,12 @@ class Returns:
         self.paused.append((one, due_us))
         self.commands.pending += 1
 
+    def line_up(self, one: "Return", now_us: int) -> None:
+        """Like `pause`, for a late push that its contract has failed. The whole line pauses."""
+        self._line.append(one)
+        self._turn_us = now_us + _LATE_US
+        self.commands.pending += 1
+
     def admit_late(self, one: "Return", size: int) -> bool:
         """Count a return as late until `forget_late`. False if there is no room for it."""
         room = limits.LATE_RETURN_BYTES_MAX - sum(self.late.values())
@@ -127,10 +142,15 @@ class Returns:
     def forget_late(self, one: "Return") -> None:
         """The return has got a reply, or has ended."""
         self.late.pop(one, None)
+        if one is self._trying:
+            self._trying = None
 
     def resume(self, now_us: int, *, is_stopping: bool) -> None:
         """Repeat the commands whose pauses are over, or all if the node is about to stop."""
         paused, self.paused = self.paused, []
+        while self._line and (is_stopping or (self._trying is None and self._turn_us <= now_us)):
+            self._trying = self._line.popleft()
+            paused.append((self._trying, now_us))
         self.commands.pending -= len(paused)
         for one, due_us in paused:
             if is_stopping or due_us <= now_us:
@@ -148,7 +168,7 @@ class Return(Origin):
     first_key  if the client has numbered the pop: its first key, in whose shard the receipt is
     until_us   until when the command's receipt surely lives for long enough
     failed_us  when the command failed first, or None
-    pause_us   its next pause as a late return, if its attempts are costly
+    pause_us   its next pause as a seal whose replies do not get through
     probes     whether it probes instead of sending the pop
     releases   whether the push waits until the element is released in the receipt
     later      the pushes that follow this one, if the elements go back in parts
@@ -270,10 +290,13 @@ class Return(Origin):
             if self.first_key is not None:
                 # Its time is short, so it makes no long pauses.
                 self.releases = not self._pops
-            elif reply in _CONTRACT_ERRORS or (now_us >= self.until_us and self._seals_at_leader):
-                # Each attempt may lock a whole database, or fill a slow link with its reply.
+            elif reply in _CONTRACT_ERRORS:
+                self.returns.line_up(self, now_us)
+                return
+            elif now_us >= self.until_us and self._seals_at_leader:
+                # Each attempt may fill a slow link with its reply.
                 due_us += self.pause_us
-                self.pause_us *= 2
+                self.pause_us = min(2 * self.pause_us, _SEAL_PAUSE_US_MAX)
             elif reply != UNKNOWN:
                 due_us += _PAUSE_US
         self.returns.pause(self, due_us)

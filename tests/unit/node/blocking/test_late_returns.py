@@ -7,6 +7,7 @@ from msgspec.structs import replace
 
 from quoit.base import limits
 from quoit.node.node import Node
+from quoit.node.services import returning
 from quoit.node.services.participant import Vote
 from quoit.shard import forgetting
 from tests.contracts.shop import library
@@ -238,3 +239,44 @@ def test_a_return_does_not_grow_with_its_attempts():
     with cut_off(cluster, node):
         wait(cluster, 10)
     assert len(sent.item.origin.owner.numbering._free) == 1
+
+
+@pytest.mark.parametrize("stops", [False, True])
+def test_late_pushes_that_lock_the_database_share_one_pause_that_does_not_grow(stops, monkeypatch):
+    monkeypatch.setattr(returning, "_LATE_US", 5_000_000)
+    cluster = Cluster(shards=2)
+    queue, far = key_in(cluster, 0, "q"), another_leaders_shard(cluster)
+    node = min(set(cluster.followers()) - {cluster.leader(far)})
+    for _ in range(3):
+        abandon(cluster, node, queue)
+    replies = cluster.waiting[:]
+    cluster.waiting.clear()
+    cluster.release()
+    Client(cluster, cluster.leader()).ask(
+        "FUNCTION", "LOAD", library("q*", "redis.call('KEYS', 'w:*')")
+    )
+    votes = HeldLetters(cluster, Vote)
+    cluster.frames += replies
+    wait(cluster, 18)
+    before = len(votes.held)
+    wait(cluster, 12)
+    assert 1 <= len(votes.held) - before <= 2
+    votes.release()
+    if stops:
+        cluster.nodes[node].begin_stop()
+    wait(cluster, 2 if stops else 7)
+    assert length(cluster, queue) == 3 and cluster.idle()
+
+
+def test_the_pauses_of_a_seal_have_a_limit(monkeypatch):
+    for name in ("_LATE_US", "_PATIENCE_US", "_SEAL_PAUSE_US_MAX"):
+        monkeypatch.setattr(returning, name, 1_000_000)
+    cluster = Cluster(leader_wait_us=400_000, outcome_wait_us=300_000)
+    abandon(cluster, cluster.follower())
+    cluster.edit = lose_replies
+    cluster.release()
+    wait(cluster, 14)
+    assert length(cluster) == 0
+    cluster.edit = None
+    wait(cluster, 2)
+    assert length(cluster) == 1
