@@ -266,6 +266,9 @@ class Return(Origin):
         """Send the command again, unless it is too old for that."""
         if self.once is None:
             self._begin_push()
+        elif self._is_late and self._seals and not self._seals_at_leader:
+            # It would only be parked, which costs time in every turn.
+            self.deliver(0, UNKNOWN)
         elif self._seals or self.returns.commands.clock.now_us() < self.until_us:
             self.once = replace(self.once, is_kept=self.releases, is_again=True, since_us=0)
             self._send()

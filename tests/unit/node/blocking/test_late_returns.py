@@ -280,3 +280,16 @@ def test_the_pauses_of_a_seal_have_a_limit(monkeypatch):
     cluster.edit = None
     wait(cluster, 2)
     assert length(cluster) == 1
+
+
+def test_a_late_seal_is_not_sent_while_its_shard_has_no_leader():
+    cluster = Cluster()
+    node = cluster.follower()
+    abandon(cluster, node)
+    with cut_off(cluster, node):
+        wait(cluster, 37)
+        before = cluster.nodes[node].counters["unknown_outcomes"]
+        wait(cluster, 4)
+        assert cluster.nodes[node].counters["unknown_outcomes"] == before
+    wait(cluster, 2)
+    assert length(cluster) == 1 and cluster.idle()
