@@ -1,11 +1,15 @@
 """An element goes back after a long outage, unless that could double it."""
 
+from contextlib import contextmanager
+
 import pytest
 from msgspec.structs import replace
 
 from quoit.base import limits
 from quoit.node.node import Node
+from quoit.node.services import returning
 from quoit.node.services.participant import Vote
+from quoit.shard import forgetting
 from tests.contracts.shop import library
 from tests.unit.node.disk.test_full_disk import fill
 from tests.unit.node.harness import Client, Cluster
@@ -35,6 +39,18 @@ def abandon(cluster, node, queue="q", *, counts=False):
 
 def wait(cluster, seconds):
     cluster.pass_ms(seconds * 1000, tick_ms=100)
+
+
+@contextmanager
+def cut_off(cluster, node):
+    """The node has no connections, and the frames that wait for `cluster.release` are lost."""
+    others = sorted(set(cluster.nodes) - {node})
+    for other in others:
+        cluster.disconnect(node, other)
+    cluster.release()
+    yield
+    for other in others:
+        cluster.connect(node, other)
 
 
 def length(cluster, queue="q"):
@@ -107,13 +123,8 @@ def test_a_node_that_was_cut_off_finds_what_its_pop_has_taken(counts, seconds):
     cluster = Cluster()
     node = cluster.follower()
     abandon(cluster, node, counts=counts)
-    others = sorted(set(cluster.nodes) - {node})
-    for other in others:
-        cluster.disconnect(node, other)
-    cluster.release()
-    wait(cluster, seconds)
-    for other in others:
-        cluster.connect(node, other)
+    with cut_off(cluster, node):
+        wait(cluster, seconds)
     wait(cluster, 7)
     assert length(cluster) == 1 and cluster.idle()
 
@@ -166,3 +177,119 @@ def test_a_push_outlasts_a_slow_shard_of_its_contract_and_rarely_locks_the_datab
     votes.release()
     wait(cluster, 45)
     assert length(cluster, queue) == 1 and cluster.idle()
+
+
+def loses(reason, value):
+    """A parameter with which the job is lost."""
+    return pytest.param(value, marks=pytest.mark.xfail(strict=True, reason=reason))
+
+
+@pytest.mark.parametrize("forget_ms", [120_000, loses("only the receipt has the element", 2000)])
+def test_a_job_goes_back_although_its_shard_has_writes_while_the_node_is_away(
+    forget_ms, monkeypatch
+):
+    monkeypatch.setattr(forgetting, "FORGET_MS", forget_ms)
+    cluster = Cluster()
+    node = cluster.follower()
+    abandon(cluster, node)
+    with cut_off(cluster, node):
+        for _ in range(6):
+            wait(cluster, 1)
+            Client(cluster, cluster.leader()).ask("INCR", "n")
+    wait(cluster, 3)
+    assert length(cluster) == 1
+
+
+@pytest.mark.parametrize(
+    "seconds", [70, loses("a push that may have run ends after 80 seconds", 90)]
+)
+def test_a_job_goes_back_although_its_push_is_lost(seconds):
+    cluster = Cluster()
+    node = cluster.follower()
+    abandon(cluster, node)
+    cluster.release()
+    cluster.slow.add((node, cluster.leader()))
+    cluster.run()
+    with cut_off(cluster, node):
+        wait(cluster, seconds)
+        assert length(cluster) == 0
+    wait(cluster, 7)
+    assert length(cluster) == 1
+
+
+@pytest.mark.parametrize("most", [2, loses("the node cannot know which pops are empty", 1)])
+def test_an_empty_pop_leaves_room_for_a_late_job(most, monkeypatch):
+    monkeypatch.setattr(limits, "LATE_RETURNS_MAX", most)
+    cluster = Cluster()
+    node = cluster.follower()
+    cluster.slow.add((cluster.leader(), node))
+    Client(cluster, node).ask("BLPOP", "empty", "1")
+    abandon(cluster, node)
+    with cut_off(cluster, node):
+        wait(cluster, 40)
+    wait(cluster, 3)
+    assert length(cluster) == 1
+
+
+def test_a_return_does_not_grow_with_its_attempts():
+    cluster = Cluster()
+    node = cluster.follower()
+    abandon(cluster, node)
+    (sent,) = cluster.nodes[node].commands.forwarder.sent.values()
+    with cut_off(cluster, node):
+        wait(cluster, 10)
+    assert len(sent.item.origin.owner.numbering._free) == 1
+
+
+@pytest.mark.parametrize("stops", [False, True])
+def test_late_pushes_that_lock_the_database_share_one_pause_that_does_not_grow(stops, monkeypatch):
+    monkeypatch.setattr(returning, "_LATE_US", 5_000_000)
+    cluster = Cluster(shards=2)
+    queue, far = key_in(cluster, 0, "q"), another_leaders_shard(cluster)
+    node = min(set(cluster.followers()) - {cluster.leader(far)})
+    for _ in range(3):
+        abandon(cluster, node, queue)
+    replies = cluster.waiting[:]
+    cluster.waiting.clear()
+    cluster.release()
+    Client(cluster, cluster.leader()).ask(
+        "FUNCTION", "LOAD", library("q*", "redis.call('KEYS', 'w:*')")
+    )
+    votes = HeldLetters(cluster, Vote)
+    cluster.frames += replies
+    wait(cluster, 18)
+    before = len(votes.held)
+    wait(cluster, 12)
+    assert 1 <= len(votes.held) - before <= 2
+    votes.release()
+    if stops:
+        cluster.nodes[node].begin_stop()
+    wait(cluster, 2 if stops else 7)
+    assert length(cluster, queue) == 3 and cluster.idle()
+
+
+def test_the_pauses_of_a_seal_have_a_limit(monkeypatch):
+    for name in ("_LATE_US", "_PATIENCE_US", "_SEAL_PAUSE_US_MAX"):
+        monkeypatch.setattr(returning, name, 1_000_000)
+    cluster = Cluster(leader_wait_us=400_000, outcome_wait_us=300_000)
+    abandon(cluster, cluster.follower())
+    cluster.edit = lose_replies
+    cluster.release()
+    wait(cluster, 14)
+    assert length(cluster) == 0
+    cluster.edit = None
+    wait(cluster, 2)
+    assert length(cluster) == 1
+
+
+def test_a_late_seal_is_not_sent_while_its_shard_has_no_leader():
+    cluster = Cluster()
+    node = cluster.follower()
+    abandon(cluster, node)
+    with cut_off(cluster, node):
+        wait(cluster, 37)
+        before = cluster.nodes[node].counters["unknown_outcomes"]
+        wait(cluster, 4)
+        assert cluster.nodes[node].counters["unknown_outcomes"] == before
+    wait(cluster, 2)
+    assert length(cluster) == 1 and cluster.idle()
