@@ -290,6 +290,7 @@ class Disk:
                 index = min(index, update.entries[0].index - 1)
         if not core.incomplete and (term := core.term_at(index)):
             self._retired[replica.id] = (index, term)
+        self.compaction.landmarks.pop(replica.id, None)
         self.forget(replica.id)
 
     def forget(self, shard: int) -> None:

@@ -641,3 +641,17 @@ def test_a_merge_opens_no_batch_while_a_write_all_shard_lacks_a_replica(monkeypa
     cluster.pass_s(3)
     cluster.members[leader].splitting.give(1, 0, replica.state.epoch)
     assert not replica.inflight
+
+
+@pytest.mark.slow
+def test_a_shard_that_has_ended_leaves_no_landmarks():
+    cluster = Cluster(**SMALL_LOG)
+    split(cluster)
+    write(cluster, "old")
+    landmarks = cluster.nodes[1].disk.compaction.landmarks
+    assert {0, 1} <= landmarks.keys()
+    give(cluster, 1, 0)
+    cluster.pass_ms(500)
+    end(cluster, 1)
+    assert 0 in landmarks
+    assert 1 not in landmarks
