@@ -411,37 +411,4 @@ FEED_MUTANTS = [
         test="tests/unit/node/backups/test_feed_after_snapshots.py"
         "::test_a_consumer_does_not_pass_a_gap_that_no_node_can_fill",
     ),
-    Mutant(
-        id="xIDLEID",
-        what="the ID of a consumer in an idle store grows older than the history",
-        module="quoit.node.services.feed_reader",
-        function="FeedReader._needs_renewal",
-        old="self.told < latest",
-        new="False",
-        checks="test",
-        test="tests/unit/node/backups/test_quiet_feed.py"
-        "::test_a_consumer_that_has_read_everything_outlives_the_history",
-    ),
-    Mutant(
-        id="xIDLEMARKS",
-        what="a node whose clock is ahead asks for marks without a pause",
-        module="quoit.node.services.feed_reader",
-        function="FeedReader._needs_renewal",
-        old="abs(wall_us - self.renewed_us) < _QUIET_US",
-        new="False",
-        checks="test",
-        test="tests/client/test_quiet_offsets.py"
-        "::test_a_node_whose_clock_is_ahead_does_not_keep_asking_for_marks",
-    ),
-    Mutant(
-        id="xIDLEGAIN",
-        what="a node whose clock is ahead reports progress after each commit",
-        module="quoit.node.services.feed_reader",
-        function="FeedReader._read",
-        old="gain_us >= _GAIN_US",
-        new="gain_us > 0",
-        checks="test",
-        test="tests/client/test_quiet_offsets.py"
-        "::test_a_loop_ends_although_the_clock_of_its_node_is_ahead",
-    ),
 ]

@@ -329,19 +329,10 @@ class Feed(Service):
 
     def _look(self, read: _Read) -> None:
         """Look for changes."""
-        wall_us = 0 if self._lacks_voter() else self.clock.wall_ms() * 1000
+        wall_us = self.clock.wall_ms() * 1000
         read.work = read.reader.read(read.count, wall_us) if read.count else read.reader.present()
         read.applied = self._applied()
         self._go_on(read, None)
-
-    def _lacks_voter(self) -> bool:
-        """Whether a write-all shard here cannot commit. A mark would stay open, and its followers could not
-        read without their leader."""
-        return self.commands.config.quorum == "all" and any(
-            voter != self.links.own and voter not in self.links.connected
-            for replica in self.shards.replicas.values()
-            for voter in replica.core.members.voters
-        )
 
     def _applied(self) -> int | None:
         """A number that changes whenever a shard applies an entry. None if this node lacks some shards."""

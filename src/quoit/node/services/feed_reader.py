@@ -2,7 +2,7 @@
 
 A change has the place (moment, shard << 24 | number within its entry), which is the same on every node. A
 reader hands out a change only when every shard has passed its moment, so nothing can turn up before it later.
-It asks for marks (shard/intents.py) only if it has something to hand out, or if the client's ID grows old.
+It asks for marks (shard/intents.py) only if it has something to hand out.
 
 A reader begins with shards that together have all slots, and with those that they have taken since its place.
 From there, each split names another shard to read, and each GIVE ends one.
@@ -66,11 +66,6 @@ _CHANGE_BYTES = 200
 _ROUNDS_MAX = 16
 """After so many parts of each log, a reader says how far it has got, even if nothing has matched."""
 _QUIET_US = 60_000_000
-"""A client whose ID is so old gets a newer one, because the history behind it will be erased one day."""
-_UNWRITTEN_US = 3_600_000_000
-"""The same if no key has changed since. It is longer, so that an idle store writes few marks."""
-_GAIN_US = _QUIET_US // 2
-"""How much newer that ID must be. To a node whose clock is ahead, even the latest one looks old."""
 _ENDLESS = 1 << 62
 _PROGRESS = resp.bulk_array((b"progress", b"1"))
 
@@ -134,7 +129,6 @@ class FeedReader:
     begun    the earliest moment that may be in an ID. A merge can bring an earlier one from before a restore
     is_ours  whether `told` is known to be a place in the history of this store
     missed   whether the latest look has found that entries are missing
-    renewed_us  the node's Unix time when the reader last asked for marks only to get a newer ID
     scanned  how many bytes of the logs it has looked through
     """
 
@@ -156,7 +150,7 @@ class FeedReader:
         self.is_ours = is_ours
         self.cursors: dict[int, _Cursor] = {}
         self.found: list[Change] = []
-        self.size = self.written = self.scanned = self.renewed_us = 0
+        self.size = self.written = self.scanned = 0
         self.missed = False
 
     def present(self) -> Asking[list[Change]]:
@@ -166,8 +160,7 @@ class FeedReader:
         return [progress(self.told)]
 
     def read(self, count: int, wall_us: int) -> Asking[list[Change]]:
-        """The next changes, at most `count`. If `wall_us` is 0, no ID counts as old. Raises Gone and
-        Stalled."""
+        """The next changes, at most `count`. Raises Gone and Stalled."""
         if self.cursors or self.after[0]:
             return (yield from self._next(count, wall_us))
         try:
@@ -325,12 +318,8 @@ class FeedReader:
             if ready and (has_marked or ready == len(self.found)):
                 return self._take(count)
             goal = self.found[-1].place[0] if self.found else 0
-            if is_tired and self.written > self.told[0]:
+            if (is_quiet or is_tired) and self.written > self.told[0]:
                 goal = max(goal, self.written)
-            elif is_quiet and not self.found and self._needs_renewal(wall_us):
-                goal = max(self.told[0] + _GAIN_US, self.written)
-                if goal > passed:
-                    self.renewed_us = wall_us
             if goal <= passed or (has_marked and not self.found):
                 break
             lagging = [shard for shard in self.cursors if self.cursors[shard].at.moment < goal]
@@ -342,19 +331,7 @@ class FeedReader:
         self.after = max(self.after, (passed, LAST))
         if passed < self.begun:
             return []
-        gain_us = passed - self.told[0]
-        is_news = (is_tired and gain_us > 0) or (is_quiet and gain_us >= _GAIN_US)
-        return [progress(self.after)] if is_news else []
-
-    def _needs_renewal(self, wall_us: int) -> bool:
-        """Whether a newer ID for a quiet client is worth marks. Once an entry is erased, nobody knows that
-        it had no changes. So only an ID behind all entries, even marks, stays valid for ever."""
-        if abs(wall_us - self.renewed_us) < _QUIET_US:
-            return False  # The marks were refused, or the leaders' clocks are behind.
-        if self.written > self.told[0]:
-            return True
-        latest = max(cursor.reach for cursor in self.cursors.values())
-        return self.told < latest and self.told[0] < wall_us - _UNWRITTEN_US
+        return [progress(self.after)] if (is_quiet or is_tired) and passed > self.told[0] else []
 
     def _read_parts(self, shards: list[int]) -> Asking[set[int]]:
         """Read on in these shards. Returns those that have nothing more now."""
