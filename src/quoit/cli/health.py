@@ -131,6 +131,7 @@ def sentence(status: dict[str, Any]) -> tuple[bool, str]:
     # Clients' writes need the shards, but not the meta shard.
     spare = min((_spare_voters(status, shard) for shard in shards), default=0)
     writable = not headless and spare >= 0
+    silent = [peer for peer in peers if answers(peer) and peer.get("state") == "suspect"]
     if spare < 0:
         lose = "some shards have no quorum and accept no writes"
         if any(_spare_voters(status, shard) < 0 for shard in headless):
@@ -138,15 +139,15 @@ def sentence(status: dict[str, Any]) -> tuple[bool, str]:
     elif needs_all(status):
         lose = "each write needs all replicas of its shard"
     else:
+        heard = {**status, "peers": [peer for peer in peers if peer not in silent]}
         if record and not record_lost:
-            spare = max(0, min(spare, _spare_voters(status, record)))
-        roomy = _with_room(status)
+            spare = max(0, min(spare, _spare_voters(heard, record)))
+        roomy = _with_room(heard)
         spare = max(0, min([spare, *(_spare_voters(roomy, shard) for shard in shards)]))
         lose = f"you can lose {spare or 'no'} more node{'' if spare == 1 else 's'}"
     dead = [peer for peer in peers if peer.get("state") == "dead"]
     behind = {node for shard in every_shard(status) for node in _behind(status, shard)}
     lagging = [peer for peer in peers if answers(peer) and peer["id"] in behind]
-    silent = [peer for peer in lagging if peer.get("state") == "suspect"]
     live = sum(1 for peer in peers if answers(peer) and peer not in dead) - len(silent)
     text = f"{leaders}; {live} of {count(len(peers), 'node')} live; {lose}."
     stuck = {node for one in shards if _spare_voters(status, one) < 0 for node in one["replicas"]}

@@ -314,6 +314,18 @@ def test_a_node_that_has_just_frozen_is_not_said_to_catch_up() -> None:
     assert text.endswith("2 of 3 nodes live; you can lose no more nodes. Just fallen silent: n2.")
 
 
+@pytest.mark.parametrize(("live", "silent"), [(2, "n3"), (1, "n2, n3")])
+def test_a_suspect_node_is_not_live_although_no_leader_misses_it(live: int, silent: str) -> None:
+    found = _status("live", "live", "live")
+    for peer in found["peers"][live:]:
+        peer["state"] = "suspect"
+    healthy, text = status.sentence(found)
+    assert not healthy
+    assert text.endswith(
+        f"{live} of 3 nodes live; you can lose no more nodes. Just fallen silent: {silent}."
+    )
+
+
 def test_a_frozen_node_does_not_answer_again_by_being_declared_dead() -> None:
     found = _status("live", "frozen", "live")
     found["peers"][1]["state"] = "dead"

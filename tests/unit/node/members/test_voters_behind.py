@@ -150,7 +150,9 @@ def test_even_the_ends_of_a_stalled_link_let_the_leader_stop():
     leader, (one, other) = cluster.leader(), cluster.followers()
     cluster.slow |= {(one, other), (other, one)}
     cluster.pass_s(6)
-    assert answers(cluster, leader) == ALL_WELL
+    assert answers(cluster, leader) == ALL_WELL | {(True, False, False)}, (
+        "only `quoit status` warns"
+    )
     cluster.stop(leader)
     cluster.pass_s(2)
     assert all(leaderless(member.status()) for member in cluster.members.values())
