@@ -101,11 +101,14 @@ class Narrator:
             self._mapped = frame
         events += self._leaderships(last, frame, state)
         events += self._outage(last, frame)
+        events += self._changed_settings(state)
         if last is not None:
             events += self._jobs(last, frame)
             if frame.differed > self._differed:
                 events.append(self._event("note", "bad", "a replica differed from the others"))
-        events += self._changed_settings(state)
+        # A node is removed only after the job that decommissions it.
+        emptied = {job.node for job in frame.jobs if job.kind == "decommission"}
+        events.sort(key=lambda one: one.kind == "removed" and self._name(one.node or 0) in emptied)
         if frame.differed > self._differed or all(one.reported is not None for one in frame.nodes):
             self._differed = frame.differed
         self._last = frame

@@ -13,6 +13,7 @@ from quoit.cluster.overview import frame_of
 from quoit.cluster.state import ClusterState, NodeRecord, Settings
 from quoit.cluster.vitals import Traffic
 from tests.unit.cluster.large import large_frame
+from tests.unit.cluster.site import Site
 from tests.unit.node.harness import Client, Cluster
 
 
@@ -173,6 +174,21 @@ def test_a_node_that_returns_with_a_new_volume_is_not_told_as_removed() -> None:
         "n2 was removed from the cluster",
         "the former n3 was removed from the cluster",
     ]
+
+
+@pytest.mark.slow
+def test_the_events_of_one_frame_tell_causes_before_their_effects() -> None:
+    site, narrator = Site(4, founders=(1, 2, 3, 4), shards=4), Narrator()
+    site.wait(3)
+    narrator.tell(look(site.cluster, 1), site.state)
+    site.settings(replication_factor=2)
+    site.insist("decommission", "n2")
+    site.until(lambda: 2 not in site.cluster.members)
+    site.wait(1)
+    events = narrator.tell(look(site.cluster, 1), site.state)
+    kinds = [one.kind for one in events if one.text]
+    assert kinds.index("setting") < kinds.index("job")
+    assert kinds[-2:] == ["job", "removed"]
 
 
 def test_a_move_is_data_while_it_runs(cluster: Cluster) -> None:
