@@ -17,7 +17,7 @@ from quoit.base.errors import BadRequest, NotLeader
 from quoit.base.seams import Clock, Trace
 from quoit.base.words import count
 from quoit.cluster.leadership import Leadership
-from quoit.cluster.messages import KEEPING_UP, UNCOMMITTED
+from quoit.cluster.messages import BEHIND_SPLIT, KEEPING_UP, UNCOMMITTED
 from quoit.cluster.observed import fingerprint
 from quoit.cluster.record import ClusterRecord
 from quoit.cluster.state import DECOMMISSIONING, DRAINING, OBSERVERS_LEVEL
@@ -399,7 +399,9 @@ class Membership(Service):
             self._wait_for_agreement(operation, "agreement on the change", now_us)
             return
         if replica.splitting:
-            self._wait_for_agreement(operation, "the end of the shard's split", now_us)
+            self._wait_for_agreement(
+                operation, "the end of the shard's split", now_us, BEHIND_SPLIT
+            )
             return
         try:
             self._begin_step(operation, replica, members, now_us)
@@ -407,12 +409,14 @@ class Membership(Service):
         except (BadRequest, NotLeader) as error:
             self._wait_for_agreement(operation, str(error), now_us)
 
-    def _wait_for_agreement(self, operation: Operation, why: str, now_us: int) -> None:
+    def _wait_for_agreement(
+        self, operation: Operation, why: str, now_us: int, failure: str = UNCOMMITTED
+    ) -> None:
         """The core takes no further change yet. If the quorum needs a disk that hangs, that can last for
         ever, and no plan is made for any shard while an operation runs."""
         operation.waits_for = why
         if now_us - operation.unhindered_us > _AWAY_US:
-            self._end(operation, "failed", UNCOMMITTED)
+            self._end(operation, "failed", failure)
 
     def _finished(self, step: Step, members: Members) -> bool:
         what, node = step

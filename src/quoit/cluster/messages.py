@@ -5,10 +5,21 @@ import msgspec
 from quoit.node.services.snapshots import Copy
 from quoit.quorum.members import Members
 
-__all__ = ["KEEPING_UP", "UNCOMMITTED", "Load", "NodeReport", "OperationRequest", "ShardReport"]
+__all__ = [
+    "BEHIND_SPLIT",
+    "KEEPING_UP",
+    "UNCOMMITTED",
+    "Load",
+    "NodeReport",
+    "OperationRequest",
+    "ShardReport",
+]
 
 UNCOMMITTED = "too few replicas have stored the change of members; it may still take effect"
 """The failure of an operation on a shard that has a leader, but commits nothing."""
+BEHIND_SPLIT = "the shard's split or merge has not ended in time; repeat the request later"
+"""The same, if the operation has no change in the log. Reports say UNCOMMITTED instead, because the meta
+shard's leader recognizes a stalled shard by that text, also in older releases."""
 KEEPING_UP = "the new replica to keep up with the writes"
 """What an operation waits for if its learner has had the data for half a minute. Older releases do not say
 it."""

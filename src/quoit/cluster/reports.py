@@ -8,7 +8,14 @@ from bisect import bisect_left, bisect_right
 from itertools import islice
 
 from quoit.cluster.membership import Membership
-from quoit.cluster.messages import Load, NodeReport, OperationRequest, ShardReport
+from quoit.cluster.messages import (
+    BEHIND_SPLIT,
+    UNCOMMITTED,
+    Load,
+    NodeReport,
+    OperationRequest,
+    ShardReport,
+)
 from quoit.cluster.observed import HANGS_US
 from quoit.data.tally import keys_of_databases
 from quoit.node.config import NodeConfig
@@ -174,6 +181,8 @@ class Reports(Service):
             if newest.state == "running":
                 request, waits_for = newest.request, newest.waits_for
                 under_way = OperationRequest(request.kind, shard, request.node, request.source)
+            elif newest.reason == BEHIND_SPLIT:
+                failure = (newest.id, UNCOMMITTED)
             else:
                 failure = (newest.id, newest.reason)
         sample = self._sample_of(replica)

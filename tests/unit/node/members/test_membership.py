@@ -6,6 +6,7 @@ from quoit.base import limits
 from quoit.base.errors import BadRequest, NotLeader
 from quoit.base.limits import SLOTS
 from quoit.cluster.membership import Request
+from quoit.cluster.messages import UNCOMMITTED
 from quoit.node.services.announcements import Announcements, Leading
 from quoit.node.services.snapshot_sending import SnapshotChunk
 from quoit.quorum.members import Members
@@ -414,6 +415,9 @@ def test_an_operation_waits_only_half_a_minute_for_a_split_that_is_not_committed
     cluster.pass_s(seconds)
     assert replica.splitting
     assert operation.state == ("running" if seconds < 30 else "failed")
+    if operation.state == "failed":
+        assert "split or merge" in operation.reason and "take effect" not in operation.reason
+        assert cluster.members[leader].rebalancer.reports.shard(replica).failure[1] == UNCOMMITTED
     cluster.held = set()
     finish(cluster, operation if seconds < 30 else begin(cluster, "move", 4, dead))
 
