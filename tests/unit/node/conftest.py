@@ -23,6 +23,7 @@ ON_ONE_PROTOCOL = {
     "test_forwarding.py",
     "test_freezes.py",
     "test_full_disk.py",
+    "test_given_up_returns.py",
     "test_history.py",
     "test_holdings.py",
     "test_homes_of_receipts.py",

@@ -29,11 +29,12 @@ A return is *late* once its command has failed for 30 seconds. It then makes lon
 element, so that the push no longer depends on the client's receipt.
 """
 
-from collections import deque
+from collections import Counter, deque
 
 from msgspec.structs import replace
 
 from quoit.base import limits
+from quoit.base.seams import Trace
 from quoit.data.errors import TOO_MUCH_LENT
 from quoit.data.table import COMMANDS, is_nothing, keys_of
 from quoit.node.dispatcher import REFUSALS, UNKNOWN, Dispatcher
@@ -45,7 +46,7 @@ from quoit.shard.batch import EXEC, SPANNING, Transaction
 from quoit.shard.forgetting import FORGET_MS
 from quoit.shard.holders import HOLDERS_LEVEL, attempt_number
 from quoit.shard.items import Item, Origin
-from quoit.shard.receipts import FIRST_PLACE, Once
+from quoit.shard.receipts import FIRST_PLACE, OVERTAKEN, UNCHANGED, Once
 from quoit.wire import resp
 
 __all__ = ["RETURNABLE", "Return", "Returns", "finds_nothing"]
@@ -74,15 +75,20 @@ class Returns:
     late    the late returns, paused or not, with their sizes in bytes
     _line   the late pushes that their contracts have failed. Each attempt may lock a whole database, so they
             take turns. `_trying` is the one under way, and the next does not begin before `_turn_us`
+    _sent   the returns whose commands have no replies yet
+    _given_up  (database, step, reason) -> how many returns were given up since the latest warning
     """
 
-    def __init__(self, commands: Dispatcher) -> None:
+    def __init__(self, commands: Dispatcher, trace: Trace) -> None:
         self.commands = commands
+        self._trace = trace
         self.paused: list[tuple[Return, int]] = []
         self.late: dict[Return, int] = {}
         self._line: deque[Return] = deque()
         self._trying: Return | None = None
         self._turn_us = 0
+        self._sent: dict[Return, None] = {}
+        self._given_up: Counter[tuple[int, str, str]] = Counter()
 
     def number(self, pipeline: Pipeline) -> Once | None:
         """What makes the pipeline's next write recognizable; None if the cluster's level is too low. The node
@@ -132,18 +138,39 @@ class Returns:
         self.commands.pending += 1
 
     def admit_late(self, one: "Return", size: int) -> bool:
-        """Count a return as late until `forget_late`. False if there is no room for it."""
+        """Count a return as late until `forget`. False if there is no room for it."""
         room = limits.LATE_RETURN_BYTES_MAX - sum(self.late.values())
         if len(self.late) >= limits.LATE_RETURNS_MAX or size > room:
             return False
         self.late[one] = size
         return True
 
-    def forget_late(self, one: "Return") -> None:
+    def note_sent(self, one: "Return") -> None:
+        """The return waits for a reply until `forget`."""
+        self._sent[one] = None
+
+    def forget(self, one: "Return") -> None:
         """The return has got a reply, or has ended."""
+        self._sent.pop(one, None)
         self.late.pop(one, None)
         if one is self._trying:
             self._trying = None
+
+    def give_up(self, one: "Return", reason: str) -> None:
+        """Count a return for the next warning. An outage can end thousands at once."""
+        self.forget(one)
+        self._given_up[one.db, one.step, reason] += 1
+
+    def note_stop(self) -> None:
+        """Warn of the returns that are left after the node's last turn."""
+        for one in (*self._sent, *self._line, *(one for one, _ in self.paused)):
+            self.give_up(one, "the node stops")
+        self._warn()
+
+    def _warn(self) -> None:
+        for (db, step, reason), count in self._given_up.items():
+            self._trace("pop_not_returned", db=db, step=step, reason=reason, count=count)
+        self._given_up.clear()
 
     def resume(self, now_us: int, *, is_stopping: bool) -> None:
         """Repeat the commands whose pauses are over, or all if the node is about to stop."""
@@ -157,6 +184,7 @@ class Returns:
                 one.repeat()
             else:
                 self.pause(one, due_us)
+        self._warn()
 
 
 class Return(Origin):
@@ -212,6 +240,11 @@ class Return(Origin):
     def can_repeat(self) -> bool:
         """Whether every leader would recognize the command."""
         return self.once is not None and (self.first_key is None or self.once.attempt != 0)
+
+    @property
+    def step(self) -> str:
+        """What the log calls the command under way."""
+        return "pop" if self._pops else "push"
 
     def find_out(self) -> None:
         """Learn what the pop has taken, and put that back."""
@@ -273,7 +306,7 @@ class Return(Origin):
             self.once = replace(self.once, is_kept=self.releases, is_again=True, since_us=0)
             self._send()
         else:
-            self.returns.forget_late(self)
+            self.returns.give_up(self, "it is too old to be repeated")
 
     def _try_later(self, reply: bytes) -> None:
         """Pause after a failed attempt, or give up if the return exceeds a limit."""
@@ -289,6 +322,8 @@ class Return(Origin):
             )
             is_over = now_us >= self.failed_us + limits.RETURN_US_MAX
             if is_over or not self.returns.admit_late(self, size):
+                reason = "it has failed for a day" if is_over else "too many are waiting"
+                self.returns.give_up(self, reason)
                 return
             if self.first_key is not None:
                 # Its time is short, so it makes no long pauses.
@@ -305,6 +340,7 @@ class Return(Origin):
         self.returns.pause(self, due_us)
 
     def _send(self) -> None:
+        self.returns.note_sent(self)
         db, args, first_key = self.db, self.args, self.first_key
         item = Item(self, 0, COMMANDS[args[0].upper()], args, db, self.proto, self.once)
         if self._seals:
@@ -355,8 +391,9 @@ class Return(Origin):
 
     def deliver(self, ticket: int, reply: bytes) -> None:
         """See Origin."""
-        self.returns.forget_late(self)
+        self.returns.forget(self)
         if self.first_key is not None and not self.can_repeat:
+            self._note_final(reply)
             return
         if reply.startswith(REFUSALS) or (reply == UNKNOWN and self.can_repeat):
             self._try_later(reply)
@@ -375,8 +412,20 @@ class Return(Origin):
                 self.failed_us = None
             self._begin_push()
         elif self.later and not self.releases:
+            self._note_final(reply)
             self.args, self.failed_us = self.later.pop(0), None
             self._begin_push()
+        else:
+            self._note_final(reply)
+
+    def _note_final(self, reply: bytes) -> None:
+        """Warn if the last reply to a command is an error. Its text may quote data, so it is not logged."""
+        # In a transaction, the push follows an EXISTS.
+        if self._is_transaction and reply.startswith(b"*2\r\n:"):
+            reply = reply.split(b"\r\n", 2)[2]
+        # These two are usual if the client has the element, if it is back already, or if there was none.
+        if reply[:1] == b"-" and reply not in (OVERTAKEN, UNCHANGED):
+            self.returns.give_up(self, "the command got an error")
 
 
 def finds_nothing(reply: bytes) -> bool:

@@ -115,7 +115,7 @@ class Waiting(Service):
         self.lines = Lines()
         self.wanted = WantedKeys(links, shards, self.number)
         self.due: list[tuple[int, int, Wait]] = []
-        self.returns = Returns(commands)
+        self.returns = Returns(commands, shards.trace)
         self._left = LeftPipelines(self)
         self._awake: deque[Line] = deque()
         self._gone: dict[Session, None] = {}
