@@ -3,9 +3,12 @@
 import pytest
 
 from quoit.base.slots import slot_of
+from quoit.node.services.participant import Vote
 from quoit.shard.holders import HOLDERS_LEVEL
 from quoit.shard.receipts import POPPED_BYTES_MAX
-from tests.upgrade.releases import cluster_of
+from tests.contracts.shop import library
+from tests.unit.node.held_letters import HeldLetters, key_in
+from tests.upgrade.releases import RELEASED, cluster_of, next_release, released
 
 NEW = 3
 """The node that runs this code."""
@@ -279,3 +282,40 @@ def test_an_older_leader_takes_a_late_return_once(releases, monkeypatch, is_push
     cluster.release()
     cluster.pass_ms(1000)
     assert cluster.client(1).ask("LLEN", "queue") == b":1\r\n"
+
+
+_NO_RECEIPT = pytest.mark.xfail(strict=True, reason="it keeps no receipt for a failed repetition")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("commit", [pytest.param("dbf06799", marks=_NO_RECEIPT), RELEASED[-1]])
+def test_an_older_leader_stops_a_delayed_return_whose_repetition_has_failed(commit):
+    old = released(commit)
+    cluster = cluster_of({1: old, 2: old, NEW: next_release(old.protocol)}, shards=2)
+    cluster.pass_ms(2000)
+    cluster.lead(1)
+    cluster.lead(NEW, 1)
+    queue, worker = key_in(cluster, 0, "q"), cluster.client(NEW)
+    cluster.client(1).ask("RPUSH", queue, "job")
+    cluster.slow = {(1, NEW)}
+    worker.ask("BLPOP", queue, "0")
+    worker.node.commands.close_session(worker.session)
+    reply, cluster.waiting, cluster.slow = cluster.waiting, [], set()
+    cluster.client(1).ask("FUNCTION", "LOAD", library("q*", "redis.call('KEYS', 'w:*')"))
+    # The push is delayed on its way to node 1, and its repetition fails at node 2.
+    HeldLetters(cluster, Vote)
+    cluster.slow = {(NEW, 1)}
+    cluster.frames += reply
+    cluster.run()
+    cluster.lead(2)
+    returns = cluster.members[NEW].waiting.returns
+    for _ in range(500):
+        if not returns.paused:
+            cluster.pass_ms(10)
+    assert returns.paused
+    cluster.edit = None
+    cluster.nodes[2].replicas[0].core.transfer(1, cluster.clock.now_us())
+    cluster.pass_ms(30)
+    cluster.release()
+    cluster.pass_ms(3000)
+    assert cluster.client(1).ask("LLEN", queue) == b":1\r\n"

@@ -6,10 +6,12 @@ import pytest
 from msgspec.structs import replace
 
 from quoit.base import limits
+from quoit.cluster.changes import SetState
 from quoit.node.node import Node
 from quoit.node.services import returning
 from quoit.node.services.participant import Vote
 from quoit.shard import forgetting
+from quoit.wire.handshake import PROTOCOL
 from tests.contracts.shop import library
 from tests.unit.node.disk.test_full_disk import fill
 from tests.unit.node.harness import Client, Cluster
@@ -293,3 +295,25 @@ def test_a_late_seal_is_not_sent_while_its_shard_has_no_leader():
         assert cluster.nodes[node].counters["unknown_outcomes"] == before
     wait(cluster, 2)
     assert length(cluster) == 1 and cluster.idle()
+
+
+@pytest.mark.parametrize(
+    "state", ["draining", loses("a removal does not wait for returns", "decommissioning")]
+)
+def test_a_node_that_gives_its_shards_away_still_puts_a_job_back(state):
+    cluster = Cluster(4, meta_shard=True, sealed=PROTOCOL)
+    wait(cluster, 2)
+    node = cluster.follower()
+    abandon(cluster, node)
+    cluster.edit = lambda source, target, frame: replace(
+        frame, forwards=[one for one in frame.forwards if one[-1][0] != b"LPUSH"]
+    )
+    cluster.release()
+    cluster.members[cluster.leader()].cluster.propose(SetState(node, state), lambda outcome: None)
+    wait(cluster, 15)
+    assert length(cluster) == 0
+    if cluster.members[node].cluster.removed:
+        cluster.stop(node)
+    cluster.edit = None
+    wait(cluster, 6)
+    assert length(cluster) == 1
