@@ -7,9 +7,11 @@ import fcntl
 import os
 import resource
 import runpy
+import select
 import struct
 import sys
 import threading
+from types import SimpleNamespace
 
 import pytest
 import uvloop
@@ -274,3 +276,35 @@ def test_results_are_read_only_after_the_processor_knows_that_there_are_any():
 def test_a_python_without_ctypes_has_no_ring(monkeypatch):
     monkeypatch.setitem(sys.modules, "ctypes", None)
     assert runpy.run_path(sys.modules[Ring.__module__].__file__)["Ring"].open() is None
+
+
+@has_ring
+@pytest.mark.xfail(
+    strict=True,
+    raises=AssertionError,
+    reason="with io_uring, a write is timed until the event loop sees its end",
+)
+def test_a_busy_event_loop_is_not_taken_for_a_slow_disk(tmp_path, monkeypatch):
+    clock, seconds = SimpleNamespace(monotonic=lambda: 0), []
+    monkeypatch.setattr(log_writer, "time", clock)
+    monkeypatch.setattr(log_writer, "warn_if_slow", lambda took_s, _: seconds.append(took_s))
+
+    def be_busy_after_the_write(ring):
+        poll = select.poll()
+        poll.register(ring.descriptor, select.POLLIN)
+        poll.poll(60_000)
+        clock.monotonic = lambda: 1
+
+    async def main():
+        writing = Writing(tmp_path, monkeypatch)
+        await writing.write(update_of(1, HardState(1, 1)))
+        while not (writing.writer._ring.idle and writing.writer._thread.idle):
+            await asyncio.sleep(0.001)
+        write = writing.log.prepare([update_of(2)])
+        writing.writer.submit(write)
+        be_busy_after_the_write(writing.writer._ring)
+        await writing.answers.get()
+        await writing.stop()
+
+    uvloop.run(main())
+    assert not any(seconds)
