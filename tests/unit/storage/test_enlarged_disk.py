@@ -1,5 +1,6 @@
 """An engine whose disk has got more room behaves as after a restart."""
 
+import random
 import re
 from contextlib import closing
 
@@ -63,3 +64,24 @@ def test_other_changes_of_the_free_space_write_no_options(tmp_path, before, afte
         engine.compact()
         assert not engine.wants_compaction
         assert newest_options(tmp_path) == options
+
+
+LARGE_TABLES = pytest.mark.xfail(
+    strict=True, raises=AssertionError, reason="tables keep their size when the room disappears"
+)
+
+
+@pytest.mark.parametrize("meanwhile", [60, pytest.param(100_000, marks=LARGE_TABLES)])
+def test_deletions_make_room_on_a_disk_that_has_filled_up_again(tmp_path, meanwhile):
+    free, value = 60, random.Random(1).randbytes(MIB // 8)
+    keys = [b"m%03d" % number for number in range(160)]
+    with closing(RocksEngine(str(tmp_path), lambda: free * MIB)) as engine:
+        free = meanwhile
+        engine.fill(dict.fromkeys(keys, value))
+        engine.flush()
+        engine.erase()
+        free = 9
+        engine.fill(dict.fromkeys(keys[::2]))
+        engine.flush()
+        engine.compact()
+        assert sum(engine.sizes().values()) < 15 * MIB
