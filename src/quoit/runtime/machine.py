@@ -8,7 +8,7 @@ from quoit.cluster.vitals import Machine
 from quoit.runtime.disk import usable_bytes
 from quoit.runtime.quota import room_at
 
-__all__ = ["measure", "used_bytes"]
+__all__ = ["measure", "resident_bytes", "used_bytes"]
 
 
 def used_bytes(directory: int) -> int | None:
@@ -27,11 +27,17 @@ def used_bytes(directory: int) -> int | None:
 
 def measure(directory: int, used: int | None) -> Machine:
     """The disk of the directory with this descriptor, and the memory of this process. Blocks."""
-    disk = free = memory = None
+    disk = free = None
     with suppress(OSError):
         found = room_at(directory)
         if found.f_blocks:
             disk, free = found.f_blocks * found.f_frsize, usable_bytes(found)
-    with suppress(OSError):
-        memory = int(Path("/proc/self/statm").read_bytes().split()[1]) * os.sysconf("SC_PAGE_SIZE")
-    return Machine(used, disk, free, memory)
+    return Machine(used, disk, free, resident_bytes())
+
+
+def resident_bytes() -> int | None:
+    """The resident memory of this process, if the system tells it."""
+    try:
+        return int(Path("/proc/self/statm").read_bytes().split()[1]) * os.sysconf("SC_PAGE_SIZE")
+    except OSError:
+        return None

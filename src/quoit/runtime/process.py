@@ -13,6 +13,7 @@ from time import thread_time
 from typing import Any, NoReturn, TypeVar
 
 from quoit.runtime.descriptors import raise_limit
+from quoit.runtime.machine import resident_bytes
 
 __all__ = [
     "ignore_hangup",
@@ -28,6 +29,8 @@ _COLLECT_S = 60.0
 """The shortest time between two full garbage collections."""
 _COLLECT_RATIO = 2000
 """The time until the next full collection is at least so many times as long as the last one took."""
+_TRIMMED_BYTES_MAX = 512 * 1024 * 1024
+"""A larger process keeps its free memory. Giving it back could block the node long enough for an election."""
 _NEEDED_LATER = ("lupa.lua51", "quoit.paxos.paxos")
 """Modules that a node imports inside functions, so that stores in memory can do without them."""
 
@@ -104,7 +107,7 @@ def _collect(loop: asyncio.AbstractEventLoop) -> None:
     node would keep the sum of all its threads' peaks."""
     began_s = thread_time()
     gc.collect()
-    if _malloc_trim is not None:
+    if _malloc_trim is not None and 0 < (resident_bytes() or 0) <= _TRIMMED_BYTES_MAX:
         _malloc_trim(0)
     loop.call_later(max(_COLLECT_S, _COLLECT_RATIO * (thread_time() - began_s)), _collect, loop)
 

@@ -1,14 +1,13 @@
 """A running node collects its garbage from time to time."""
 
 import gc
-import mmap
 import platform
 import weakref
-from pathlib import Path
 
 import pytest
 
 from quoit.runtime import process
+from quoit.runtime.machine import resident_bytes
 
 
 class Loop:
@@ -46,12 +45,18 @@ def test_an_old_cycle_is_freed_although_the_node_allocates_nothing(loop):
         assert left() is None
 
 
-def resident_bytes():
-    return int(Path("/proc/self/statm").read_text().split()[1]) * mmap.PAGESIZE
+@pytest.mark.parametrize(("resident", "trims"), [(100 << 20, 1), (1 << 30, 0), (None, 0)])
+def test_only_a_small_process_pauses_to_give_memory_back(loop, monkeypatch, resident, trims):
+    calls = []
+    monkeypatch.setattr(process, "_malloc_trim", calls.append)
+    monkeypatch.setattr(process, "resident_bytes", lambda: resident)
+    loop.timers.pop()[1]()
+    assert len(calls) == trims
 
 
 @pytest.mark.skipif(platform.libc_ver()[0] != "glibc", reason="other allocators need no help")
-def test_free_memory_between_living_values_goes_back_to_the_system(loop):
+def test_free_memory_between_living_values_goes_back_to_the_system(loop, monkeypatch):
+    monkeypatch.setattr(process, "_TRIMMED_BYTES_MAX", 1 << 40)  # pytest itself may be large.
     values = [bytes([number % 256]) * 50_000 for number in range(800)]
     before = resident_bytes()
     values[:] = values[9::10]
