@@ -31,6 +31,9 @@ DELETION_BYTES = 16
 """What a record needs besides its key and value."""
 _RESERVE_SHARE = 8
 """The room for compactions is this part of the disk at most, unless they have fallen behind."""
+_GROWTH_MAX = 3
+"""Room that appears after the start counts only up to so many times the size of the tables. It may disappear
+again, and large tables could then not be rewritten."""
 _CROWDED = 4
 """New tables are merged early if the disk has less free space than this many times the room for it."""
 _WAITING_MAX = 32
@@ -82,7 +85,8 @@ class Room:
 
         Smaller changes are common, and RocksDB syncs several files for each change of its options. Tables
         that a compaction or a scan has on the disk twice can take half of the room for a while."""
-        room = self.free_bytes() + self._rocks.table_bytes()
+        tables = self._rocks.table_bytes()
+        room = tables + min(self.free_bytes(), _GROWTH_MAX * tables)
         if room > with_margin(self._size):
             return room
         if room < self._size // 2 and self._size > self._size_min:

@@ -14,13 +14,14 @@ TABLES = 140
 
 
 def count_opened(path, monkeypatch, limit):
-    """How many files an engine with small tables has open after it has read all of them."""
+    """How many files an engine on a small disk has open after it has read all its tables."""
     monkeypatch.setattr(resource, "getrlimit", lambda kind: (limit, limit))
     monkeypatch.setattr("quoit.storage.rocks._SMALL_TABLE_BYTES", 4096)
-    monkeypatch.setattr("quoit.storage.rocks._LARGER_TABLES", 1 << 30)
     value = random.Random(1).randbytes(5000)
+    free = 1 << 20
     before = len(os.listdir("/proc/self/fd"))
-    with closing(open_engine(str(path), 0, 0, lambda: 1 << 40)[0]) as engine:
+    with closing(open_engine(str(path), 0, 0, lambda: free)[0]) as engine:
+        free = 1 << 40  # Somebody has enlarged the disk.
         engine.fill({b"m%03d" % number: value for number in range(2 * TABLES)})
         engine.erase()
         assert len(list(path.glob("*.sst"))) >= TABLES

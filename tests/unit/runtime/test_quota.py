@@ -1,7 +1,6 @@
 """A user's or group's quota limits the free space. Only root can set one, so the kernel is imitated."""
 
 import os
-import random
 import struct
 from contextlib import closing
 
@@ -155,17 +154,6 @@ def test_deleted_data_give_their_files_back_if_few_are_left(tmp_path, kernel, fr
         engine.write([([(b"m", b"n")], {})])
         engine.compact()
         assert not engine.tables()
-
-
-@pytest.mark.slow
-def test_tables_get_their_usual_size_after_a_start_on_a_full_disk(tmp_path, kernel, free_bytes):
-    kernel.limit(USER, 100, 99)
-    with closing(RocksEngine(str(tmp_path / "data"), free_bytes)) as engine:
-        kernel.limit(USER)
-        engine.fill({b"m%d" % key: random.Random(key).randbytes(5000) for key in range(300)})
-        engine.flush()
-        engine.erase()
-        assert len(engine.tables()) == 1
 
 
 @pytest.mark.parametrize(("size", "words"), [(50 * MIB, "quota is used up"), (2 * FREE, "is full")])

@@ -1,12 +1,14 @@
-"""An engine whose disk has got more room behaves as after a restart."""
+"""An engine whose disk has got more room needs no restart."""
 
 import random
 import re
 from contextlib import closing
+from types import SimpleNamespace
 
 import pytest
 
 from quoit.storage.engine import RocksEngine
+from quoit.storage.rocks import Rocks
 
 pytestmark = pytest.mark.slow
 
@@ -24,35 +26,49 @@ def choices(engine, path):
     return sorted(sizes), engine.reserve_bytes
 
 
+@pytest.fixture
+def disk(monkeypatch):
+    """The free space and the size of the tables in MiB, as an engine sees them."""
+    disk = SimpleNamespace(free=0, tables=0)
+    monkeypatch.setattr(Rocks, "table_bytes", lambda _: disk.tables * MIB)
+    return disk
+
+
+def choices_at_a_start(path, disk, room):
+    disk.tables = 0
+    with closing(RocksEngine(str(path), lambda: room * MIB)) as engine:
+        return choices(engine, path)
+
+
 @pytest.mark.parametrize(
-    ("before", "after"), [(0, 40), (1, 4000), (1, 100_000), (500, 1000), (2000, 100_000)]
+    ("tables", "free", "room"), [(20, 20, 40), (1000, 100_000, 4000), (30_000, 70_000, 100_000)]
 )
-def test_an_enlarged_disk_gets_the_tables_and_the_reserve_of_a_restart(tmp_path, before, after):
-    free = before
-    with closing(RocksEngine(str(tmp_path), lambda: free * MIB)) as engine:
+def test_on_an_enlarged_disk_tables_and_reserve_grow_with_the_data(
+    tmp_path, disk, tables, free, room
+):
+    with closing(RocksEngine(str(tmp_path), lambda: disk.free * MIB)) as engine:
+        disk.free = free
         assert not engine.wants_compaction
-        free = after
+        disk.tables = tables
         assert engine.wants_compaction
         engine.compact()
         assert not engine.wants_compaction
         found = choices(engine, tmp_path)
-    with closing(RocksEngine(str(tmp_path), lambda: free * MIB)) as engine:
-        assert found == choices(engine, tmp_path)
+    assert found == choices_at_a_start(tmp_path, disk, room)
 
 
-@pytest.mark.parametrize(("first", "last"), [(0, 0), (300, 300), (300, 10), (300, 4000)])
-def test_room_that_was_free_for_a_while_leaves_no_large_reserve(tmp_path, first, last):
-    free = first
-    with closing(RocksEngine(str(tmp_path), lambda: free * MIB)) as engine:
-        free = 100_000
+@pytest.mark.parametrize(("tables", "free", "room"), [(0, 0, 300), (0, 9000, 300), (2000, 0, 2000)])
+def test_they_shrink_again_but_not_below_those_of_the_start(tmp_path, disk, tables, free, room):
+    disk.free = 300
+    with closing(RocksEngine(str(tmp_path), lambda: disk.free * MIB)) as engine:
+        disk.tables, disk.free = 2000, 100_000
         engine.compact()
-        free = last
+        disk.tables, disk.free = tables, free
         assert engine.wants_compaction
         engine.compact()
         assert not engine.wants_compaction
         found = choices(engine, tmp_path)
-    with closing(RocksEngine(str(tmp_path), lambda: max(first, last) * MIB)) as engine:
-        assert found == choices(engine, tmp_path)
+    assert found == choices_at_a_start(tmp_path, disk, room)
 
 
 @pytest.mark.parametrize(("before", "after"), [(4000, 4900), (4000, 1000), (100_000, 200_000)])
@@ -66,12 +82,7 @@ def test_other_changes_of_the_free_space_write_no_options(tmp_path, before, afte
         assert newest_options(tmp_path) == options
 
 
-LARGE_TABLES = pytest.mark.xfail(
-    strict=True, raises=AssertionError, reason="tables keep their size when the room disappears"
-)
-
-
-@pytest.mark.parametrize("meanwhile", [60, pytest.param(100_000, marks=LARGE_TABLES)])
+@pytest.mark.parametrize("meanwhile", [60, 100_000])
 def test_deletions_make_room_on_a_disk_that_has_filled_up_again(tmp_path, meanwhile):
     free, value = 60, random.Random(1).randbytes(MIB // 8)
     keys = [b"m%03d" % number for number in range(160)]
