@@ -655,3 +655,23 @@ def test_a_shard_that_has_ended_leaves_no_landmarks():
     end(cluster, 1)
     assert 0 in landmarks
     assert 1 not in landmarks
+
+
+_FEW_REPLIES = pytest.mark.xfail(strict=True, reason="a merge drops only 200 pinned replies")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("again", [0, pytest.param(500, marks=_FEW_REPLIES)])
+def test_the_old_replies_of_a_long_pipeline_prevent_no_merge(monkeypatch, again):
+    monkeypatch.setattr(forgetting, "FORGET_MS", 1_000)
+    cluster = Cluster(1, shards=2)
+    Client(cluster, 1).ask("RPUSH", "a", *["j" * 1_000] * 500)
+    client = Client(cluster, 1)
+    client.session.numbering = Counted(Claim(b"consumer", 1, depth=500, again=again), 1)
+    for _ in range(500):
+        client.send("LPOP", "a")
+    cluster.pass_ms(1_200)
+    monkeypatch.setattr(limits, "BATCH_BYTES_MAX", 100_000)
+    Client(cluster, 1).ask("INCR", "a")
+    cluster.pass_ms(1_200)
+    assert not is_refused(cluster)
