@@ -183,10 +183,11 @@ Where it deviates from Redis 7.2, on purpose:
     nothing in a library such as `redis`. `table.insert` refuses positions below -10,000.
   - If a Lua pattern could take long on a string, a slower search runs that the time limit can stop. So
     `(.*),(.*);` needs about a second to find no match in 3,000 bytes with 1,500 commas. Unless a pattern
-    begins with plain text that is rare in the string, a few megabytes can exceed the time limit.
+    begins with plain text that is rare in the string, a megabyte or two can exceed the time limit.
   - A zero byte does not end a script's error or status, or a JSON text.
   - In the slower search, `gsub` keeps a single `%` that ends a replacement, where Redis writes a zero byte,
     and an exhausted iterator of `gmatch` may return nil instead of no value.
+    That search also allows more than 32 captures, and lets the function of `gsub` yield.
   - Lua hashes at most 32 bytes of a string, so a script is slow with many long strings that have the same
     length and differ in only a few bytes. Reading 50,000 such JSON texts can exceed the time limit. If a
     table has keys of 32 bytes or more, `pairs`, `cjson` and `cmsgpack` may list its keys in another order.

@@ -73,3 +73,13 @@ def test_removing_zero_bytes_removes_no_letters(shard):
 def test_find_takes_special_characters_after_a_zero_byte_for_plain_text(shard, length):
     source = rf"return (('a'):rep({length}) .. '\0.b'):find('a\0.b')"
     assert shard.run("EVAL", source, 0) == b":%d\r\n" % length
+
+
+_LENIENT = pytest.mark.xfail(strict=True, reason="The slower search allows more than Lua's own.")
+
+
+@pytest.mark.parametrize("length", [10, pytest.param(9000, marks=_LENIENT)])
+@pytest.mark.parametrize("call", ["match('a+b' .. ('()'):rep(33))", "gsub('a+b', coroutine.yield)"])
+def test_a_search_refuses_too_many_captures_and_a_yield(shard, call, length):
+    source = f"return coroutine.wrap(function() return ('ab'):rep({length}):{call} end)()"
+    assert shard.run("EVAL", source, 0).startswith(b"-ERR")
