@@ -161,9 +161,9 @@ class Returns:
         self.forget(one)
         self._given_up[one.db, one.step, reason] += 1
 
-    def note_stop(self) -> None:
-        """Warn of the returns that are left after the node's last turn."""
-        for one in (*self._sent, *self._line, *(one for one, _ in self.paused)):
+    def note_stop(self, unanswered: list["Return"]) -> None:
+        """Warn of the returns that are left after the node's last turn, and of the `unanswered` pops."""
+        for one in (*unanswered, *self._sent, *self._line, *(one for one, _ in self.paused)):
             self.give_up(one, "the node stops")
         self._warn()
 

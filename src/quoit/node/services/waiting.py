@@ -493,6 +493,11 @@ class Waiting(Service):
             self._disconnect(wait, close)
         return True
 
+    def note_stop(self) -> None:
+        """The node has had its last turn. Warn of the elements that may be lost with it."""
+        pops = [wait for wait in self.of.values() if wait.trying and wait.spec.name in RETURNABLE]
+        self.returns.note_stop([self._return_of(wait) for wait in pops if wait.keys])
+
     def _disconnect(self, wait: Wait, close: Callable[[], None]) -> None:
         """Close the client's connection, and end its wait. The transport may report the end much later, and
         no element may go to the client meanwhile."""

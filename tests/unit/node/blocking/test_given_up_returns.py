@@ -84,7 +84,7 @@ def test_an_element_that_is_safe_causes_no_warning(warnings, is_fetched):
         assert b"job" in client.ask("BLPOP", "q", "0")
     cluster.release()
     wait(cluster, 1)
-    cluster.members[node].waiting.returns.note_stop()
+    cluster.members[node].waiting.note_stop()
     assert length(cluster) == 1 - is_fetched and not warnings
 
 
@@ -101,7 +101,7 @@ def test_a_node_that_stops_warns_of_its_unfinished_returns(warnings, is_paused):
     cluster.run()
     returns = cluster.members[node].waiting.returns
     assert len(returns.paused) == is_paused
-    returns.note_stop()
+    cluster.members[node].waiting.note_stop()
     assert warnings == [warning("the node stops")]
 
 
@@ -135,3 +135,30 @@ def test_a_push_to_the_second_key_causes_a_warning_only_if_it_fails(warnings, is
     cluster.release()
     wait(cluster, 1)
     assert warnings == [warning("the command got an error")] * is_replaced
+
+
+@pytest.mark.parametrize("counts", [False, True])
+def test_a_node_that_stops_warns_of_a_pop_without_a_reply(warnings, counts):
+    cluster = Cluster()
+    node = cluster.follower()
+    # Neither a pop that waits in line nor a move can lose anything.
+    Client(cluster, node).ask("BLPOP", "empty", "0")
+    abandon(cluster, node, counts=counts)
+    Client(cluster, node).ask("BLMOVE", "a", "b", "LEFT", "LEFT", "0")
+    cluster.members[node].waiting.note_stop()
+    assert warnings == [warning("the node stops", "pop")]
+
+
+@pytest.mark.xfail(strict=True, reason="any error in a pop's receipt causes the warning")
+def test_a_pop_that_a_contract_has_refused_causes_no_warning(warnings):
+    cluster = Cluster()
+    other, client = Client(cluster, cluster.leader()), Client(cluster, cluster.follower())
+    other.ask("RPUSH", "q", "job", "job")
+    other.ask("FUNCTION", "LOAD", library("q*", "return {err=key}"))
+    count(client, 1)
+    cluster.slow.add((other.number, client.number))
+    client.ask("BLPOP", "q", "0")
+    with cut_off(cluster, client.number):
+        pass
+    wait(cluster, 2)
+    assert length(cluster) == 2 and not warnings
