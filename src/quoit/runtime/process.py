@@ -107,9 +107,9 @@ def _collect(loop: asyncio.AbstractEventLoop) -> None:
     node would keep the sum of all its threads' peaks."""
     began_s = thread_time()
     gc.collect()
+    loop.call_later(max(_COLLECT_S, _COLLECT_RATIO * (thread_time() - began_s)), _collect, loop)
     if _malloc_trim is not None and 0 < (resident_bytes() or 0) <= _TRIMMED_BYTES_MAX:
         _malloc_trim(0)
-    loop.call_later(max(_COLLECT_S, _COLLECT_RATIO * (thread_time() - began_s)), _collect, loop)
 
 
 def start_again() -> NoReturn:

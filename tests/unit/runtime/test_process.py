@@ -69,3 +69,13 @@ def test_long_collections_are_rarer(loop, monkeypatch, took_s, delay_s):
     monkeypatch.setattr(process, "thread_time", iter((0, took_s)).__next__)
     loop.timers.pop()[1]()
     assert [timer[0] for timer in loop.timers] == [delay_s]
+
+
+def test_giving_memory_back_does_not_postpone_the_next_collection(loop, monkeypatch):
+    spent_s = []
+    monkeypatch.setattr(process, "thread_time", lambda: sum(spent_s))
+    monkeypatch.setattr(process, "resident_bytes", lambda: 100 << 20)
+    monkeypatch.setattr(process, "_malloc_trim", lambda _: spent_s.append(0.1))
+    loop.timers.pop()[1]()
+    assert spent_s
+    assert [timer[0] for timer in loop.timers] == [60]
