@@ -187,7 +187,7 @@ def sentence(status: dict[str, Any]) -> tuple[bool, str]:
         verb = "is" if len(damaged) == 1 else "are"
         text += f" {len(damaged)} of this node's replicas {verb} damaged and cannot vote yet."
     if silent:
-        text += f" Just fallen silent: {', '.join(peer['name'] for peer in silent)}."
+        text += f" This node does not hear {', '.join(peer['name'] for peer in silent)}."
     late = [peer["name"] for peer in lagging if peer not in silent]
     if late:
         text += f" Still catching up: {', '.join(late)}."

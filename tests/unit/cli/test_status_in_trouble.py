@@ -311,7 +311,9 @@ def test_a_node_that_has_just_frozen_is_not_said_to_catch_up() -> None:
     found["shards"][0]["behind"] = [2]
     healthy, text = status.sentence(found)
     assert not healthy
-    assert text.endswith("2 of 3 nodes live; you can lose no more nodes. Just fallen silent: n2.")
+    assert text.endswith(
+        "2 of 3 nodes live; you can lose no more nodes. This node does not hear n2."
+    )
 
 
 @pytest.mark.parametrize(("live", "silent"), [(2, "n3"), (1, "n2, n3")])
@@ -322,7 +324,7 @@ def test_a_suspect_node_is_not_live_although_no_leader_misses_it(live: int, sile
     healthy, text = status.sentence(found)
     assert not healthy
     assert text.endswith(
-        f"{live} of 3 nodes live; you can lose no more nodes. Just fallen silent: {silent}."
+        f"{live} of 3 nodes live; you can lose no more nodes. This node does not hear {silent}."
     )
 
 

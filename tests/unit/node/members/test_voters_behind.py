@@ -158,6 +158,16 @@ def test_even_the_ends_of_a_stalled_link_let_the_leader_stop():
     assert all(leaderless(member.status()) for member in cluster.members.values())
 
 
+@pytest.mark.slow
+def test_the_summary_does_not_call_a_lasting_stall_recent():
+    cluster = Cluster()
+    one, other = cluster.followers()
+    cluster.slow |= {(one, other), (other, one)}
+    cluster.pass_s(10)
+    _, text = sentence(msgspec.to_builtins(cluster.members[one].status()))
+    assert text.endswith(f"This node does not hear n{other}.")
+
+
 def test_a_hanging_disk_counts_only_in_shards_with_writes():
     """run-a-cluster.md states this limit."""
     cluster = Cluster(shards=2)
