@@ -131,8 +131,19 @@ def follows(site):
     return replicas.keys() == wanted and not any(one.core.incomplete for one in replicas.values())
 
 
-def said(site):
-    return sentence(msgspec.to_builtins(site.cluster.members[1].status()))
+def said(site, node=1):
+    return sentence(msgspec.to_builtins(site.cluster.members[node].status()))
+
+
+@pytest.mark.slow
+def test_a_stalled_link_to_an_observer_fails_the_check_only_there():
+    """far-sites.md states this."""
+    site = observed_site()
+    site.wait(3)
+    follower = next(one for one in (1, 2, 3) if not site.cluster.nodes[one].serving)
+    site.cluster.slow |= {(follower, 4), (4, follower)}
+    site.wait(3)
+    assert [said(site, one)[0] for one in (1, 2, 3, 4)] == [True, True, True, False]
 
 
 @pytest.mark.slow
