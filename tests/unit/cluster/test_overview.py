@@ -191,6 +191,22 @@ def test_the_events_of_one_frame_tell_causes_before_their_effects() -> None:
     assert kinds[-2:] == ["job", "removed"]
 
 
+@pytest.mark.slow
+@pytest.mark.xfail(
+    strict=True, raises=AssertionError, reason="events with the same time can be out of order"
+)
+def test_a_job_that_empties_two_nodes_is_told_before_both_removals() -> None:
+    site, narrator = Site(5, founders=(1, 2, 3, 4, 5), shards=4), Narrator()
+    site.wait(3)
+    narrator.tell(look(site.cluster, 1), site.state)
+    site.insist("decommission", "n2")
+    site.insist("decommission", "n3")
+    site.until(lambda: len(site.cluster.members) == 3)
+    site.wait(1)
+    events = narrator.tell(look(site.cluster, 1), site.state)
+    assert [one.kind for one in events if one.text][-3:] == ["job", "removed", "removed"]
+
+
 def test_a_move_is_data_while_it_runs(cluster: Cluster) -> None:
     source = next(one for one in (1, 2, 3) if one != cluster.leader())
     cluster.held.add(4)
