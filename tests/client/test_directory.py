@@ -816,3 +816,12 @@ def test_a_server_logs_an_error_of_its_last_flush(directory: Path) -> None:
         assert b"Disk quota exceeded" in server.stderr.read()
     assert server.returncode == 1
     assert client.get("key") == b"value"
+
+
+@pytest.mark.parametrize(
+    "url", ["file://data?password=secret", "file://ada:secret@/srv/data", "file:?password=secret"]
+)
+def test_a_wrong_address_is_refused_without_showing_its_password(url: str) -> None:
+    with pytest.raises(ValueError, match="does not name a directory") as raised:
+        quoit.connect(url)
+    assert "secret" not in str(raised.value)

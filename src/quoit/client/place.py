@@ -68,8 +68,9 @@ def parse(url: str) -> Place:
         name = name[2:] if name.startswith("///") else name
         name = expanded(name)
         if not name or name.startswith("//"):
+            shown = _PASSWORD_PLACES.sub("...", url)
             raise ValueError(
-                f"{url} does not name a directory on this machine; write file:./data or file:/srv/data"
+                f"{shown} does not name a directory on this machine; write file:./data or file:/srv/data"
             )
         return Place(DIRECTORY, name, options=options)
     if colon and scheme in ("redis", "rediss") and rest.startswith("//"):
