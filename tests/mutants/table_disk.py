@@ -1551,11 +1551,22 @@ DISK_MUTANTS = [
         what="a compaction flushes without room",
         module="quoit.storage.compactor",
         function="Compactor._flush_if_tight",
-        old="self._room.flush()",
-        new="pass",
+        old="if unflushed and",
+        new="if False and",
         checks="test",
         test="tests/unit/storage/test_shared_room.py"
         "::test_a_compaction_waits_while_a_flush_has_no_room",
+    ),
+    Mutant(
+        id="xTIGHTlate",
+        what="a compaction flushes without room what was written during the previous flush",
+        module="quoit.storage.compactor",
+        function="Compactor._flush_if_tight",
+        old="self._room.check_flush()",
+        new="pass",
+        checks="test",
+        test="tests/unit/storage/test_writes_before_a_compaction.py"
+        "::test_a_compaction_does_not_flush_more_than_fits",
     ),
     Mutant(
         id="xTIGHT2",

@@ -226,6 +226,7 @@ class Compactor:
         if unflushed and self._room.free_bytes() < unflushed + margin:
             try:
                 self._room.flush()
+                self._room.check_flush()  # The node may have written much more meanwhile.
             except DiskFull:
                 return False
             except DiskFault:

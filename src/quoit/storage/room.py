@@ -103,12 +103,16 @@ class Room:
         """Note that RocksDB has all writes that were counted so far."""
         self._stored = (self.written, self.deleted)
 
-    def flush(self) -> None:
-        """Write the memtables to the disk, or raise DiskFull if they might not fit."""
-        written, deleted = self._stored
+    def check_flush(self) -> None:
+        """Raise DiskFull if the memtables might not fit on the disk."""
         free, unflushed = self.free_bytes(), self.unflushed()
         if free < unflushed + unflushed // 8 + _FILES_BYTES and not self.has_room_for_all(free):
             raise DiskFull("a flush has to wait: the disk is full; make room")
+
+    def flush(self) -> None:
+        """Write the memtables to the disk, or raise DiskFull if they might not fit."""
+        written, deleted = self._stored
+        self.check_flush()
         try:
             self._rocks.db.flush(True)
         except Exception as error:
