@@ -96,3 +96,21 @@ def test_deletions_make_room_on_a_disk_that_has_filled_up_again(tmp_path, meanwh
         engine.flush()
         engine.compact()
         assert sum(engine.sizes().values()) < 15 * MIB
+
+
+@pytest.mark.xfail(
+    strict=True, raises=AssertionError, reason="tables keep their size when the room disappears"
+)
+def test_deletions_make_room_if_the_data_grew_before_the_disk_filled_up_again(tmp_path):
+    free, value = 60, random.Random(1).randbytes(MIB // 8)
+    keys = [b"m%03d" % number for number in range(512)]
+    with closing(RocksEngine(str(tmp_path), lambda: free * MIB)) as engine:
+        free = 100_000
+        engine.fill(dict.fromkeys(keys, value))
+        engine.flush()
+        engine.erase()
+        free = 5
+        engine.fill(dict.fromkeys(keys[::2]))
+        engine.flush()
+        engine.compact()
+        assert sum(engine.sizes().values()) < 48 * MIB
