@@ -279,3 +279,15 @@ def test_a_size_in_a_format_of_struct_may_begin_with_many_zeros() -> None:
 @pytest.mark.parametrize(("json", "first_byte"), [("NaN", "127"), ("-NaN", "255")])
 def test_nan_in_json_keeps_its_sign(json: str, first_byte: str) -> None:
     assert text_of(f"return struct.pack('>d', cjson.decode('{json}')):byte()") == first_byte
+
+
+@pytest.mark.xfail(strict=True, reason="`pcall` ignores the metatable of an error.")
+def test_pcall_returns_the_message_that_an_error_inherits(shard):
+    script = "return select(2, pcall(error, setmetatable({}, {__index = {err = 'x'}})))"
+    assert shard.run("EVAL", script, 0) == b"$1\r\nx\r\n"
+
+
+@pytest.mark.xfail(strict=True, reason="The handler of `xpcall` runs only once.")
+def test_the_handler_of_xpcall_is_called_for_its_own_error(shard):
+    script = "local n = 0 xpcall(error, function() n = n + 1 assert(n == 3) end) return n"
+    assert shard.run("EVAL", script, 0) == b":3\r\n"
