@@ -496,6 +496,8 @@ class Waiting(Service):
     def note_stop(self) -> None:
         """The node has had its last turn. Warn of the elements that may be lost with it."""
         pops = [wait for wait in self.of.values() if wait.trying and wait.spec.name in RETURNABLE]
+        # The probe of a first attempt only asks whether its client has left.
+        pops = [wait for wait in pops if wait.is_repeated or not wait.probes]
         self.returns.note_stop([self._return_of(wait) for wait in pops if wait.keys])
 
     def _disconnect(self, wait: Wait, close: Callable[[], None]) -> None:

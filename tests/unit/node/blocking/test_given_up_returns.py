@@ -11,6 +11,7 @@ from tests.unit.node import harness
 from tests.unit.node.blocking.test_late_returns import abandon, cut_off, length, wait
 from tests.unit.node.disk.test_full_disk import fill
 from tests.unit.node.harness import Client, Cluster
+from tests.unit.node.held_letters import HeldReads
 from tests.unit.node.receipts.test_receipts import count
 from tests.unit.runtime.test_driver import options, run, until
 
@@ -162,3 +163,18 @@ def test_a_pop_that_a_contract_has_refused_causes_no_warning(warnings):
         pass
     wait(cluster, 2)
     assert length(cluster) == 2 and not warnings
+
+
+@pytest.mark.parametrize("is_repeated", [False, True])
+def test_a_node_that_stops_warns_of_a_probe_only_if_its_pop_was_repeated(warnings, is_repeated):
+    cluster = Cluster()
+    client = Client(cluster, cluster.follower())
+    count(client, 1, depth=2, again=2 * is_repeated)
+    client.send("BLPOP", "q", "0")
+    client.ask("INCR", "n")
+    HeldReads(cluster, b"XREAD")
+    cluster.pass_s(31)
+    waiting = cluster.members[client.number].waiting
+    assert waiting.of[client.session].probes
+    waiting.note_stop()
+    assert warnings == [warning("the node stops", "pop")] * is_repeated
