@@ -195,12 +195,19 @@ def number_of(state: ClusterState, change: Change) -> int:
     return asked.id or next(same, state.nodes[-1].id)
 
 
+def _free_name(node: NodeRecord, taken: set[str]) -> str:
+    """The node's name, with its id appended until the result is not `taken`."""
+    name = node.name
+    while name in taken:
+        name += f"-{node.id}"
+    return name
+
+
 def _update_node(state: ClusterState, change: NodeSeen, now_ms: int) -> ClusterState:
     said = change.node
     known = state.node(said.id)
     if known is None:
-        taken = {node.name for node in state.nodes}
-        name = said.name if said.name not in taken else f"{said.name}-{said.id}"
+        name = _free_name(said, {node.name for node in state.nodes})
         node = _replace(said, name=name, state=LIVE, since_ms=now_ms)
         return _replace(state, nodes=tuple(sorted((*state.nodes, node), key=lambda one: one.id)))
     if known.state == REMOVED:
@@ -227,8 +234,8 @@ def _set_state(state: ClusterState, change: SetState, now_ms: int) -> ClusterSta
                 f"{node.name} was removed; if its data directory still exists, take it back with: quoit node "
                 f"recommission {node.name if is_unique else node.id}"
             )
-        taken = any(one.name == node.name and one.state != REMOVED for one in state.nodes)
-        node = _replace(node, name=f"{node.name}-{node.id}" if taken else node.name)
+        taken = {one.name for one in state.nodes if one.state != REMOVED}
+        node = _replace(node, name=_free_name(node, taken))
     others = [one for one in state.nodes if one.is_holder and one.id != node.id]
     if change.state in (DECOMMISSIONING, DEAD) and not others:
         raise Refused(f"{node.name} is the last node")

@@ -297,6 +297,19 @@ def test_a_name_is_not_given_twice_after_a_removal(state):
     assert [node.name for node in back.nodes] == ["n1", "n2", "n3-3", "n3"]
 
 
+def test_the_new_name_of_a_node_that_is_taken_back_is_free(state):
+    """Two nodes with one name would also count as one zone."""
+    nodes = (node(1, name="db"), node(2, name="db", state="removed"), node(3, name="db-2"))
+    back = change_cluster(msgspec.structs.replace(state, nodes=nodes), SetState(2, "dead"), 2000)
+    assert [one.name for one in back.nodes] == ["db", "db-2-2", "db-2"]
+
+
+def test_an_unknown_node_that_connects_gets_a_free_name(state):
+    for one in node(4, name="n1-5"), node(5, name="n1"):
+        state = change_cluster(state, NodeSeen(one), 2000)
+    assert state.node(5).name == "n1-5-5"
+
+
 def test_settings_have_bounds(state):
     for name in Settings.__struct_fields__:
         if isinstance(getattr(Settings(), name), bool | str):
