@@ -146,3 +146,38 @@ def test_a_peer_that_was_away_does_not_bring_a_deleted_user_back():
     cluster.pass_ms(10)
     for member in cluster.members.values():
         assert list(member.cluster.state.users) == ["shop"]
+
+
+@pytest.mark.slow
+@pytest.mark.xfail(strict=True, reason="a node that is cut off believes the record's former leader")
+def test_a_former_leader_does_not_bring_a_deleted_user_back():
+    """Two nodes are cut off. One of them learns of the deletion from a node that has just started."""
+    cluster = Remembering(4, replication_factor=3)
+    cluster.pass_s(2)
+    former = cluster.leader(META_SHARD)
+    outsider = next(one for one in cluster.nodes if META_SHARD not in cluster.nodes[one].replicas)
+    messenger, other = sorted(cluster.nodes.keys() - {former, outsider})
+
+    def change(*changes):
+        for one in changes:
+            cluster.members[other].cluster.propose(one, lambda outcome: None)
+        cluster.pass_ms(100)
+
+    change(Raise(SECURITY_LEVEL), *(ChangeUser(name, ("on",), User()) for name in ("old", "shop")))
+    for one in former, outsider:
+        cluster.disconnect(one, messenger)
+        cluster.disconnect(one, other)
+    cluster.pass_s(3)
+    change(DeleteUsers(("old",)))
+    cluster.records[messenger] = cluster.members[messenger].cluster.state
+    cluster.stop(messenger)
+    cluster.start(messenger)
+    cluster.disconnect(messenger, former)
+    cluster.disconnect(messenger, other)
+    cluster.pass_s(1)
+    record = cluster.members[outsider].cluster
+    assert list(record.state.users) == ["shop"]
+    cluster.disconnect(outsider, former)
+    cluster.connect(outsider, former)
+    cluster.pass_s(5)
+    assert list(record.state.users) == ["shop"], "the user is back"
