@@ -383,6 +383,7 @@ def test_a_password_may_contain_what_is_special_in_the_name_of_a_host(password: 
         *("redis://", "redis://u:secret@a:b", "redis://u:secret@", "a:1"),
         *("valkey://:secret@a", " redis://u:secret@a", "unix:///socket?password=secret"),
         *("redis://u:secret/x@a", "redis://u:secret#x@a", "redis://u:secret?x@a"),
+        *("valkey://a?password=x@secret", "valkey://u:secret-password=x@a"),
     ],
 )
 def test_a_wrong_url_is_refused_without_showing_its_password(url: str) -> None:

@@ -28,7 +28,8 @@ DIRECTORY = "file"
 NODES = "redis"
 PORT = 7379
 """The default port of a node."""
-_PASSWORD_PLACES = re.compile(r"(?<=:).*(?=@)|(?<=password=).*", re.DOTALL)
+_PASSWORD_PLACES = re.compile(r"(?<=:).*password=.*@.*|(?<=:).*(?=@)|(?<=password=).*", re.DOTALL)
+"""If an @ follows `password=`, the password may be on either side of it."""
 _REFUSED_BY_URLLIB = re.compile(r"[\[\]]|[^\x00-\x7f]")
 """Characters that urllib may refuse in a password, with an error that quotes it."""
 _SEVERAL_URLS = re.compile(r",\s*rediss?://|^\w+://[^/?#]*/[^?#@]*,")
