@@ -384,6 +384,11 @@ def test_a_password_may_contain_what_is_special_in_the_name_of_a_host(password: 
         *("valkey://:secret@a", " redis://u:secret@a", "unix:///socket?password=secret"),
         *("redis://u:secret/x@a", "redis://u:secret#x@a", "redis://u:secret?x@a"),
         *("valkey://a?password=x@secret", "valkey://u:secret-password=x@a"),
+        *(
+            "redis://a:1,password=secret",
+            "redis://a&password=secret",
+            "redis://a:1;password=secret",
+        ),
     ],
 )
 def test_a_wrong_url_is_refused_without_showing_its_password(url: str) -> None:

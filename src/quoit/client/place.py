@@ -120,6 +120,9 @@ def _nodes(url: str, scheme: str) -> Place:
 
 
 def _host(text: str) -> tuple[str, int]:
+    if "password=" in text.lower():
+        # As a host's name, it would reach the log and the name server.
+        raise ValueError("the address has a password among its hosts; write redis://:PASSWORD@host")
     try:
         parts = urllib.parse.urlsplit(f"//{text}")
         if parts.hostname:
