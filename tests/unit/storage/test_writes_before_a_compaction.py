@@ -33,3 +33,36 @@ def test_a_compaction_does_not_flush_more_than_fits(tmp_path, monkeypatch, owner
         engine.compact()
         assert engine.get(b"m2")
         assert [last for _, _, last in engine.tables()] == [b"m1"]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "freed",
+    [
+        4 * FREE,
+        pytest.param(
+            0,
+            marks=pytest.mark.xfail(
+                strict=True, raises=AssertionError, reason="a flush must fit without compression"
+            ),
+        ),
+    ],
+)
+def test_a_compaction_that_had_to_wait_removes_the_deleted_data(tmp_path, monkeypatch, freed):
+    flush, free = Room.flush, 4 * FREE
+
+    def flush_and_write(self):
+        monkeypatch.setattr(Room, "flush", flush)
+        flush(self)
+        engine.fill({b"n1": bytes(5 * FREE)})
+
+    with closing(RocksEngine(str(tmp_path), lambda: free)) as engine:
+        engine.fill({b"m1": b"deleted"})
+        engine.flush()
+        engine.write([([(b"m", b"n")], {})])
+        monkeypatch.setattr(Room, "flush", flush_and_write)
+        engine.compact()
+        free += freed
+        if engine.wants_compaction:
+            engine.compact()
+        assert [first for _, first, _ in engine.tables()] == [b"n1"]
