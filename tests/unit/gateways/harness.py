@@ -60,7 +60,7 @@ class FakeNode:
         clock: Any = SimpleNamespace(now_us=lambda: 0)
         links: Any = SimpleNamespace(connected={}, busy=set())
         disk = SimpleNamespace(log=SimpleNamespace(volatile=False))
-        shards: Any = SimpleNamespace(replicas={}, serving={0: None}, disk=disk)
+        shards: Any = SimpleNamespace(replicas={}, serving={0: None}, disk=disk, trace=None)
         self.leaders = SimpleNamespace(changes=0)
         self.slow_log = SlowLog()
         self.reads_anywhere = False
