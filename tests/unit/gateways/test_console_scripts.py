@@ -24,7 +24,8 @@ async function fetch(path) {
   asked.push(path);
   const [route, query] = path.split('?'), found = answers[route] ?? { keys: [], t: [] };
   const answer = found.call ? found(new URLSearchParams(query)) : found;
-  return { ok: !answer.status, status: answer.status, headers: new Map(), json: async () => structuredClone(answer) };
+  const json = async () => structuredClone(answer);
+  return { ok: !answer.status, status: answer.status, headers: new Map(), json };
 }
 Object.assign(globalThis, {
   document: new EventTarget(), requestAnimationFrame() {}, setInterval() {}, setTimeout() {},
