@@ -371,6 +371,12 @@ def test_a_url_names_several_hosts(url: str, hosts: tuple[tuple[str, int], ...])
     assert found.tls == url.startswith("rediss")
 
 
+@pytest.mark.parametrize("hosts", ["a:1,b:2,password=secret", "a:1, Password=secret,b:2"])
+def test_a_password_among_the_hosts_is_ignored(hosts: str) -> None:
+    """Such an address works if the program also passes `password=`, or the nodes need none."""
+    assert place.parse(f"redis://{hosts}") == place.parse("redis://a:1,b:2")
+
+
 @pytest.mark.parametrize("password", ["se[cr]et", "se[cret", "se\u2100cret"])
 def test_a_password_may_contain_what_is_special_in_the_name_of_a_host(password: str) -> None:
     """urllib would refuse these, and quote the password or a part of it."""
@@ -384,11 +390,8 @@ def test_a_password_may_contain_what_is_special_in_the_name_of_a_host(password: 
         *("valkey://:secret@a", " redis://u:secret@a", "unix:///socket?password=secret"),
         *("redis://u:secret/x@a", "redis://u:secret#x@a", "redis://u:secret?x@a"),
         *("valkey://a?password=x@secret", "valkey://u:secret-password=x@a"),
-        *(
-            "redis://a:1,password=secret",
-            "redis://a&password=secret",
-            "redis://a:1;password=secret",
-        ),
+        *("redis://a&password=secret", "redis://a:1;password=secret"),
+        "redis://a:1,b:2;password=secret",
     ],
 )
 def test_a_wrong_url_is_refused_without_showing_its_password(url: str) -> None:

@@ -30,6 +30,7 @@ PORT = 7379
 """The default port of a node."""
 _PASSWORD_PLACES = re.compile(r"(?<=:).*password=.*@.*|(?<=:).*(?=@)|(?<=password=).*", re.DOTALL)
 """If an @ follows `password=`, the password may be on either side of it."""
+_PASSWORD_AS_HOST = "the address has a password among its hosts; write redis://:PASSWORD@host"
 _REFUSED_BY_URLLIB = re.compile(r"[\[\]]|[^\x00-\x7f]")
 """Characters that urllib may refuse in a password, with an error that quotes it."""
 _SEVERAL_URLS = re.compile(r",\s*rediss?://|^\w+://[^/?#]*/[^?#@]*,")
@@ -111,6 +112,10 @@ def _nodes(url: str, scheme: str) -> Place:
         ) from None
     if not found:
         raise ValueError("the address does not name a host; write redis://host1,host2,host3")
+    # As a host's name, a password would reach the log and the name server. The other hosts may work.
+    found = [(host, port) for host, port in found if "password=" not in host.lower()]
+    if not found:
+        raise ValueError(_PASSWORD_AS_HOST)
     user = _REFUSED_BY_URLLIB.sub(lambda match: urllib.parse.quote(match[0]), user)
     # redis-py reads the rest of the URL, but knows only one host.
     options = parse_url(f"{scheme}://{user}{at}localhost{rest}")
@@ -120,13 +125,12 @@ def _nodes(url: str, scheme: str) -> Place:
 
 
 def _host(text: str) -> tuple[str, int]:
-    if "password=" in text.lower():
-        # As a host's name, it would reach the log and the name server.
-        raise ValueError("the address has a password among its hosts; write redis://:PASSWORD@host")
     try:
         parts = urllib.parse.urlsplit(f"//{text}")
         if parts.hostname:
             return parts.hostname, parts.port or PORT
     except ValueError:
         pass
+    if "password=" in text.lower():
+        raise ValueError(_PASSWORD_AS_HOST)
     raise ValueError(f"{text!r} is not a host with a port; write host, host:7379 or [::1]:7379")
