@@ -391,7 +391,8 @@ def test_a_password_may_contain_what_is_special_in_the_name_of_a_host(password: 
         *("redis://u:secret/x@a", "redis://u:secret#x@a", "redis://u:secret?x@a"),
         *("valkey://a?password=x@secret", "valkey://u:secret-password=x@a"),
         *("redis://a&password=secret", "redis://a:1;password=secret"),
-        "redis://a:1,b:2;password=secret",
+        *("redis://a:1,b:2;password=secret", "a:1,Password=secret"),
+        *("redis://:secret", "redis://u:secret", "redis://u:secret:a:1", "redis://u:secret%40a:1"),
     ],
 )
 def test_a_wrong_url_is_refused_without_showing_its_password(url: str) -> None:

@@ -28,7 +28,7 @@ DIRECTORY = "file"
 NODES = "redis"
 PORT = 7379
 """The default port of a node."""
-_PASSWORD_PLACES = re.compile(r"(?<=:).*password=.*@.*|(?<=:).*(?=@)|(?<=password=).*", re.DOTALL)
+_PASSWORD_PLACES = re.compile(r"(?is)(?<=:).*password=.*@.*|(?<=:).*(?=@)|(?<=password=).*")
 """If an @ follows `password=`, the password may be on either side of it."""
 _PASSWORD_AS_HOST = "the address has a password among its hosts; write redis://:PASSWORD@host"
 _REFUSED_BY_URLLIB = re.compile(r"[\[\]]|[^\x00-\x7f]")
@@ -133,4 +133,6 @@ def _host(text: str) -> tuple[str, int]:
         pass
     if "password=" in text.lower():
         raise ValueError(_PASSWORD_AS_HOST)
-    raise ValueError(f"{text!r} is not a host with a port; write host, host:7379 or [::1]:7379")
+    # If the @ is missing or escaped, the password is in the place of the port.
+    shown = re.sub(r"(?s):.+", ":...", text)
+    raise ValueError(f"{shown!r} is not a host with a port; write host, host:7379 or [::1]:7379")
