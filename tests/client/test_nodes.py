@@ -377,6 +377,14 @@ def test_a_password_among_the_hosts_is_ignored(hosts: str) -> None:
     assert place.parse(f"redis://{hosts}") == place.parse("redis://a:1,b:2")
 
 
+@pytest.mark.xfail(strict=True, reason="a part of an unescaped password can pass for a host")
+@pytest.mark.parametrize(
+    "rest", ["u:x@secret/y@a", "a:1,password=x@secret", "a:1,password=x,secret"]
+)
+def test_no_part_of_a_password_becomes_a_host(rest: str) -> None:
+    assert ("secret", place.PORT) not in place.parse(f"redis://{rest}").hosts
+
+
 @pytest.mark.parametrize("password", ["se[cr]et", "se[cret", "se\u2100cret"])
 def test_a_password_may_contain_what_is_special_in_the_name_of_a_host(password: str) -> None:
     """urllib would refuse these, and quote the password or a part of it."""

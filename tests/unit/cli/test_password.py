@@ -220,3 +220,18 @@ def test_an_address_in_the_place_of_a_file_is_shown_without_its_password(
     assert dispatch([url if word == "URL" else word for word in words]) == 4
     said = capsys.readouterr().err
     assert "redis" in said and "ses" not in said and "me 1" not in said
+
+
+@pytest.mark.xfail(strict=True, reason="a password among the hosts is shown")
+@pytest.mark.parametrize("url", ["redis://127.0.0.1:1;password=secret", "a:1,Password=secret"])
+def test_a_password_among_the_hosts_is_not_shown(
+    url: str, capsys: pytest.CaptureFixture[str]
+) -> None:
+    assert dispatch(["kv", "get", "key", "--url", url]) == 2
+    assert "secret" not in capsys.readouterr().err
+
+
+@pytest.mark.xfail(strict=True, raises=AssertionError, reason="the password passes for a port")
+def test_a_password_without_a_host_is_not_shown(capsys: pytest.CaptureFixture[str]) -> None:
+    assert dispatch(["kv", "get", "key", "--url", "redis://:secret"]) == 2
+    assert "secret" not in capsys.readouterr().err
