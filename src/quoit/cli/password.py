@@ -1,6 +1,7 @@
 """The user and the password with which commands log in to nodes."""
 
 import os
+import re
 from pathlib import Path
 
 from quoit.cli.pipes import remembering_pipes
@@ -38,5 +39,6 @@ def without_password(address: str) -> str:
     """An address or a URL for messages, without the parts that may contain a password."""
     scheme, slashes, rest = address.partition("://") if "://" in address else ("", "", address)
     login, _, place = rest.rpartition("@")
+    place = re.sub(r"(?is)(?<=password=).*", "...", place.partition("?")[0])
     # The last `@` may belong to a password in the query.
-    return scheme + slashes + ("..." if "password=" in login else place.partition("?")[0])
+    return scheme + slashes + ("..." if "password=" in login.lower() else place)

@@ -222,7 +222,6 @@ def test_an_address_in_the_place_of_a_file_is_shown_without_its_password(
     assert "redis" in said and "ses" not in said and "me 1" not in said
 
 
-@pytest.mark.xfail(strict=True, reason="a password among the hosts is shown")
 @pytest.mark.parametrize("url", ["redis://127.0.0.1:1;password=secret", "a:1,Password=secret"])
 def test_a_password_among_the_hosts_is_not_shown(
     url: str, capsys: pytest.CaptureFixture[str]
