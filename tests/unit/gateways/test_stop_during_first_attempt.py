@@ -7,9 +7,6 @@ from tests.unit.gateways.test_gone_while_blocked import Host
 from tests.unit.node.harness import Cluster
 
 
-@pytest.mark.xfail(
-    strict=True, raises=AssertionError, reason="a stop can refuse a new blocking command"
-)
 @pytest.mark.parametrize("line", ["BLPOP a b 0", "BLMOVE a b LEFT LEFT 0"])
 def test_a_worker_gets_no_error_if_the_stop_cancels_its_first_attempt(line: str) -> None:
     host = Host(Cluster(shards=2))

@@ -288,6 +288,8 @@ class Waiting(Service):
         elif not (
             reply in _NULLS
             or (reply.startswith(_REFUSALS) and (wait.has_waited or wait.over is not None))
+            # `leave` has cancelled the attempt, and the client should wait elsewhere.
+            or (reply.startswith(_REFUSALS) and wait.close is not None)
             # It changes no data, and a writer that has got the lock learns so when it asks again.
             or (reply == UNKNOWN and wait.spec.name == "SQL.BEGIN")
             # Another client has written something else into the key since.
