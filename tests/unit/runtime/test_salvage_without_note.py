@@ -70,3 +70,13 @@ def test_a_doubtful_copy_stays_where_it_is(tmp_path, note, change):
     change(tmp_path)
     assert value_after_start(tmp_path) is None
     assert list((tmp_path / "data.new").glob("*.sst"))
+
+
+@pytest.mark.slow
+def test_the_copy_has_to_be_renamed_by_hand_if_the_note_was_deleted(tmp_path, note):
+    """The manual states this limit."""
+    (tmp_path / "damage.json").unlink()
+    assert value_after_start(tmp_path) is None
+    (tmp_path / "data").rename(tmp_path / "empty")
+    (tmp_path / "data.new").rename(tmp_path / "data")
+    assert value_after_start(tmp_path) == b"kept"

@@ -103,3 +103,17 @@ def test_expiring_and_overwritten_keys_count_twice_against_the_deleted_ones(tmp_
         engine.write([([], dict.fromkeys(KEYS) | dict.fromkeys(more[kind], b""))])
         engine.flush()
         assert engine.wants_compaction == (kind == "plain")
+
+
+@pytest.mark.slow
+def test_the_last_keys_stay_on_the_disk_if_they_are_deleted_after_a_rewrite(tmp_path):
+    with closing(RocksEngine(str(tmp_path))) as engine:
+        engine.fill({key: os.urandom(100) for key in KEYS})
+        engine.flush()
+        for keys, is_rewritten in (KEYS[:21_000], True), (KEYS[21_000:], False):
+            engine.fill(dict.fromkeys(keys))
+            engine.flush()
+            assert engine.wants_compaction == is_rewritten
+            engine.compact()
+        assert not list(engine.scan(b"m", b"n"))
+        assert sum(engine.sizes().values()) > 100 * 4_000

@@ -191,3 +191,28 @@ def test_damage_is_reported_again_if_the_log_went_on_behind_an_unsynced_start() 
     disk.crash()
     found = restart(disk)[1].shards[0]
     assert found.damaged and found.must_reach >= 8
+
+
+@pytest.mark.parametrize("fault", ["shortened", "zeros", "an earlier page"])
+def test_the_unmarked_end_of_a_segment_can_disappear_unnoticed(fault: str) -> None:
+    disk = after_power_cut(*entries(2, 20, size=250))
+    file = disk.open(SEGMENT)
+    if fault == "shortened":
+        file.truncate(PAGE_BYTES)
+    else:
+        page = bytes(PAGE_BYTES) if fault == "zeros" else file.pread(0, PAGE_BYTES)
+        file.pwrite(PAGE_BYTES, page)
+    recovery = restart(disk)[1]
+    assert not recovery.damaged
+    assert 1 < recovery.shards[0].entries[-1].index < 19
+
+
+@pytest.mark.parametrize(("end", "is_noticed"), [(b"x", True), (b"\0", False)])
+def test_decay_goes_unnoticed_in_a_last_record_that_ends_with_a_zero(
+    end: bytes, is_noticed: bool
+) -> None:
+    disk = after_power_cut(Entry(2, 1, EFFECTS, b"the value" * 20 + end))
+    disk.flip_at(SEGMENT, disk.open(SEGMENT).pread(0, PAGE_BYTES).index(b"the value"))
+    recovery = restart(disk)[1]
+    assert recovery.damaged == is_noticed
+    assert recovery.shards[0].entries == entries(1, 2)

@@ -333,3 +333,28 @@ def test_a_start_without_the_copy_of_the_record_keeps_a_long_history():
     kept = set(old_files(cluster))
     restart(cluster)
     assert kept and kept <= set(old_files(cluster))
+
+
+@pytest.mark.parametrize("days", [-8, 8])
+def test_a_clock_that_is_briefly_wrong_by_days_costs_the_history(days):
+    """The manual states this limit."""
+    cluster = small(1)
+    fill(cluster)
+    assert old_files(cluster)
+    for cluster.clock.wall_shift_ms in (days * DAY_MS, 0):
+        cluster.pass_ms(100)
+    assert not old_files(cluster)
+    assert entries(cluster) is GONE
+
+
+def test_a_shortened_time_of_the_last_question_costs_the_history():
+    """The manual states this limit."""
+    cluster = small(1)
+    fill(cluster)
+    assert old_files(cluster)
+    file = cluster.disks[1].open("history.wanted")
+    file.truncate(5)
+    file.sync()
+    restart(cluster)
+    assert not old_files(cluster)
+    assert entries(cluster) is GONE

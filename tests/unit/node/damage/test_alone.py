@@ -337,6 +337,21 @@ def test_a_node_that_has_become_the_only_voter_soon_needs_no_log_to_know_that(re
     assert Client(cluster, 1).ask("GET", "k") == b"$1\r\nv\r\n"
 
 
+@pytest.mark.slow
+def test_a_new_sole_voter_waits_for_its_peer_if_the_log_is_damaged_before_the_flush():
+    """The manual states this limit."""
+    cluster = pair()
+    offset = cluster.nodes[1].disk.log._offset
+    cluster.still.add(1)
+    finish(cluster, begin(cluster, "remove-replica", 2))
+    kill(cluster)
+    cluster.still.clear()
+    cluster.disks[1].flip_at(form.segment_name(1), offset + form.RECORD_HEAD + 3)
+    cluster.start(1)
+    cluster.pass_s(10)
+    assert cluster.nodes[1].replicas[0].core.damaged
+
+
 def test_shards_that_lose_their_other_voters_one_by_one_share_flushes():
     cluster = pair(shards=8)
     node = cluster.nodes[1]

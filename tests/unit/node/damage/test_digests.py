@@ -264,3 +264,18 @@ def test_a_follower_that_cannot_finish_before_the_next_digest_is_not_compared(mo
     assert counted(cluster, "digests_differ") == 0
     with pytest.raises(Diverged, match=f"node {wrong} replaces"):
         cluster.pass_ms(3 * INTERVAL_MS)
+
+
+@pytest.mark.slow
+def test_no_digest_finds_wrong_data_of_a_leader_after_a_write_has_built_on_them():
+    """The manual states this limit."""
+    cluster = Cluster(3, digest_interval_us=3_000_000)
+    client = Client(cluster, cluster.leader())
+    client.ask("SET", "k500", "value")
+    corrupt(cluster, cluster.leader())
+    client.ask("APPEND", "k500", "!")
+    cluster.pass_s(4)
+    assert counted(cluster, "digests_compared")
+    assert not counted(cluster, "digests_differ")
+    cluster.move_leader()
+    assert Client(cluster, cluster.leader()).ask("GET", "k500") == b"$6\r\nvalu?!\r\n"

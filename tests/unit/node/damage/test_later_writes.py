@@ -385,3 +385,14 @@ def test_a_contract_that_was_loaded_behind_the_gap_stays():
     store.ask("FUNCTION", "LOAD", f"#!lua name=shop\nredis.register_contract{{{contract}}}")
     store.repair(lost)
     assert store.ask("SET", "a", "2").startswith(b"-REFUSED")
+
+
+def test_a_write_far_beyond_the_end_of_a_string_passes_for_a_lost_append():
+    """docs/explanation/storage-and-damage.md states this limit."""
+    store = Store()
+    for _ in range(2):
+        store.ask("APPEND", "k", "a" * 10_000)
+    lost = store.lose("SET", "other", "v")
+    store.ask("SETRANGE", "k", "100000", "later")
+    assert store.repair(lost) == Bridged(set_back=[(0, b"k")])
+    assert store.ask("STRLEN", "k") == b":20000\r\n"

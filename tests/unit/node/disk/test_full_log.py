@@ -401,3 +401,41 @@ def test_a_waiting_move_ends_on_a_full_disk_when_its_leader_changes():
     cluster.pass_s(1)
     assert mover.replies[1].startswith(b"-DISKFULL")
     assert not popper.replies
+
+
+def expire_without_room(cluster, monkeypatch):
+    """Use up the log's room for deletions, and let 200 seconds pass on the wall clock."""
+    fill(cluster)
+    monkeypatch.setattr(Log, "scarce_bytes", 1 << 30)
+    cluster.pass_s(2)
+    cluster.clock.wall_shift_ms = 200_000
+    cluster.pass_ms(300)
+
+
+def test_a_key_that_expired_in_a_full_log_returns_after_a_start_with_an_earlier_clock(monkeypatch):
+    """The manual states this limit."""
+    cluster = Cluster(size=1)
+    Client(cluster, 1).ask("SET", "a", "v", "EX", "100")
+    with monkeypatch.context() as patch:
+        expire_without_room(cluster, patch)
+        assert Client(cluster, 1).ask("GET", "a") == b"$-1\r\n"
+        cluster.power_off(1)
+    cluster.disks[1].full(False)
+    cluster.clock.wall_shift_ms = 0
+    cluster.start(1)
+    cluster.settle()
+    assert Client(cluster, 1).ask("GET", "a") == b"$1\r\nv\r\n"
+
+
+@pytest.mark.parametrize(
+    "line", ["HGET hash stays", "XREAD BLOCK 10 STREAMS a b 0 0", "SORT_RO list BY weight-*"]
+)
+def test_reads_that_remove_fields_or_lock_keys_need_room_in_the_log(monkeypatch, line):
+    """The manual states this limit."""
+    cluster = Cluster(size=1, shards=2)
+    client = Client(cluster, 1)
+    client.transact("HSET hash stays v", "HSETEX hash EX 100 FIELDS 1 ends v")
+    client.transact("XADD a 1 f v", "XADD b 1 f v", "RPUSH list 1 2 3 4")
+    assert not client.ask(*line.split()).startswith(b"-")
+    expire_without_room(cluster, monkeypatch)
+    assert client.ask(*line.split()).startswith(b"-DISKFULL")
