@@ -178,3 +178,17 @@ def test_a_node_that_stops_warns_of_a_probe_only_if_its_pop_was_repeated(warning
     assert waiting.of[client.session].probes
     waiting.note_stop()
     assert warnings == [warning("the node stops", "pop")] * is_repeated
+
+
+@pytest.mark.xfail(strict=True, reason="without a leader, any repeated pop may have an element")
+def test_an_idle_worker_causes_no_warning_when_the_whole_cluster_stops(warnings):
+    cluster = Cluster()
+    cluster.stop(1)
+    cluster.stop(2)
+    client = Client(cluster, 3)
+    count(client, 1, again=1)
+    client.ask("BLPOP", "empty", "0")
+    client.node.commands.close_session(client.session)
+    wait(cluster, 5)
+    cluster.members[3].waiting.note_stop()
+    assert not warnings
