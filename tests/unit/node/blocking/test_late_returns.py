@@ -8,6 +8,7 @@ from msgspec.structs import replace
 from quoit.base import limits
 from quoit.cluster.changes import SetState
 from quoit.node.node import Node
+from quoit.node.numbering import Claim, Counted
 from quoit.node.services import returning
 from quoit.node.services.participant import Vote
 from quoit.shard import forgetting
@@ -317,3 +318,19 @@ def test_a_node_that_gives_its_shards_away_still_puts_a_job_back(state):
     cluster.edit = None
     wait(cluster, 6)
     assert length(cluster) == 1
+
+
+@pytest.mark.xfail(strict=True, reason="a node runs a client's pop to learn its outcome")
+def test_pops_that_have_failed_leave_later_jobs_in_order():
+    cluster = Cluster()
+    node, producer = cluster.follower(), Client(cluster, cluster.leader())
+    with cut_off(cluster, node):
+        for name in (b"worker-1", b"worker-2"):
+            worker = Client(cluster, node)
+            worker.session.numbering = Counted(Claim(name, 1, again=1), 1)
+            worker.ask("BLPOP", "q", "0")
+        wait(cluster, 8)
+        assert worker.replies[1].startswith(b"-UNKNOWN")
+        producer.ask("RPUSH", "q", "a", "b")
+    wait(cluster, 2)
+    assert producer.ask("LRANGE", "q", "0", "-1").split()[2::2] == [b"a", b"b"]
