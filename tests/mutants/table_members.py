@@ -533,6 +533,17 @@ MEMBER_MUTANTS = [
         "::test_a_new_node_with_its_name_and_address_does_not_remove_the_only_copy",
     ),
     Mutant(
+        id="xTAKENBACK",
+        what="a node that is taken back stops when it finds its removal in the log",
+        module="quoit.cluster.record",
+        function="ClusterRecord.connection",
+        old="self.state.users or returns",
+        new="self.state.users",
+        checks="test",
+        test="tests/unit/cluster/test_replayed_removal.py"
+        "::test_a_node_that_is_taken_back_does_not_stop_while_it_catches_up",
+    ),
+    Mutant(
         id="xCLOSEDOBS",
         what="a node stays live although only an observer reaches it",
         module="quoit.cluster.rebalancer",

@@ -305,8 +305,11 @@ class ClusterRecord(Service):
             self.links.send(peer, self.number, RecordMessage(record))
 
     def connection(self, peer: int, connected: bool, now_us: int) -> None:
-        """A node that is new or was away must know the users before it can forward a command to this one."""
-        if connected and self.state.users:
+        """A node that is new or was away must know the users before it can forward a command to this one.
+        One that was taken back must know that before it finds its removal in the log, or it would stop."""
+        node = self.state.node(peer)
+        returns = self.is_heard and node is not None and node.state == DEAD
+        if connected and (self.state.users or returns):
             self._send_copy(peer)
 
     def _send_copy(self, peer: int) -> None:
