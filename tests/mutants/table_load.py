@@ -625,6 +625,17 @@ LOAD_MUTANTS = [
         "::test_a_job_goes_back_if_its_client_has_hung_up_during_a_stall",
     ),
     Mutant(
+        id="xEARLYPORT",
+        what="a request that has waited for a new node to start undoes a newer change",
+        module="quoit.runtime.stalls",
+        function="Stalls.drop_early",
+        old="self._now_us() - opened_us",
+        new="0",
+        checks="test",
+        test="tests/unit/runtime/test_early_connections.py"
+        "::test_no_change_runs_long_after_its_caller_may_have_given_up",
+    ),
+    Mutant(
         id="xADMINBUSY",
         what="an admin request whose caller has given up at a busy node undoes a newer change",
         module="quoit.runtime.stalls",

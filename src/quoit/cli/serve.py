@@ -23,6 +23,7 @@ from quoit.cli.shown_settings import shown_settings
 from quoit.cli.worker_settings import check_directory, check_files, check_free, workers_of
 from quoit.runtime.foreign_data import keep_foreign_data
 from quoit.runtime.output import write_now
+from quoit.runtime.seams import RealClock
 from quoit.wire.handshake import secrets_in
 
 __all__ = ["main"]
@@ -93,6 +94,7 @@ def serve(
             protection.save()
         else:
             check_directory(settings)
+            opened_us = RealClock().now_us()
             settings, sockets = open_ports(settings, values)
             if WORKER not in os.environ:
                 check_empty([settings], directory.data_dir, sockets)
@@ -104,6 +106,7 @@ def serve(
             settings = joined(settings, values)
             _warn_without_secret(settings)
             options = protection.options(settings, tls_only=tls_only)
+            options.ports_opened_us = opened_us if sockets else None
             options.shown = partial(shown_settings, settings, tuple(flags), tuple(named))
     except (QuoitError, OSError) as error:
         write_now(sys.stderr, f"quoit: {error}\n")

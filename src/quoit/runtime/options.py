@@ -49,6 +49,8 @@ class NodeOptions(msgspec.Struct, kw_only=True):
     """Why other machines reach this node, or its peers do, without TLS; "" if they do not."""
     secured: bool = False
     """Whether quoit has secured the node by itself (cli/securing.py)."""
+    ports_opened_us: int | None = None
+    """When a new node opened its ports (cli/listening.py). None if they are not open before it serves."""
     shown: Callable[[], list[Described]] = list
     """Returns the settings of `quoit serve` for people, without secrets."""
 

@@ -84,6 +84,15 @@ class Stalls:
         self._admin_ports = ports
         self._cuts.append(cut)
 
+    def drop_early(self, port: Port, opened_us: int | None) -> None:
+        """Treat the time since `opened_us` as a stall, because connections have waited at this guarded port
+        while the node started. Call this before the port accepts any."""
+        waited_us = 0 if opened_us is None else self._now_us() - opened_us
+        if waited_us > ABSENT_US:
+            port.refuse_waiting()
+        elif waited_us > FROZEN_US and self._gateway is not None:
+            self._drop_clients(self._gateway, frozen=False)
+
     def wake(self) -> bool:
         """Call this before reading anything. Returns whether the process was frozen."""
         now_us = self._now_us()

@@ -31,6 +31,7 @@ def succeeds(request, tmp_path, monkeypatch):
         driver, place, admin = node.driver, port.getsockname(), None
         node.disk_answers.set()
         driver.sockets[place[1]] = [port]
+        driver.options.ports_opened_us = driver.clock.now_us()
         reader, writer = await node.send(_REQUESTS[request.param], port)
         if hangs_up:
             writer.write_eof()
@@ -58,7 +59,6 @@ def succeeds(request, tmp_path, monkeypatch):
     return attempt
 
 
-@pytest.mark.xfail(strict=True, raises=AssertionError, reason="the wait for a new node is ignored")
 @pytest.mark.parametrize(("waited_us", "hangs_up"), [(FROZEN_US, True), (ABSENT_US, False)])
 def test_no_change_runs_long_after_its_caller_may_have_given_up(succeeds, waited_us, hangs_up):
     assert not succeeds(waited_us, hangs_up=hangs_up)

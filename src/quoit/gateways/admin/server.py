@@ -152,6 +152,8 @@ async def serve_admin(
         raise
     for server in servers:
         (keepalive or Keepalive()).add_ports(server.sockets)
+        if stalls is not None:
+            stalls.drop_early(server, host.options.ports_opened_us)
     return runner
 
 
