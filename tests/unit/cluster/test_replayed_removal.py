@@ -1,39 +1,104 @@
-"""A node that is taken back finds its own removal in the log of the meta shard."""
+"""A node that catches up finds old versions of the record in the log, such as its own removal."""
 
 import pytest
+from msgspec.structs import replace
 
 from quoit.base import limits
 from quoit.base.slots import META_SHARD
-from quoit.cluster.changes import SetState
-from quoit.cluster.state import DEAD, LIVE, REMOVED
+from quoit.cluster.changes import SetNode, SetSettings, SetState
+from quoit.cluster.state import DEAD, DECOMMISSIONING, LIVE, REMOVED
+from quoit.wire.handshake import PROTOCOL
 from tests.unit.node.damage.test_wrong_record import Remembering
 
 pytestmark = pytest.mark.slow
 
 
-@pytest.mark.parametrize("consensus", ["raft", "paxos"])
-def test_a_node_that_is_taken_back_does_not_stop_while_it_catches_up(consensus, monkeypatch):
-    """The removal and its undoing arrive in different messages, as they do if the log is long."""
+@pytest.fixture(autouse=True)
+def small_messages(monkeypatch):
+    """A change and its undoing arrive in different messages, as they do if the log is long."""
     monkeypatch.setattr(limits, "APPEND_BYTES_MAX", 100)
     monkeypatch.setattr(limits, "FRAME_BYTES_SOFT", 500)
+
+
+def stop(cluster, node):
+    cluster.records[node] = cluster.members[node].cluster.state
+    cluster.stop(node)
+
+
+def apply(cluster, *changes):
+    outcomes = []
+    for change in changes:
+        cluster.members[cluster.leader(META_SHARD)].cluster.propose(change, outcomes.append)
+        cluster.pass_ms(50)
+    assert outcomes == [""] * len(changes)
+
+
+def take_back(consensus):
+    """A cluster, the leader of its record, and a stopped node that was removed and taken back."""
     cluster = Remembering(3, consensus=consensus)
     cluster.pass_s(2)
     leader, node = cluster.leader(META_SHARD), cluster.follower(META_SHARD)
-    cluster.records[node] = cluster.members[node].cluster.state
-    cluster.stop(node)
-    outcomes = []
-    for state in DEAD, REMOVED, DEAD:
-        cluster.members[leader].cluster.propose(SetState(node, state), outcomes.append)
-        cluster.pass_ms(50)
-    assert outcomes == ["", "", ""]
+    stop(cluster, node)
+    apply(cluster, *(SetState(node, state) for state in (DEAD, REMOVED, DEAD)))
+    return cluster, leader, node
 
+
+def catch_up(cluster, leader, node):
+    """Start the node, and yield its record after each of the leader's frames."""
     cluster.slow = {(leader, node)}
     cluster.start(node)
-    record = cluster.members[node].cluster
-    for _ in range(200):
+    for _ in range(300):
         if cluster.waiting:
             source, _, frame = cluster.waiting.pop(0)
             cluster.nodes[node].on_frame(source, frame)
         cluster.pass_ms(10)
-        assert not record.removed
-    assert record.state.node(node).state == LIVE
+        yield cluster.members[node].cluster
+
+
+@pytest.mark.parametrize("consensus", ["raft", "paxos"])
+def test_a_node_that_is_taken_back_does_not_stop_while_it_catches_up(consensus):
+    cluster, leader, node = take_back(consensus)
+    assert not any(record.removed for record in catch_up(cluster, leader, node))
+    assert cluster.members[node].cluster.state.node(node).state == LIVE
+
+
+@pytest.mark.xfail(strict=True, reason="a peer that has only its file does not send it first")
+def test_it_does_not_stop_if_its_only_peer_has_restarted():
+    cluster, leader, node = take_back("raft")
+    for other in list(cluster.nodes):
+        stop(cluster, other)
+    cluster.start(leader)
+    assert not any(record.removed for record in catch_up(cluster, leader, node))
+
+
+@pytest.mark.xfail(strict=True, reason="without users, only a dead node gets the record first")
+def test_it_does_not_stop_early_if_it_is_being_decommissioned():
+    cluster, leader, node = take_back("raft")
+    apply(cluster, SetState(node, DECOMMISSIONING))
+    newest = cluster.members[leader].cluster.state.version
+    for record in catch_up(cluster, leader, node):
+        assert not record.removed or record.state.version > newest
+
+
+@pytest.mark.xfail(strict=True, reason="without users, only a dead node gets the record first")
+def test_a_node_does_not_apply_a_setting_that_was_undone_while_it_was_away():
+    cluster = Remembering(3, consensus="raft", sealed=PROTOCOL)
+    cluster.pass_s(3)
+    leader, node = cluster.leader(META_SHARD), cluster.follower(META_SHARD)
+    settings = cluster.members[leader].cluster.state.settings
+    on, off = (SetSettings(replace(settings, plain=plain)) for plain in (True, False))
+    apply(cluster, off)
+    stop(cluster, node)
+    apply(cluster, on, *(SetNode(leader, zone, None) for zone in "abcdef"), off)
+    assert not any(record.state.settings.plain for record in catch_up(cluster, leader, node))
+
+
+@pytest.mark.xfail(strict=True, reason="the copy of a peer that is cut off counts as the cluster's")
+def test_a_dead_node_still_expects_the_users_if_it_meets_only_a_peer_that_is_cut_off():
+    cluster, leader, node = take_back("raft")
+    (other,) = cluster.nodes.keys() - {leader}
+    cluster.disconnect(leader, other)
+    cluster.start(node)
+    cluster.disconnect(leader, node)
+    cluster.pass_ms(20)
+    assert cluster.members[node].users.expects_news
