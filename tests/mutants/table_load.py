@@ -636,6 +636,17 @@ LOAD_MUTANTS = [
         "::test_no_change_runs_long_after_its_caller_may_have_given_up",
     ),
     Mutant(
+        id="xEARLYTIME",
+        what="a new node does not learn for how long requests have waited at its ports",
+        module="quoit.cli.serve",
+        function="serve",
+        old="opened_us if sockets else None",
+        new="None",
+        checks="test",
+        test="tests/unit/cli/test_early_ports.py"
+        "::test_only_a_new_node_learns_when_its_first_port_was_opened",
+    ),
+    Mutant(
         id="xADMINBUSY",
         what="an admin request whose caller has given up at a busy node undoes a newer change",
         module="quoit.runtime.stalls",

@@ -603,5 +603,16 @@ WAITING_MUTANTS = [
         test="tests/unit/node/blocking/test_lines_after_outages.py"
         "::test_pops_that_were_repeated_elsewhere_do_not_hold_up_their_line",
     ),
+    Mutant(
+        id="xStopRefusesPop",
+        what="a stop refuses a pop that has just begun, and the commands behind it run without a job",
+        module="quoit.node.services.waiting",
+        function="Waiting.tried",
+        old="and wait.close is not None",
+        new="and False",
+        checks="test",
+        test="tests/unit/gateways/test_stop_during_first_attempt.py"
+        "::test_a_worker_gets_no_error_if_the_stop_cancels_its_first_attempt",
+    ),
     *MESSAGE_MUTANTS,
 ]
