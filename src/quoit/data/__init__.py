@@ -186,7 +186,7 @@ Where it deviates from Redis 7.2, on purpose:
     `(.*),(.*);` needs about a second to find no match in 3,000 bytes with 1,500 commas. Unless a pattern
     begins with plain text that is rare in the string, a megabyte or two can exceed the time limit.
   - A zero byte does not end a script's error or status, or a JSON text.
-  - In the slower search, `gsub` keeps a single `%` that ends a replacement, where Redis writes a zero byte.
+  - In the slower search, `gsub` keeps a single `%` that ends a replacement, where Redis writes a zero byte,
     and an exhausted iterator of `gmatch` may return nil instead of no value.
     That search also allows more than 32 captures, and lets the function of `gsub` yield.
   - Lua hashes at most 32 bytes of a string, so a script is slow with many long strings that have the same
