@@ -537,8 +537,8 @@ MEMBER_MUTANTS = [
         what="a node that is taken back stops when it finds its removal in the log",
         module="quoit.cluster.record",
         function="ClusterRecord.connection",
-        old="self.state.users or returns",
-        new="self.state.users",
+        old="connected and returns",
+        new="False",
         checks="test",
         test="tests/unit/cluster/test_replayed_removal.py"
         "::test_a_node_that_is_taken_back_does_not_stop_while_it_catches_up",

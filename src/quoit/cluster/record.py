@@ -71,7 +71,8 @@ class RecordMessage(msgspec.Struct, frozen=True, array_like=True, tag=2):
 
     record: bytes
     from_file: bool = False
-    """The sender has it from a file alone, on which nobody has agreed. Older releases do not read this."""
+    """It counts only until the cluster has spoken, usually because the sender has it from a file on which
+    nobody has agreed. Older releases do not read this."""
 
 
 _read = reader(VersionMessage | RecordMessage)
@@ -309,8 +310,12 @@ class ClusterRecord(Service):
         One that was taken back must know that before it finds its removal in the log, or it would stop."""
         node = self.state.node(peer)
         returns = self.is_heard and node is not None and node.state == DEAD
-        if connected and (self.state.users or returns):
+        if connected and self.state.users:
             self._send_copy(peer)
+        elif connected and returns:
+            # This node may be cut off, so the peer must not conclude that there are no users.
+            copy = RecordMessage(encode_cluster(self.state), from_file=True)
+            self.links.send(peer, self.number, copy)
 
     def _send_copy(self, peer: int) -> None:
         copy = RecordMessage(encode_cluster(self.state), from_file=not self.is_heard)

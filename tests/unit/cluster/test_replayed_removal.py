@@ -93,7 +93,6 @@ def test_a_node_does_not_apply_a_setting_that_was_undone_while_it_was_away():
     assert not any(record.state.settings.plain for record in catch_up(cluster, leader, node))
 
 
-@pytest.mark.xfail(strict=True, reason="the copy of a peer that is cut off counts as the cluster's")
 def test_a_dead_node_still_expects_the_users_if_it_meets_only_a_peer_that_is_cut_off():
     cluster, leader, node = take_back("raft")
     (other,) = cluster.nodes.keys() - {leader}
