@@ -636,6 +636,17 @@ LOAD_MUTANTS = [
         "::test_no_change_runs_long_after_its_caller_may_have_given_up",
     ),
     Mutant(
+        id="xEARLYREST",
+        what="the last requests that have waited for a new node's admin port undo newer changes",
+        module="quoit.runtime.ports",
+        function="Port.refuse_waiting",
+        old="max(self.backlog, EARLY_BACKLOG)",
+        new="self.backlog",
+        checks="test",
+        test="tests/unit/runtime/test_early_connections.py"
+        "::test_no_old_change_runs_at_the_end_of_a_full_backlog",
+    ),
+    Mutant(
         id="xEARLYTIME",
         what="a new node does not learn for how long requests have waited at its ports",
         module="quoit.cli.serve",

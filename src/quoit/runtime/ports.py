@@ -15,12 +15,14 @@ from typing import Any
 
 from quoit.runtime.descriptors import others_possible, shortened
 
-__all__ = ["Port", "Refused", "Sockets", "bind", "listen"]
+__all__ = ["EARLY_BACKLOG", "Port", "Refused", "Sockets", "bind", "listen"]
 
 Sockets = dict[int, list[socket.socket]]
 """Port -> the sockets that already listen on it, one for each address of the host."""
 Factory = Callable[[], asyncio.BaseProtocol]
 
+EARLY_BACKLOG = 128
+"""The backlog from `bind` until a Port takes over. The kernel keeps these connections if it shrinks then."""
 _STARTING_MAX = 256
 """So many connections are set up at the same time, so that heartbeats do not wait for thousands of them."""
 _PAUSE_S = 0.1
@@ -88,7 +90,7 @@ class Port:
     def __init__(self, factory: Factory, sockets: Sequence[socket.socket], backlog: int) -> None:
         self.sockets = list(sockets)
         self._factory = factory
-        self._backlog = backlog
+        self.backlog = backlog
         self._at_once = max(1, min(backlog // 4, _STARTING_MAX))
         self._loop = asyncio.get_running_loop()
         self._starting: set[asyncio.Task[None]] = set()
@@ -139,7 +141,7 @@ class Port:
         """Close all connections that the kernel has made and this process has not accepted yet."""
         for listening in self.sockets:
             # The kernel keeps one more than the backlog. New ones may come as fast as these are closed.
-            for _ in range(self._backlog + 1):
+            for _ in range(max(self.backlog, EARLY_BACKLOG) + 1):
                 try:
                     with suppress(ConnectionAbortedError):
                         listening.accept()[0].close()
@@ -170,7 +172,7 @@ def bind(host: str, port: int) -> list[socket.socket]:
     try:
         for family, address in dict.fromkeys((info[0], info[4]) for info in found):
             try:
-                opened.append(socket.create_server(address, family=family))
+                opened.append(socket.create_server(address, family=family, backlog=EARLY_BACKLOG))
             except OSError as error:
                 if not (family == socket.AF_INET6 and has_ipv4 and error.errno in _NO_IPV6):
                     raise

@@ -16,7 +16,7 @@ import structlog
 from quoit.node.runner import Runner
 from quoit.node.services.long_work import AWAY_US, LongWork
 from quoit.runtime.beacon import Beacon
-from quoit.runtime.ports import Port
+from quoit.runtime.ports import EARLY_BACKLOG, Port
 from quoit.runtime.pulse import ABSENT_US, FROZEN_US, Pulse
 
 __all__ = ["Doubting", "Stalls"]
@@ -91,7 +91,9 @@ class Stalls:
         if waited_us > ABSENT_US:
             port.refuse_waiting()
         elif waited_us > FROZEN_US and self._gateway is not None:
-            self._drop_clients(self._gateway, frozen=False)
+            # With few open files, several times the port's backlog may be waiting.
+            backlogs = max(1, EARLY_BACKLOG // max(1, port.backlog))
+            self._drop_clients(self._gateway, frozen=False, backlogs=backlogs)
 
     def wake(self) -> bool:
         """Call this before reading anything. Returns whether the process was frozen."""
@@ -137,7 +139,7 @@ class Stalls:
         self._runner.run(self.wake)
         return sum(max(0, min(lost_us, ended_us - since_us)) for ended_us, lost_us in self._busy)
 
-    def _drop_clients(self, gateway: Doubting, *, frozen: bool) -> None:
+    def _drop_clients(self, gateway: Doubting, *, frozen: bool, backlogs: int = 1) -> None:
         gateway.drop_old(frozen=frozen)
         # The kernel has accepted connections that the event loop has not seen yet.
         if frozen:
@@ -147,7 +149,7 @@ class Stalls:
             self._admit_after(gateway, _ACCEPT_PASSES)
         else:
             gateway.doubts += 1
-            self._trust_after(gateway, _ACCEPT_PASSES, _BACKLOG_PASSES)
+            self._trust_after(gateway, _ACCEPT_PASSES, backlogs * _BACKLOG_PASSES)
 
     def _admit_after(self, gateway: Doubting, passes: int) -> None:
         """Admit new clients again after so many passes of the event loop."""

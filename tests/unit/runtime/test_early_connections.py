@@ -7,6 +7,8 @@ from contextlib import suppress
 import pytest
 
 from quoit.gateways.admin.server import serve_admin
+from quoit.runtime import descriptors
+from quoit.runtime.ports import bind
 from quoit.runtime.pulse import ABSENT_US, FROZEN_US
 from tests.unit.runtime.test_admin_after_freeze import _request
 from tests.unit.runtime.test_driver import OK, run
@@ -26,12 +28,14 @@ def succeeds(request, tmp_path, monkeypatch):
     """A function that says whether a change succeeds if it has waited so long for the node's start."""
     answers = []
 
-    async def main(waited_us, hangs_up):
-        node, port = SlowNode(tmp_path, monkeypatch), socket.create_server(("127.0.0.1", 0))
+    async def main(waited_us, hangs_up, probes):
+        node, port = SlowNode(tmp_path, monkeypatch), bind("127.0.0.1", 0)[0]
         driver, place, admin = node.driver, port.getsockname(), None
         node.disk_answers.set()
         driver.sockets[place[1]] = [port]
         driver.options.ports_opened_us = driver.clock.now_us()
+        for _ in range(probes):
+            socket.create_connection(place).close()
         reader, writer = await node.send(_REQUESTS[request.param], port)
         if hangs_up:
             writer.write_eof()
@@ -52,8 +56,8 @@ def succeeds(request, tmp_path, monkeypatch):
             if admin is not None:
                 await admin.cleanup()
 
-    def attempt(waited_us, *, hangs_up):
-        run(lambda: main(waited_us, hangs_up))
+    def attempt(waited_us, *, hangs_up, probes=0):
+        run(lambda: main(waited_us, hangs_up, probes))
         return any(answers)
 
     return attempt
@@ -62,6 +66,13 @@ def succeeds(request, tmp_path, monkeypatch):
 @pytest.mark.parametrize(("waited_us", "hangs_up"), [(FROZEN_US, True), (ABSENT_US, False)])
 def test_no_change_runs_long_after_its_caller_may_have_given_up(succeeds, waited_us, hangs_up):
     assert not succeeds(waited_us, hangs_up=hangs_up)
+
+
+@pytest.mark.parametrize("files", [256, 65_536])
+@pytest.mark.parametrize("waited_us", [FROZEN_US, ABSENT_US])
+def test_no_old_change_runs_at_the_end_of_a_full_backlog(succeeds, monkeypatch, waited_us, files):
+    monkeypatch.setattr(descriptors, "_limit", lambda: files)
+    assert not succeeds(waited_us, hangs_up=True, probes=127)
 
 
 def test_a_slow_start_only_delays_a_caller_that_still_waits(succeeds):

@@ -114,7 +114,7 @@ def test_a_name_with_two_addresses_works_on_a_machine_without_ipv6(monkeypatch, 
     addresses = {"localhost": [six, four], "::1": [six]}
     create = socket.create_server
 
-    def create_server(address, family):
+    def create_server(address, family, backlog):
         if family == socket.AF_INET6:
             raise OSError(code, "no IPv6")
         return create(address, family=family)
