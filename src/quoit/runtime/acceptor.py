@@ -10,7 +10,7 @@ import msgspec
 from quoit.base import limits
 from quoit.base.errors import PeerFault
 from quoit.cluster.fields import NODE_ID_MAX
-from quoit.runtime.descriptors import others_possible
+from quoit.runtime.descriptors import hung_up, others_possible
 from quoit.runtime.pulse import ABSENT_US
 from quoit.runtime.seams import RealClock
 from quoit.runtime.transport import HANDSHAKE_S, TLS_START, PeerEvents, check_certificate, tune
@@ -35,6 +35,11 @@ def _is_from_here(transport: asyncio.BaseTransport) -> bool:
         (transport.get_extra_info(name) or ("",))[0] for name in ("peername", "sockname")
     )
     return bool(source) and (source == own or source.startswith("127.") or source == "::1")
+
+
+def _has_hung_up(transport: asyncio.BaseTransport) -> bool:
+    found = transport.get_extra_info("socket")
+    return found is not None and bool(hung_up([found.fileno()]))
 
 
 class Accepted:
@@ -192,11 +197,13 @@ class Acceptor(asyncio.Protocol):
             welcome = handshake.Welcome(
                 self.nonce, proof, own, refusal, self.protocol, message.synced > 0
             )
+            # An abandoned hello may have waited at the port while the log of a healthy peer went on.
+            if refusal and not _has_hung_up(transport):
+                self.events.peer_rejected(f"node {message.sender}", refusal)
             transport.write(frame(_encode(welcome)))
             if refusal:
                 # The refusal is sent before the peer has proved its identity. That is safe: the peer
                 # believes it only because the welcome proves that this node knows the secret.
-                self.events.peer_rejected(f"node {message.sender}", refusal)
                 transport.close()
             return
         refusal = message.refusal if isinstance(message, handshake.Proof) else ""
