@@ -1344,4 +1344,14 @@ CLIENT_MUTANTS = [
         test="tests/client/test_memory_databases.py"
         "::test_a_pipeline_that_is_closed_while_another_thread_runs_its_rest_loses_its_select",
     ),
+    Mutant(
+        id="xIDLEJOB",
+        what="the idle server of a directory ends before it has put a job back",
+        module="quoit.client.directory_server",
+        function="_has_work",
+        old=" or driver.node.pending > 0",
+        new="",
+        checks="test",
+        test="tests/client/test_idle_servers.py::test_a_pending_command_is_work",
+    ),
 ]

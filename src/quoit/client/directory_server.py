@@ -179,7 +179,7 @@ async def _serve(options: NodeOptions, lock: DirectoryLock, idle_s: float, outpu
     while not (stop.is_set() or driver.failed.done()):
         if gateway.clients or gateway.connections_received != received:
             busy_s, received = time.monotonic(), gateway.connections_received
-        elif not driver.erasure.is_running and time.monotonic() - busy_s >= max(
+        elif not _has_work(driver) and time.monotonic() - busy_s >= max(
             idle_s, 0 if gateway.connections_received else _FIRST_S
         ):
             break
@@ -197,6 +197,12 @@ async def _serve(options: NodeOptions, lock: DirectoryLock, idle_s: float, outpu
         # No client reads the standard output any more.
         output.write(f"the server could not end cleanly: {error}\n")
         raise
+
+
+def _has_work(driver: Driver) -> bool:
+    """Whether a server without clients must stay. The pending commands include the pushes that put back what
+    was popped for a client that has gone (node/services/returning.py)."""
+    return driver.erasure.is_running or driver.node.pending > 0
 
 
 def _leave_client() -> None:
