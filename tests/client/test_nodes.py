@@ -401,6 +401,7 @@ def test_a_password_may_contain_what_is_special_in_the_name_of_a_host(password: 
         *("redis://a&password=secret", "redis://a:1;password=secret"),
         *("redis://a:1,b:2;password=secret", "a:1,Password=secret"),
         *("redis://:secret", "redis://u:secret", "redis://u:secret:a:1", "redis://u:secret%40a:1"),
+        "redis://u:x[::1],secret:y",
     ],
 )
 def test_a_wrong_url_is_refused_without_showing_its_password(url: str) -> None:

@@ -1,9 +1,9 @@
 """The user and the password with which commands log in to nodes."""
 
 import os
-import re
 from pathlib import Path
 
+from quoit.base.addresses import without_password
 from quoit.cli.pipes import remembering_pipes
 from quoit.runtime.paths import expanded
 
@@ -33,12 +33,3 @@ def password_from_environment() -> str:
 def user_from_environment() -> str:
     """The user that QUOIT_USER names, or `default`."""
     return os.environ.get("QUOIT_USER") or "default"
-
-
-def without_password(address: str) -> str:
-    """An address or a URL for messages, without the parts that may contain a password."""
-    scheme, slashes, rest = address.partition("://") if "://" in address else ("", "", address)
-    login, _, place = rest.rpartition("@")
-    place = re.sub(r"(?is)(?<=password=).*", "...", place.partition("?")[0])
-    # The last `@` may belong to a password in the query.
-    return scheme + slashes + ("..." if "password=" in login.lower() else place)

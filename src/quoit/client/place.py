@@ -19,6 +19,7 @@ from typing import Any
 import msgspec
 from redis.connection import parse_url
 
+from quoit.base.addresses import without_password
 from quoit.runtime.paths import expanded
 
 __all__ = ["DIRECTORY", "MEMORY", "NODES", "PORT", "Place", "absolute", "parse"]
@@ -28,8 +29,6 @@ DIRECTORY = "file"
 NODES = "redis"
 PORT = 7379
 """The default port of a node."""
-_PASSWORD_PLACES = re.compile(r"(?is)(?<=:).*password=.*@.*|(?<=:).*(?=@)|(?<=password=).*")
-"""If an @ follows `password=`, the password may be on either side of it."""
 _PASSWORD_AS_HOST = "the address has a password among its hosts; write redis://:PASSWORD@host"
 _REFUSED_BY_URLLIB = re.compile(r"[\[\]]|[^\x00-\x7f]")
 """Characters that urllib may refuse in a password, with an error that quotes it."""
@@ -70,14 +69,14 @@ def parse(url: str) -> Place:
         name = name[2:] if name.startswith("///") else name
         name = expanded(name)
         if not name or name.startswith("//"):
-            shown = _PASSWORD_PLACES.sub("...", url)
+            shown = without_password(url)
             raise ValueError(
                 f"{shown} does not name a directory on this machine; write file:./data or file:/srv/data"
             )
         return Place(DIRECTORY, name, options=options)
     if colon and scheme in ("redis", "rediss") and rest.startswith("//"):
         return _nodes(url, scheme)
-    shown = url and _PASSWORD_PLACES.sub("...", url)
+    shown = url and without_password(url)
     raise ValueError(
         f"{shown!r} is not the address of a store; write memory:, file:DIRECTORY or redis://HOST[,HOST...]"
     )
@@ -93,7 +92,6 @@ def absolute(url: str) -> str:
 
 
 def _nodes(url: str, scheme: str) -> Place:
-    # Errors name the hosts and not the URL, which may contain a password.
     authority, rest = re.fullmatch("[^/]*//([^/?#]*)(.*)", url, re.DOTALL).groups()  # type: ignore[union-attr]
     if _SEVERAL_URLS.search(url):
         raise ValueError(
@@ -104,12 +102,7 @@ def _nodes(url: str, scheme: str) -> Place:
     try:
         found = [_host(host.strip()) for host in hosts.split(",") if host.strip()]
     except ValueError:
-        if "@" not in rest:
-            raise
-        # What looks like a host is probably the beginning of the password.
-        raise ValueError(
-            "the address does not name a valid host; in a password, write / ? # as %2F %3F %23"
-        ) from None
+        raise ValueError(_about_wrong_host(f"{scheme}://{authority}", rest)) from None
     if not found:
         raise ValueError("the address does not name a host; write redis://host1,host2,host3")
     # As a host's name, a password would reach the log and the name server. The other hosts may work.
@@ -125,14 +118,19 @@ def _nodes(url: str, scheme: str) -> Place:
 
 
 def _host(text: str) -> tuple[str, int]:
-    try:
-        parts = urllib.parse.urlsplit(f"//{text}")
-        if parts.hostname:
-            return parts.hostname, parts.port or PORT
-    except ValueError:
-        pass
-    if "password=" in text.lower():
-        raise ValueError(_PASSWORD_AS_HOST)
-    # If the @ is missing or escaped, the password is in the place of the port.
-    shown = re.sub(r"(?s):.+", ":...", text)
-    raise ValueError(f"{shown!r} is not a host with a port; write host, host:7379 or [::1]:7379")
+    """Raises a ValueError that may quote a password."""
+    parts = urllib.parse.urlsplit(f"//{text}")
+    if not parts.hostname:
+        raise ValueError("no host")
+    return parts.hostname, parts.port or PORT
+
+
+def _about_wrong_host(start: str, rest: str) -> str:
+    """The message for a URL with an invalid host. `start` ends with the last host."""
+    if "@" in rest:
+        # What looks like a host is probably the beginning of the password.
+        return "the address does not name a valid host; in a password, write / ? # as %2F %3F %23"
+    if "password=" in start.lower():
+        return _PASSWORD_AS_HOST
+    shown = without_password(start)
+    return f"{shown!r} has an invalid host or port; write host, host:7379 or [::1]:7379"
