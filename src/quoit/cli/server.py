@@ -161,7 +161,7 @@ class Server:
     def _bad_url(self, error: Exception) -> NoReturn:
         shown = without_password(self.url)
         # The reason may quote a part of the password.
-        why = f": {error}" if shown == self.url else "; check its password and its options"
+        why = f": {error}" if shown == self.url else "; check its port, password and options"
         fail(USAGE, "USAGE", f"{shown!r} is not an address{why}",
              "write it as in redis://127.0.0.1:7379/0 or file:./data", as_json=self.as_json)  # fmt: skip
 

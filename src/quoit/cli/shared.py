@@ -30,7 +30,7 @@ INTERRUPTED = 130
 
 API_VERSION = "quoit/v1"
 _RETRYABLE = (CONNECT, UNAVAILABLE)
-_ADDRESS = re.compile(r"\b\w+:\S*(@|password=)[^\s')]*")
+_ADDRESS = re.compile(r"(?i)\b\w+:(?=//|\S*(?:@|password=))\S*?(?=[')]?[.:]?(?:\s|$))")
 _AS_PATH = re.compile(r"\b(rediss?):/(?!/)((?:.*@)?\S*[^\s:'])")
 """An address that was given in the place of a file. As a path, it has lost one of its two slashes."""
 

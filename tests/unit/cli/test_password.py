@@ -235,7 +235,6 @@ def test_a_password_without_a_host_is_not_shown(capsys: pytest.CaptureFixture[st
     assert "secret" not in capsys.readouterr().err
 
 
-@pytest.mark.xfail(strict=True, raises=AssertionError, reason="the address is not recognized")
 @pytest.mark.parametrize("rest", [":secret", "a?Password=secret", "a?password=x)secret"])
 def test_an_unexpected_argument_is_shown_without_its_password(
     rest: str, capsys: pytest.CaptureFixture[str]
