@@ -3,11 +3,11 @@
 import pytest
 
 
-def limit(reason):
-    """The mark for a test whose assertion fails because of this limit."""
-    return pytest.mark.xfail(strict=True, raises=AssertionError, reason=reason)
+def limit(reason, raises=AssertionError):
+    """The mark for a test that fails because of this limit."""
+    return pytest.mark.xfail(strict=True, raises=raises, reason=reason)
 
 
-def beyond(reason, *values):
+def beyond(reason, *values, raises=AssertionError):
     """Parameters with which a test meets this limit. Its other parameters prove that it can pass."""
-    return pytest.param(*values, marks=limit(reason))
+    return pytest.param(*values, marks=limit(reason, raises))

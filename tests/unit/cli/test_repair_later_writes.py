@@ -13,7 +13,8 @@ from quoit.data.effects import Effects, decode_effects, encode_effects
 from quoit.data.keys import physical_key
 from quoit.data.view import View
 from quoit.node.config import NodeConfig, PeerAddress
-from quoit.quorum.agreement import EFFECTS, GIVE, Entry
+from quoit.quorum.agreement import CONFIG, EFFECTS, GIVE, Entry
+from quoit.quorum.members import Members, encode_members
 from quoit.runtime.disk import RealDisk
 from quoit.runtime.nodes_file import view_of, write_view
 from quoit.storage.api import ShardUpdate
@@ -206,3 +207,13 @@ def test_an_interrupted_repair_cannot_name_the_values_afterwards(
         shutil.copytree(tmp_path / "before-repair" / name, tmp_path / name)
     assert main.dispatch(repair) == 0
     assert "'lost-0'" in capsys.readouterr().out
+
+
+def test_a_change_of_members_behind_the_gap_costs_the_later_writes(tmp_path: Path) -> None:
+    """This is a limit that storage-and-damage.md states."""
+    change = CONFIG, encode_members(Members((1,)))
+    with_gap(tmp_path, (EFFECTS, new_lists(b"later", 200)), change)
+    assert main.dispatch(["repair", str(tmp_path), "--accept-loss"]) == 0
+    data = logged(tmp_path)
+    assert b"early-0" in data
+    assert b"later-0" not in data

@@ -35,6 +35,8 @@ ON_ONE_PROTOCOL = {
     "test_leadership.py",
     "test_leftovers.py",
     "test_libraries.py",
+    "test_limits_of_old_segments.py",
+    "test_limits_of_the_reserve.py",
     "test_links.py",
     "test_listing.py",
     "test_liveness.py",

@@ -146,6 +146,7 @@ def test_observers_cannot_outvote_the_only_voter():
     assert set(stopped) == set(observers)
     # `quoit shard remove-replica` refuses observers.
     assert all(f"`quoit node remove {number}`" in text for number, text in stopped.items())
+    assert not any(node.replicas[0].state.incomplete for node in cluster.nodes.values())
 
 
 @pytest.mark.parametrize("size", [4, 5])
