@@ -264,6 +264,30 @@ def test_old_chains_go_and_nothing_else(tmp_path, store, backup):
     assert newest_value(tmp_path) == b"28"
 
 
+_FUTURE = pytest.mark.xfail(
+    strict=True,
+    raises=AssertionError,
+    reason="a backup that is dated in the future keeps all later ones",
+)
+
+
+@pytest.mark.parametrize("is_touched", [True, pytest.param(False, marks=_FUTURE)])
+def test_old_backups_go_after_the_clock_was_ahead_for_one_run(tmp_path, backup, is_touched):
+    backup("create", tmp_path)
+    earlier = files(tmp_path)
+    backup("create", tmp_path)
+    ahead_s = time.time() + 1000 * HOUR_S
+    for path in files(tmp_path) - earlier:
+        os.utime(path, (ahead_s, ahead_s))
+        if is_touched:
+            path.touch()
+    moments = []
+    for _ in range(4):
+        let_pass(tmp_path, 3)
+        moments.append(backup("create", tmp_path, "--keep", "1h")["moment"])
+    assert moments[0] not in Archive(open_place(str(tmp_path))).moments()
+
+
 def test_the_next_run_completes_a_removal_that_was_interrupted(tmp_path, backup, monkeypatch):
     backup("create", tmp_path)
     old = files(tmp_path) - {tmp_path / "store"}
