@@ -483,3 +483,37 @@ def test_an_overdue_round_costs_even_the_newest_history(tmp_path, later, monkeyp
         assert (b"just written" if cause == "none" else b"-GONE") in reply
 
     asyncio.run(main())
+
+
+_OVERDUE = pytest.mark.xfail(
+    strict=True,
+    raises=AssertionError,
+    reason="the first changes after a long stop count as old as the last round",
+)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("days", [1, pytest.param(4, marks=_OVERDUE)])
+def test_the_history_has_the_first_changes_after_a_stop(tmp_path, later, monkeypatch, days):
+    monkeypatch.setattr(erasure.Erasure, "tick", lambda self: None)  # The test runs the round.
+
+    async def main():
+        settings = options(tmp_path, 1, free_ports(1), "rocks")
+        driver = Driver(settings)
+        await driver.start()
+        later(2.7)  # No round is due yet.
+        await log_after(driver, 0)
+        await driver.stop()
+        later(days)
+        driver = Driver(settings)
+        await driver.start()
+        await log_after(driver, 0)
+        index = driver.node.replicas[0].state.applied_index
+        assert await Client(driver).ask("SET", "a", "just written") == b"+OK\r\n"
+        await driver.erasure._try(driver.clock.wall_ms())
+        driver.member.retention.tick(driver.clock.now_us())
+        reply = await log_after(driver, index)
+        await driver.stop()
+        assert b"just written" in reply
+
+    asyncio.run(main())
