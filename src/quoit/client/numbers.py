@@ -32,8 +32,8 @@ _GIVES_UP_S = 5.0
 _GIVES_UP_MAX_S = 15.0
 _STALE_MS = 5000
 """A node may underestimate the age of a repetition by this much, and still finds its receipt."""
-_RETURN_S = 70.0
-"""A node tries for 30 seconds to learn what a command has taken, and as long to put it back."""
+_RETURN_S = 120.0
+"""A node tries for 80 seconds to learn what a command has taken, and for 30 more to put it back."""
 
 
 def _wall_s() -> float:

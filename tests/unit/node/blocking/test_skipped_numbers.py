@@ -4,7 +4,7 @@ import pytest
 
 from quoit.client import numbers as client_numbers
 from quoit.node.node import Node
-from tests.unit.node.blocking.test_late_returns import abandon, cut_off, length, loses, wait
+from tests.unit.node.blocking.test_late_returns import abandon, cut_off, length, wait
 from tests.unit.node.harness import Client, Cluster
 from tests.unit.node.receipts.test_receipts import count
 
@@ -18,7 +18,7 @@ def begin_pop(numbers):
     return numbers.claim()[3] - 1
 
 
-@pytest.mark.parametrize("seconds", [65, loses("a client skips a number for only 70 seconds", 72)])
+@pytest.mark.parametrize("seconds", [65, 72])
 def test_a_job_goes_back_although_its_worker_goes_on_at_another_node(seconds, monkeypatch):
     monkeypatch.setattr(Node, "check", lambda node: None)
     cluster = Cluster()
