@@ -10,11 +10,16 @@ import time
 import pytest
 
 import quoit
+from quoit.data.keys import physical_key
+from quoit.data.record import STRING, encode_record
 from quoit.runtime.disk import RealDisk
+from quoit.runtime.spares import SparedEngine
 from quoit.storage.identity import sealed_at
 from quoit.wire.handshake import PROTOCOL
+from tests.known_limits import beyond
 from tests.real.nodes import has_ended, until
 from tests.released.record import HERE, unpack
+from tests.unit.runtime.test_lost_pages import lose_first_block
 from tests.upgrade.releases import PROJECT
 
 pytestmark = [pytest.mark.real, pytest.mark.long]
@@ -137,3 +142,27 @@ def test_hold_level_holds_a_new_directory_whose_first_server_was_killed(tmp_path
         pass  # Without the variable, it would seal the directory before it admits a client.
     monkeypatch.delenv("QUOIT_HOLD_LEVEL")
     check_that_a_server_seals(tmp_path)
+
+
+@pytest.mark.usefixtures("patience")
+@pytest.mark.parametrize(
+    "old_commit",
+    ["7a255f2", beyond("builds up to e259345 know nothing of a salvage", "e259345")],
+    indirect=True,
+)
+def test_an_older_release_reports_a_lost_key(old_root, tmp_path):
+    """docs/how-to/upgrade.md states this limit."""
+    directory = unpack("6bffdb3", "raft", tmp_path)
+    with contextlib.closing(SparedEngine(str(directory / "data"))) as engine:
+        engine.fill({physical_key(0, b"lost"): encode_record(STRING, 1, 0, b"v")})
+        engine.flush()
+    lose_first_block(directory, max((directory / "data").glob("*.sst")))
+    read = (
+        "import sys, quoit; db = quoit.connect(sys.argv[1]); print(db.info()['process_id']);"
+        "print(*db.pipeline(transaction=False).get('lost').execute(raise_on_error=False))"
+    )
+    command = [sys.executable, "-P", "-c", read, f"file:{directory}?idle_s=0"]
+    environment = os.environ | {"PYTHONPATH": str(old_root / "src")}
+    pid, reply = subprocess.check_output(command, env=environment, text=True).splitlines()
+    until(lambda: has_ended(int(pid)))
+    assert reply.startswith("LOST")

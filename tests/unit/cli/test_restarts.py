@@ -6,8 +6,10 @@ from typing import Any
 
 import pytest
 
-from quoit.base.errors import Corruption
+from quoit.base.errors import BadRequest, Corruption
 from quoit.cli import join, process, serve, worker_settings
+from quoit.cli import workers as supervisor
+from quoit.cli.config import settled
 from quoit.cli.credentials import known
 from quoit.cli.main import dispatch
 from quoit.cli.securing import plain_is_off
@@ -18,6 +20,7 @@ from quoit.runtime.nodes_file import completed, read_view, view_of, write_view
 from quoit.runtime.options import NodeOptions
 from quoit.runtime.record_file import write_record
 from quoit.storage.identity import Identity, claim
+from tests.known_limits import beyond
 
 FOUNDER, JOINED = 1, 2
 Start = Callable[..., NodeConfig]
@@ -286,3 +289,30 @@ def test_a_founder_without_its_view_takes_its_zone_from_the_settings(
     write_record(RealDisk(str(tmp_path / "worker-2")), ClusterState(version=1, nodes=nodes))
     values = {"data_dir": str(tmp_path), "workers": 2, "name": name}
     assert worker_settings.workers_of(values, values)[0].config.zone == zone
+
+
+@pytest.mark.parametrize(
+    "deletes_again",
+    [True, beyond("a failed start leaves its flags in workers.json", False, raises=BadRequest)],
+)
+def test_workers_start_after_wrong_flags_have_replaced_their_list(
+    deletes_again: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """docs/explanation/storage-and-damage.md states this limit."""
+
+    async def fail(self: Any) -> int:
+        return 1  # The workers refuse the directories of other nodes.
+
+    monkeypatch.setattr(supervisor._Supervisor, "run", fail)
+    monkeypatch.setattr(supervisor, "configure_logging", lambda settings: None)
+    monkeypatch.setattr(supervisor, "ignore_hangup", lambda: None)
+    monkeypatch.setattr(worker_settings, "open_ports", lambda settings, *_: (settings, {}))
+    for own in (FOUNDER, JOINED):
+        create(tmp_path / f"worker-{own}", own)
+        (tmp_path / f"worker-{own}" / "node.json").touch()
+    right = {"data_dir": str(tmp_path), "workers": 2, "node_id": FOUNDER}
+    wrong = right | {"node_id": 5}
+    assert supervisor.run_workers(worker_settings.workers_of(wrong, wrong), settled(wrong)) == 1
+    if deletes_again:
+        (tmp_path / "workers.json").unlink(missing_ok=True)
+    assert [one.config.node_id for one in worker_settings.workers_of(right, right)] == [1, 2]

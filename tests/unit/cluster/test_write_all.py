@@ -4,6 +4,8 @@ import pytest
 
 from quoit.cluster.membership import Request
 from quoit.cluster.state import ClusterState
+from tests.known_limits import beyond
+from tests.unit.cluster.site import Site
 from tests.unit.node.harness import Client, Cluster
 
 ONE = b"$1\r\n1\r\n"
@@ -88,3 +90,29 @@ def read(cluster, number):
         if ticket not in client.replies:
             cluster.pass_s(1)
     return client.replies[ticket]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("quorum", "gets_room"),
+    [
+        ("majority", False),
+        ("all", True),
+        beyond("with write-all, a change of members needs the full node, too", "all", False),
+    ],
+)
+def test_a_node_that_leaves_out_entries_can_be_replaced(quorum, gets_room):
+    """docs/explanation/storage-and-damage.md states this limit."""
+    site = Site(shards=1, consensus="paxos", quorum=quorum, segment_bytes=1 << 18)
+    site.settings(rebalance=False)
+    site.join(4)
+    cluster = site.cluster
+    full = max(set(cluster.followers()) - {4})
+    cluster.disks[full].full()
+    site.wait(1)
+    Client(cluster, cluster.leader()).ask("SET", "large", "v" * 600_000)
+    site.insist("decommission", f"n{full}")
+    site.wait(3)
+    if gets_room:
+        cluster.disks[full].full(False)
+    site.until(lambda: full not in site.members_of(0), 30)

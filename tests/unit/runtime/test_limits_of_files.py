@@ -228,3 +228,27 @@ def test_no_new_node_begins_beside_the_directories_of_workers(tmp_path, has_list
         (tmp_path / "workers.json").write_text('{"node_id": 1, "workers": 2}')
     with pytest.raises(BadRequest, match="workers"):
         check_directory(settled({"data_dir": str(tmp_path)}))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "rewrites", [False, beyond("a plain copy can lack the tables that its manifest names", True)]
+)
+def test_an_unchecked_copy_of_a_running_engine_has_its_keys(tmp_path, rewrites):
+    """See docs/how-to/run-a-cluster.md. `cp` finds each file that it has listed, so it reports no error."""
+    data, copy = tmp_path / "data", tmp_path / "copy"
+    add_table(tmp_path, 0, STATE, KEYS)
+    with closing(SparedEngine(str(data))) as engine:
+        shutil.copytree(data, copy / "data", ignore=shutil.ignore_patterns("MANIFEST-*", "spare"))
+        if rewrites:
+            engine.erase()
+            engine.keep()
+        (manifest,) = data.glob("MANIFEST-*")
+        shutil.copy(manifest, copy / "data")
+        shutil.copytree(data / "spare", copy / "data" / "spare")
+    try:
+        lost_among(copy, KEYS)
+    except EngineDamaged as error:
+        Quarantine(str(copy), alone=True).ask_for_salvage(error)
+        start(copy)
+    assert len(lost_among(copy, KEYS)) == 0

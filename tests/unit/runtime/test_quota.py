@@ -1,8 +1,11 @@
 """A user's or group's quota limits the free space. Only root can set one, so the kernel is imitated."""
 
 import os
+import runpy
 import struct
+import sys
 from contextlib import closing
+from unittest.mock import Mock
 
 import pytest
 
@@ -202,3 +205,16 @@ def test_the_status_shows_the_quota_as_the_disk(tmp_path, kernel):
     machine = measure(descriptor, None)
     os.close(descriptor)
     assert (machine.disk, machine.free) == (50 * MIB, 40 * MIB)
+
+
+@pytest.mark.parametrize(
+    "ctypes",
+    [None, Mock(CDLL=Mock(side_effect=OSError("Dynamic loading not supported")))],
+    ids=["no ctypes", "no libraries"],
+)
+def test_a_python_that_cannot_ask_for_quotas_measures_the_disk(
+    tmp_path, kernel, monkeypatch, ctypes
+):
+    monkeypatch.setitem(sys.modules, "ctypes", ctypes)
+    room = runpy.run_path(quota.__file__)["room_at"](str(tmp_path))
+    assert room.f_bavail * room.f_frsize == FREE

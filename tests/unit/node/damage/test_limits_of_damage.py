@@ -2,16 +2,21 @@
 
 import pytest
 
+from quoit.backup.survivors import Remains
 from quoit.base.errors import Diverged
 from quoit.base.slots import slot_of
 from quoit.cluster.changes import BeginSplit
 from quoit.data.keys import physical_key, prefix_end
 from quoit.data.scripts.library import libraries_range
+from quoit.gateways.admin.nodes import _view
+from quoit.node.services.splitting import Splitting
 from quoit.runtime.alone import open_log
+from quoit.runtime.own_records import drop_copies
 from quoit.shard.state import state_key
 from quoit.storage import log_format as form
 from tests.known_limits import beyond
 from tests.unit.node.backups import test_old_segments as old_segments
+from tests.unit.node.damage import test_survivors as survivors
 from tests.unit.node.damage.test_commands_after_loss import restart_with_gap
 from tests.unit.node.damage.test_differing_replicas import VALUE, outvote, with_a_key
 from tests.unit.node.damage.test_digests import corrupt
@@ -21,7 +26,7 @@ from tests.unit.node.damage.test_salvage_and_slots import salvage
 from tests.unit.node.damage.test_salvage_from_log import A, salvaged
 from tests.unit.node.damage.test_wrong_record import Remembering
 from tests.unit.node.harness import Client, Cluster
-from tests.unit.node.splits.test_merging import lead
+from tests.unit.node.splits.test_merging import give, lead
 from tests.unit.node.splits.test_splitting import HALF, merge, split
 
 pytestmark = pytest.mark.slow
@@ -306,3 +311,53 @@ def test_a_replica_that_differs_is_still_marked_after_a_restart(can_flush):
     cluster.power_off(leader)
     cluster.start(leader)
     assert cluster.nodes[leader].replicas[0].state.incomplete
+
+
+@pytest.fixture(
+    params=["runs on", beyond("only its leader announces the new half of a split", "restarts")]
+)
+def beside_damage(request):
+    """A member, and the number of the other node. That one has the only copy of shard 1, which is damaged."""
+    cluster = Remembering(2, replication_factor=1)
+    cluster.pass_s(1)
+    cluster.members[1].cluster.propose(BeginSplit(0, HALF), lambda outcome: None)
+    cluster.pass_s(8)
+    other, node = cluster.leader(0), cluster.leader(1)
+    if other == node:
+        pytest.fail("neither half has moved")
+    cluster.records = {number: one.cluster.state for number, one in cluster.members.items()}
+    damage_logs(cluster, [node])
+    if request.param == "restarts":
+        cluster.stop(other)
+        cluster.start(other)
+        cluster.pass_s(3)
+    return cluster.members[other], node
+
+
+def test_the_status_names_a_shard_whose_only_copy_is_damaged(beside_damage):
+    member, node = beside_damage
+    shard = member.status().shards[1]
+    assert (shard.id, list(shard.replicas), shard.leader) == (1, [node], 0)
+
+
+def test_the_list_of_nodes_counts_an_only_copy_that_is_damaged(beside_damage):
+    member, node = beside_damage
+    assert _view(member.status(), member.cluster.state.node(node)).replicas == 1
+
+
+@pytest.mark.parametrize(
+    "gives", [False, beyond("a salvage drops the slots that a shard has given away", True)]
+)
+def test_a_rescue_from_a_salvaged_node_with_its_whole_log_finds_all_slots(monkeypatch, gives):
+    monkeypatch.setattr(Splitting, "_take", lambda self, offer: None)
+    cluster = Cluster(shards=2)
+    survivors.write(cluster, "v")
+    if gives:
+        give(cluster, 1, 0)
+    survivors.flush(cluster)
+    if not drop_copies(cluster.engines[2], [(A, A + b"\0")], 2, None):
+        pytest.fail("the salvage has dropped nothing")
+    cluster.engines[2].flush()
+    node = survivors.survivor(cluster, 2)
+    assert not Remains([node]).missing
+    assert survivors.rescued(node) == dict.fromkeys(survivors.KEYS, "v")

@@ -112,3 +112,34 @@ def test_a_shard_without_a_quorum_keeps_no_old_segments(monkeypatch, size, retur
         cluster.cut.clear()
         cluster.pass_s(10)
     assert cluster.nodes[number].disk.log.segments <= 6
+
+
+def fill_during_a_write(size):
+    """A node that has accepted a write, but not stored it, when another program takes the last room."""
+    cluster = Cluster(1, segment_bytes=1 << 18)
+    client = Client(cluster, 1)
+    assert client.ask("SET", "a", "v") == b"+OK\r\n"
+    client.send("SET", "b", "v" * size)
+    cluster.turn(1)
+    cluster.disks[1].full()
+    return cluster
+
+
+@pytest.mark.parametrize(
+    "size", [1_000, beyond("a large write exceeds the reserve", 2_000_000, raises=DiskFull)]
+)
+def test_a_node_goes_on_if_others_fill_the_disk_during_a_write(size):
+    cluster = fill_during_a_write(size)
+    cluster.pass_ms(100)
+    assert Client(cluster, 1).ask("GET", "a") == b"$1\r\nv\r\n"
+
+
+def test_a_large_write_that_finds_the_disk_full_costs_no_acknowledged_one():
+    cluster = fill_during_a_write(2_000_000)
+    with pytest.raises(DiskFull):
+        cluster.run()
+    cluster.power_off(1)
+    cluster.disks[1].full(False)
+    cluster.start(1)
+    cluster.settle()
+    assert Client(cluster, 1).ask("MGET", "a", "b") == b"*2\r\n$1\r\nv\r\n$-1\r\n"
