@@ -13,8 +13,9 @@ import pytest
 
 import quoit
 from quoit.client import directory_server
-from quoit.runtime.directory import connected_socket
+from quoit.runtime.directory import connected_socket, take_over
 from tests.client.servers import server_of
+from tests.known_limits import limit
 from tests.real.nodes import PATIENCE_S, until
 
 pytestmark = [pytest.mark.real, pytest.mark.slow]
@@ -92,3 +93,13 @@ def test_a_server_with_such_a_job_can_be_stopped_and_warns(server: subprocess.Po
 def test_a_pending_command_is_work() -> None:
     """A mutant does not reach the processes of the other tests."""
     assert directory_server._has_work(Mock(erasure=Mock(is_running=False), node=Mock(pending=1)))
+
+
+@pytest.mark.long
+@limit("the server writes files as it ends, so deleting its directory at once can fail")
+def test_no_file_appears_after_the_last_client_has_closed(tmp_path: Path) -> None:
+    with quoit.connect(f"file:{tmp_path}?idle_s=0") as db:
+        db.set("key", 1)
+        before = set(tmp_path.glob("data/*"))
+    with take_over(tmp_path):
+        assert not set(tmp_path.glob("data/*")) - before

@@ -8,6 +8,7 @@ from contextlib import closing
 import pytest
 
 from tests.client.fake import FakeNode
+from tests.known_limits import limit
 
 _PROGRAM = """
 import sys, quoit
@@ -92,3 +93,9 @@ def test_the_first_lookup_of_a_host_name_with_asyncio_imports_nothing():
         address = node.address.replace("127.0.0.1", "localhost")
         url = f"redis://{address}?socket_connect_timeout=30"
         assert _output(_ASYNC_PROGRAM.format(url=url)) == ""
+
+
+@pytest.mark.slow
+@limit("Python no longer imports a module that redis-py needs")
+def test_the_first_client_can_connect_after_the_main_thread_has_ended():
+    assert _output(f"{_LATE_PROGRAM}atexit.register(count)") == "1"

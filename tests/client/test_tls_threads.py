@@ -156,3 +156,16 @@ def test_a_program_may_fork_while_its_tls_connections_are_idle(pool, pair):
     [(host, port)] = pool.connection_kwargs["hosts"]
     url = f"rediss://{host}:{port}?ssl_ca_certs={pair[1]}&socket_connect_timeout=30"
     subprocess.run([sys.executable, "-c", _FORKING, url], check=True)
+
+
+def test_a_thread_waits_for_a_stalled_build_and_then_builds_for_itself(monkeypatch):
+    connection, hosts, pauses = redis.SSLConnection(), Hosts(()), []
+    monkeypatch.setattr(tls_contexts, "time", Mock(sleep=pauses.append))
+    monkeypatch.setattr(tls_contexts, "real_s", lambda: sum(pauses))
+
+    def stall():
+        with ThreadPoolExecutor(1) as other:
+            return other.submit(tls_contexts.for_threads, connection, hosts, object).result()
+
+    assert tls_contexts.for_threads(connection, hosts, stall)
+    assert sum(pauses) == pytest.approx(tls_contexts._BUILD_S, abs=0.1)

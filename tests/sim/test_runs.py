@@ -3,6 +3,7 @@
 import os
 import subprocess
 import sys
+from unittest.mock import Mock
 
 import pytest
 
@@ -114,3 +115,11 @@ def test_command_refuses_a_negative_number_of_nodes(capsys: pytest.CaptureFixtur
 def test_command_refuses_what_it_does_not_know(capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["run", "no-such-scenario"]) == 2
     assert "leader-isolated" in capsys.readouterr().err
+
+
+def test_no_process_of_parallel_runs_is_left_for_the_exit(monkeypatch):
+    """Python 3.11 could print a traceback if it had to end them."""
+    pool = Mock(map=Mock(return_value=[]))
+    monkeypatch.setattr("quoit.sim.command.ProcessPoolExecutor", lambda _: pool)
+    main(["--seed", "1", "--jobs", "2"])
+    pool.shutdown.assert_called_once_with()

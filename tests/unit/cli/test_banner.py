@@ -15,6 +15,8 @@ from quoit.placement.shard_map import ShardRange
 from quoit.runtime.disk import RealDisk
 from quoit.runtime.nodes_file import view_of
 from quoit.runtime.record_file import write_record
+from tests.known_limits import beyond
+from tests.unit.cluster.test_observers import sealed_site
 
 
 def _lines(tmp_path: Path, **flags: Any) -> list[str]:
@@ -170,3 +172,17 @@ def test_it_names_the_console_at_an_address_that_the_option_admin_takes(tmp_path
     view = view_of(config, config.nodes)
     for text in banner(view, settings), machine_banner(view, [settings], settings):
         assert " http://127.0.0.1:7400 (web console)" in text
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("has_ended", [True, beyond("the record names the planned copies", False)])
+def test_it_counts_only_the_copies_that_a_job_has_made(tmp_path: Path, has_ended: bool) -> None:
+    site = sealed_site(shards=1, replication_factor=1)
+    site.settings(replication_factor=3)
+    site.until(lambda: site.state.running())
+    if has_ended:
+        site.until(lambda: not site.state.running())
+    (tmp_path / "nodes.json").touch()
+    write_record(RealDisk(str(tmp_path)), site.state)
+    for head in _heads(tmp_path, 1, founders=(1, 2, 3)):
+        assert f"3 nodes, {len(site.members_of(0))} cop" in head

@@ -20,6 +20,7 @@ from quoit.node.services.history import LOG, Question
 from quoit.node.services.snapshot_sending import TRANSFERS_MAX
 from quoit.quorum.members import Members
 from quoit.wire.handshake import PROTOCOL
+from tests.known_limits import limit
 from tests.unit.cluster.site import NotYet, Refused, Site
 from tests.unit.cluster.test_decide import after, look, record
 from tests.unit.node.agreement.test_old_reads import (
@@ -412,3 +413,15 @@ def test_with_write_all_an_observer_that_reads_stays_ready_without_the_leader_of
     cluster.pass_s(6)
     assert Client(cluster, 4).ask("EXISTS", "k") == b":0\r\n"
     assert not leaderless(cluster.members[4].status())
+
+
+@pytest.mark.slow
+@limit("an observer's log keeps the entries of the replicas that it has dropped")
+def test_the_files_of_a_decommissioned_observer_contain_no_values():
+    site = observed_site()
+    Client(site.cluster, 1).ask("SET", "key", "confidential")
+    site.command("decommission", "n4")
+    site.until(lambda: site.state.node(4).state == "removed")
+    disk = site.cluster.disks[4]
+    files = {name: disk.open(name) for name in disk.list()}
+    assert not [name for name, one in files.items() if b"confidential" in one.pread(0, one.size())]

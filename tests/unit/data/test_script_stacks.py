@@ -8,6 +8,7 @@ from itertools import count
 from pathlib import Path
 
 import pytest
+from tests.known_limits import limit
 from tests.unit.data.conftest import Shard
 
 PRELUDE = """
@@ -152,3 +153,15 @@ def test_a_caught_stack_overflow_cannot_hide_a_pop(shard: Shard) -> None:
         outcomes.append((shard.run("EVAL", source, 1, depth), shard.run("LLEN", depth)))
     kinds = {(reply[:1], length) for reply, length in outcomes}
     assert kinds == {(b":", b":0\r\n"), (b"-", b":2\r\n"), (b"$", b":2\r\n")}
+
+
+@pytest.mark.slow
+@limit("nested calls of gsub need more than 1 MiB of stack")
+def test_the_deepest_script_does_not_crash_a_thread_with_a_small_stack() -> None:
+    program = """
+import resource
+resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
+threading.stack_size(1 << 20)
+threading.Thread(target=shard.run, args=("EVAL", sys.argv[1], 0)).start()
+"""
+    assert status_of(program, "local function f() return (('a'):gsub('a', f)) end f()") == 0

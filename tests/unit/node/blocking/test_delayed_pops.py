@@ -242,3 +242,22 @@ def test_a_node_forgets_its_oldest_copies_if_it_has_too_many(limit, monkeypatch)
         late.answered(number, b"*2\r\n")
     assert looked == ([2] if limit == 1 else [1, 2])
     assert list(late._attempts) == looked
+
+
+@pytest.mark.slow
+def test_a_fence_stays_pending_while_its_shard_has_no_quorum():
+    cluster = Cluster()
+    hand_over(cluster, 1)
+    worker = connection(cluster, 3)
+    cluster.slow = {(3, 1)}
+    worker.ask("BLPOP", "queue", "0")
+    hand_over(cluster, 2)
+    cluster.stop(1)
+    cluster.stop(2)
+    worker.node.commands.close_session(worker.session)
+    cluster.pass_s(10)
+    assert not cluster.idle()
+    cluster.release()
+    cluster.start(1)
+    cluster.pass_s(5)
+    assert cluster.idle()

@@ -143,3 +143,20 @@ def test_a_large_write_that_finds_the_disk_full_costs_no_acknowledged_one():
     cluster.start(1)
     cluster.settle()
     assert Client(cluster, 1).ask("MGET", "a", "b") == b"*2\r\n$1\r\nv\r\n$-1\r\n"
+
+
+@pytest.mark.parametrize("count", [1, beyond("a burst of renewals uses the reserve", 1500)])
+def test_renewals_that_arrive_together_leave_room_for_deletions(monkeypatch, count):
+    monkeypatch.setattr(Log, "scarce_bytes", 1 << 13)
+    cluster = Cluster(1, segment_bytes=1 << 16)
+    client = Client(cluster, 1)
+    keys = [f"s{number}" for number in range(count)]
+    for key in keys:
+        client.send("SET", key, "x" * 10)
+    cluster.run()
+    cluster.disks[1].free_bytes = lambda: limits.DISK_RESERVE_BYTES - 1
+    cluster.pass_ms(200)
+    for key in keys:
+        client.send("EXPIRE", key, "1000")
+    cluster.pass_s(1)
+    assert client.ask("DEL", keys[0]) == b":1\r\n"

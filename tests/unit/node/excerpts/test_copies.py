@@ -4,9 +4,11 @@ import pytest
 
 from quoit.base import limits
 from quoit.node.moment import _Read
+from quoit.node.services.participant import Granted
+from tests.known_limits import beyond
 from tests.unit.node.excerpts.test_excerpts import cluster, keys
 from tests.unit.node.harness import Client
-from tests.unit.node.held_letters import HeldReads, another_leaders_shard, key_in
+from tests.unit.node.held_letters import HeldLetters, HeldReads, another_leaders_shard, key_in
 
 __all__ = ["cluster", "keys"]
 
@@ -208,3 +210,26 @@ def test_keys_that_are_read_as_strings_take_no_turns(cluster, keys):
 def test_mget_beside_a_get_copies_without_turns(cluster, keys):
     """This is a documented limit."""
     assert count_first_copies(cluster, keys, ["MGET {}", "GET {{{}}}text"]) == 20
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "line",
+    [
+        "SINTERCARD 2 {} {}",
+        beyond("writes take no turns", "SINTERSTORE {0} {0} {1}"),
+        beyond("scripts take no turns", "EVAL return(redis.call('SCARD',KEYS[2])) 2 {} {}"),
+    ],
+)
+def test_a_crowd_with_different_sets_copies_a_few_at_a_time(cluster, keys, line):
+    pairs = [[f"{{{key}}}{number}" for key in keys] for number in range(AT_ONCE + 2)]
+    for _, large in pairs:
+        Client(cluster, cluster.leader()).ask("COPY", keys[1], large)
+    locks = HeldLetters(cluster, Granted)
+    reads = HeldReads(cluster, b"SHOW") if line.startswith("SINTERCARD") else None
+    shown = count_requests(cluster, b"SHOW")
+    for pair in pairs:
+        Client(cluster, cluster.leader()).send(*line.format(*pair).split())
+    cluster.pass_ms(100)
+    copies = shown if reads else [frame for *_, frame in locks.held if len(frame) > SIZE]
+    assert len(copies) == AT_ONCE
