@@ -6,7 +6,8 @@ from msgspec.structs import replace
 from quoit.base import limits
 from quoit.base.slots import META_SHARD
 from quoit.cluster.changes import SetNode, SetSettings, SetState
-from quoit.cluster.state import DEAD, DECOMMISSIONING, LIVE, REMOVED
+from quoit.cluster.command import RECORD_KEY, record_in
+from quoit.cluster.state import DEAD, DECOMMISSIONING, LIVE, REMOVED, decode_cluster
 from quoit.wire.handshake import PROTOCOL
 from tests.unit.node.damage.test_wrong_record import Remembering
 
@@ -23,6 +24,16 @@ def small_messages(monkeypatch):
 def stop(cluster, node):
     cluster.records[node] = cluster.members[node].cluster.state
     cluster.stop(node)
+
+
+def cut_off(cluster, node):
+    for other in sorted(cluster.nodes.keys() - {node}):
+        cluster.disconnect(node, other)
+
+
+def replicated(cluster, node):
+    """The record as the node's replica has it."""
+    return decode_cluster(record_in(cluster.members[node].disk.engine.get(RECORD_KEY)))
 
 
 def apply(cluster, *changes):
@@ -44,9 +55,12 @@ def take_back(consensus):
 
 
 def catch_up(cluster, leader, node):
-    """Start the node, and yield its record after each of the leader's frames."""
+    """Start or reconnect the node, and yield its record after each of the leader's frames."""
     cluster.slow = {(leader, node)}
-    cluster.start(node)
+    if node in cluster.nodes:
+        cluster.connect(leader, node)
+    else:
+        cluster.start(node)
     for _ in range(300):
         if cluster.waiting:
             source, _, frame = cluster.waiting.pop(0)
@@ -62,33 +76,33 @@ def test_a_node_that_is_taken_back_does_not_stop_while_it_catches_up(consensus):
     assert cluster.members[node].cluster.state.node(node).state == LIVE
 
 
-@pytest.mark.xfail(strict=True, reason="a peer that has only its file does not send it first")
-def test_it_does_not_stop_if_its_only_peer_has_restarted():
-    cluster, leader, node = take_back("raft")
+@pytest.mark.parametrize("consensus", ["raft", "paxos"])
+def test_it_does_not_stop_if_its_only_peer_has_restarted(consensus):
+    cluster, leader, node = take_back(consensus)
     for other in list(cluster.nodes):
         stop(cluster, other)
     cluster.start(leader)
     assert not any(record.removed for record in catch_up(cluster, leader, node))
 
 
-@pytest.mark.xfail(strict=True, reason="without users, only a dead node gets the record first")
-def test_it_does_not_stop_early_if_it_is_being_decommissioned():
-    cluster, leader, node = take_back("raft")
+@pytest.mark.parametrize("consensus", ["raft", "paxos"])
+def test_it_does_not_stop_early_if_it_is_being_decommissioned(consensus):
+    cluster, leader, node = take_back(consensus)
     apply(cluster, SetState(node, DECOMMISSIONING))
     newest = cluster.members[leader].cluster.state.version
     for record in catch_up(cluster, leader, node):
         assert not record.removed or record.state.version > newest
 
 
-@pytest.mark.xfail(strict=True, reason="without users, only a dead node gets the record first")
-def test_a_node_does_not_apply_a_setting_that_was_undone_while_it_was_away():
+@pytest.mark.parametrize("leave", [stop, cut_off])
+def test_a_node_does_not_apply_a_setting_that_was_undone_while_it_was_away(leave):
     cluster = Remembering(3, consensus="raft", sealed=PROTOCOL)
     cluster.pass_s(3)
     leader, node = cluster.leader(META_SHARD), cluster.follower(META_SHARD)
     settings = cluster.members[leader].cluster.state.settings
     on, off = (SetSettings(replace(settings, plain=plain)) for plain in (True, False))
     apply(cluster, off)
-    stop(cluster, node)
+    leave(cluster, node)
     apply(cluster, on, *(SetNode(leader, zone, None) for zone in "abcdef"), off)
     assert not any(record.state.settings.plain for record in catch_up(cluster, leader, node))
 
@@ -101,3 +115,58 @@ def test_a_dead_node_still_expects_the_users_if_it_meets_only_a_peer_that_is_cut
     cluster.disconnect(leader, node)
     cluster.pass_ms(20)
     assert cluster.members[node].users.expects_news
+
+
+@pytest.mark.parametrize(
+    "state",
+    [
+        DEAD,
+        pytest.param(
+            DECOMMISSIONING,
+            marks=pytest.mark.xfail(strict=True, reason="a starting node believes its own replica"),
+        ),
+    ],
+)
+def test_it_does_not_stop_if_it_restarts_while_its_replica_has_the_removal(state):
+    cluster, leader, node = take_back("raft")
+    if state != DEAD:
+        apply(cluster, SetState(node, state))
+    steps = catch_up(cluster, leader, node)
+    assert any(replicated(cluster, node).node(node).state == REMOVED for _ in steps)
+    stop(cluster, node)
+    cluster.start(node)
+    cut_off(cluster, node)
+    cluster.pass_ms(50)
+    assert not cluster.members[node].cluster.removed
+
+
+def test_a_node_learns_of_a_removal_that_was_not_undone():
+    cluster, leader, node = take_back("raft")
+    apply(cluster, SetState(node, REMOVED))
+    assert any(record.removed for record in catch_up(cluster, leader, node))
+
+
+def test_a_returning_node_does_not_wait_for_the_next_announcement():
+    cluster = Remembering(3)
+    cluster.pass_s(2)
+    leader, node = cluster.leader(META_SHARD), cluster.follower(META_SHARD)
+    stop(cluster, node)
+    apply(cluster, SetNode(leader, "a", None))
+    cluster.pass_s(2)
+    cluster.members[leader].cluster.announce_us += 10_000_000
+    cluster.start(node)
+    cluster.pass_ms(500)
+    assert cluster.members[node].cluster.state == cluster.members[leader].cluster.state
+
+
+def test_a_node_that_starts_alone_takes_what_its_replica_has_and_its_file_lacks():
+    cluster = Remembering(3)
+    cluster.pass_s(2)
+    node = cluster.leader(META_SHARD)
+    cluster.records[node] = cluster.members[node].cluster.state
+    apply(cluster, SetNode(node, "a", None))
+    cluster.stop(node)
+    cluster.start(node)
+    cut_off(cluster, node)
+    cluster.pass_ms(50)
+    assert cluster.members[node].cluster.state.node(node).zone == "a"
