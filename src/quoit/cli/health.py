@@ -138,6 +138,8 @@ def sentence(status: dict[str, Any]) -> tuple[bool, str]:
             lose += ", and reads can fail" if needs_all(status) else " or reads"
     elif needs_all(status):
         lose = "each write needs all replicas of its shard"
+    elif headless:
+        lose = "you can lose no more nodes"  # Only a leader knows which voters have caught up.
     else:
         heard = {**status, "peers": [peer for peer in peers if peer not in silent]}
         if record and not record_lost:
