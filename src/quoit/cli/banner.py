@@ -35,6 +35,7 @@ def banner(
         ("redis", redis),
         ("admin", f"{admin} (web console)   metrics /metrics   health /livez /readyz"),
         *_data_and_note(settings, protection, plain, needs_password(settings)),
+        *_missing_host(view),
         _next(settings, own.host, own.resp_port, protection, plain),
     ]
     redundancy = _redundancy(view, settings.data_dir)
@@ -63,6 +64,7 @@ def machine_banner(
     first = workers[0]
     numbers = tuple(worker.node_id for worker in workers)
     rows += _data_and_note(settings, protection, plain, needs_password(first))
+    rows += _missing_host(view)
     rows.append(_next(first, first.host, first.resp_port, protection, plain))
     head = (
         f"quoit {VERSION}  {words.count(len(workers), 'worker')} · cluster {view.cluster_id} · "
@@ -155,6 +157,15 @@ def _data_and_note(
         rest = " and no TLS" if tls is None else ""
         notes.append(f"only this machine can connect; there is no password{rest}")
     return rows + [("note", text) for text in notes]
+
+
+def _missing_host(view: ClusterView) -> list[tuple[str, str]]:
+    """A note if this node has a loopback address and a peer has not, as after a start without `--host`."""
+    local = {node.id: node.host for node in view.nodes if is_loopback(node.host)}
+    if view.own not in local or len(local) == len(view.nodes):
+        return []
+    problem = f"nodes on other machines cannot reach this one at {local[view.own]}"
+    return [("note", f"{problem}; start it again with --host ADDRESS")]
 
 
 def _next(

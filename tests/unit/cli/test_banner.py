@@ -186,3 +186,22 @@ def test_it_counts_only_the_copies_that_a_job_has_made(tmp_path: Path, has_ended
     write_record(RealDisk(str(tmp_path)), site.state)
     for head in _heads(tmp_path, 1, founders=(1, 2, 3)):
         assert f"3 nodes, {len(site.members_of(0))} cop" in head
+
+
+@pytest.mark.parametrize(
+    ("own", "other", "warns"),
+    [
+        ("127.0.0.1", "10.0.0.2", True),
+        ("127.0.0.1", "localhost", False),
+        ("10.0.0.1", "10.0.0.2", False),
+    ],
+)
+def test_it_asks_for_the_host_if_the_other_machines_cannot_reach_this_one(
+    tmp_path: Path, own: str, other: str, warns: bool
+) -> None:
+    flags = {"host": own, "peers": [f"1={own}:7401", f"2={other}:7411"]}
+    settings = load({"data_dir": str(tmp_path), "password": "p", "secret": "s" * 32, **flags}, {})
+    config = node_options(settings).node
+    view = view_of(config, config.nodes)
+    for text in banner(view, settings), machine_banner(view, [settings], settings):
+        assert ("start it again with --host" in text) is warns
