@@ -21,6 +21,7 @@ from quoit.cli.cluster_client import (
 )
 from quoit.cli.columns import aligned
 from quoit.cli.job import Wait, follow_about
+from quoit.cli.serve_config import HOST_PLACEHOLDER
 from quoit.cli.shared import CONNECT, UNAVAILABLE, USAGE, fail, new_app, print_json, run_app
 
 __all__ = ["main"]
@@ -188,7 +189,9 @@ def token(
     if json:
         print_json("Token", made)
     elif made.get("join"):
-        print(f"quoit serve --join {made['join']} --token {made['token']} --host THIS-MACHINE")
+        print(
+            f"quoit serve --join {made['join']} --token {made['token']} --host {HOST_PLACEHOLDER}"
+        )
     else:
         print(made["token"])
 

@@ -26,6 +26,7 @@ from quoit.cli.config import WORKER, ServeConfig, is_exposed, node_options, sett
 from quoit.cli.credentials import known
 from quoit.cli.listening import first_known, known_cluster
 from quoit.cli.password import without_password
+from quoit.cli.serve_config import HOST_PLACEHOLDER
 from quoit.cluster.state import ClusterState
 from quoit.data.users import DEFAULT, is_undecided
 from quoit.gateways.admin.access import is_loopback
@@ -132,6 +133,11 @@ def protect(values: dict[str, Any], flags: dict[str, Any]) -> Protection:
     if config.workers > 1:
         first /= f"worker-{first_known(first, config.workers)[0] + 1}"
     view = known_cluster(first)
+    if view is None and config.join and config.host == HOST_PLACEHOLDER:
+        raise BadRequest(
+            f"replace {HOST_PLACEHOLDER} with the name or address at which the other nodes reach this "
+            "machine; nothing was changed, and the token was not used"
+        )
     missing = [name for name in _NAMES if not getattr(config, name)]
     provided = {name: _stored(home / name) for name in missing if is_file(home / name)}
     new: dict[str, str] = {}

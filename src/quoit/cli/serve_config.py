@@ -5,7 +5,10 @@ from typing import Annotated, Literal
 import msgspec
 from typer import Option
 
-__all__ = ["ServeConfig"]
+__all__ = ["HOST_PLACEHOLDER", "ServeConfig"]
+
+HOST_PLACEHOLDER = "THIS-MACHINE"
+"""What stands for `host` in the command that `quoit node token` prints."""
 
 
 class ServeConfig(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):

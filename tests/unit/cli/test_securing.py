@@ -224,3 +224,10 @@ def test_a_node_that_may_replace_a_lost_disk_does_not_call_the_password_new(tmp_
     after, _, text = started(tmp_path / "empty", **flags)
     assert after.password == before.password
     assert "password in" in text and "new password" not in text
+
+
+def test_the_placeholder_of_the_printed_command_is_refused_as_a_host(tmp_path):
+    flags = {"data_dir": str(tmp_path), "join": "127.0.0.1:1", "host": "THIS-MACHINE"}
+    with pytest.raises(BadRequest, match="replace THIS-MACHINE"):
+        protect(flags, flags)
+    assert not list(tmp_path.iterdir())
