@@ -60,7 +60,7 @@ def test_no_refusal_quotes_a_part_of_a_password(seed: int) -> None:
     [
         *("a:7400", "https://a:7400/", "redis://a:1, [::1]:65535,[fe80::1%eth0]/0", "Memory:"),
         *("file:./data", "file:///srv/12:30h", "memory:name", "redis:/a", '"redis://a:1"'),
-        "redis://a:1,redis://b:2",
+        *("redis://a:1,redis://b:2", "redis://a:1 , b:2\n"),
     ],
 )
 def test_an_address_without_a_password_is_shown_as_it_is(address: str) -> None:
@@ -78,6 +78,14 @@ def test_an_address_without_a_password_is_shown_as_it_is(address: str) -> None:
 )
 def test_the_rest_of_an_address_is_shown(address: str, shown: str) -> None:
     assert without_password(address) == shown
+
+
+@pytest.mark.parametrize("rest", ["a:1 -a qz", "a:1\nqz", "u:1'qz", 'u:1"qz%40a'])
+def test_text_that_follows_a_port_is_hidden(rest: str) -> None:
+    assert _MARK not in without_password(f"redis://{rest}")
+    with pytest.raises(ValueError, match="invalid host or port") as caught:
+        place.parse(f"redis://{rest}")
+    assert _MARK not in str(caught.value)
 
 
 @pytest.mark.parametrize("rest", ["u:x@b/shop@test", "u:1,password=x@b", "a:1,password=x,b"])

@@ -10,7 +10,7 @@ _COLONS = re.compile(
     r"""(?x)
       \[ [0-9a-fA-F:.]+ (?:%[\w.-]+)? \]                    # an IPv6 address
     | ,\s* \w+ ://                                          # the scheme of a further URL
-    | (?<=[\w.\]]) : (?P<port>[0-9]{1,5}) (?![^,/\s'"])
+    | (?<=[\w.\]]) : (?P<port>[0-9]{1,5}) (?= / | [\s'"]* (?:,|\Z) )
     | (?P<other>:) (?!\Z)
     """
 )
