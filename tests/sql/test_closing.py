@@ -4,6 +4,8 @@ import sqlite3
 
 import pytest
 
+import quoit.sql
+from tests.known_limits import beyond
 from tests.sql.conftest import column
 
 
@@ -47,3 +49,15 @@ def test_two_threads_may_close_a_connection_at_once(con, monkeypatch):
 def test_an_interruption_may_come_just_after_sqlite_was_closed(con):
     con._open().close()
     con.interrupt()
+
+
+@pytest.mark.parametrize(
+    "given", ["client", beyond("the driver keeps the client that it has made", "address")]
+)
+def test_a_program_that_has_closed_everything_is_no_client_of_the_store(url, db, given) -> None:
+    """Otherwise the server of a directory stays, and later connections skip the look at its path."""
+    with quoit.connect(url) as client:
+        con = quoit.sql.connect(client if given == "client" else url, "shop")
+        con.execute("create table t(x)")
+        con.close()
+    assert len(db.client_list()) == 1

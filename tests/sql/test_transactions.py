@@ -23,6 +23,7 @@ from quoit.client.sql import remote
 from quoit.client.sql.shared import Writer
 from quoit.sql import Connection
 from tests.arch.test_imports import loaded_by
+from tests.known_limits import beyond
 from tests.real.nodes import until
 from tests.sql.conftest import Connect, column, lose_lock, remote_of
 
@@ -228,6 +229,28 @@ def test_statements_run_again_if_their_shared_commit_is_refused(
     cons, futures, _ = three_statements_behind_a_commit(con, url, meanwhile, monkeypatch)
     assert [future.exception() for future in futures] == [None] * 3
     assert [column(one) for one in cons] == [[0, 1, 2, 9]] * 3
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "interrupted", [1, beyond("only the thread that sends a shared commit can get its reply", 2)]
+)
+def test_a_time_limit_in_a_commit_fails_only_its_own_thread(
+    con: Connection, url: str, monkeypatch: pytest.MonkeyPatch, interrupted: int
+) -> None:
+    """The first commit has one statement, and the second has two."""
+    commit, versions = remote_of(con).commit, []
+
+    def limited(*arguments: Any) -> Any:
+        versions.append(commit(*arguments))
+        if len(versions) == interrupted:
+            raise KeyboardInterrupt
+        return versions[-1]
+
+    monkeypatch.setattr(remote_of(con), "commit", limited)
+    _, futures, _ = three_statements_behind_a_commit(con, url, lambda _: None, monkeypatch)
+    errors = [type(error) for future in futures if (error := future.exception())]
+    assert (column(con), errors) == ([0, 1, 2], [KeyboardInterrupt])
 
 
 def test_sqlite_drops_its_cache_after_a_shared_commit_has_failed(
