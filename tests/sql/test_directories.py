@@ -41,3 +41,20 @@ def test_a_server_gets_its_modules_without_a_working_directory(
         patch.setattr("sys.path", ["", ".", "/packages"])
         found = _module_path()
     assert found == "/packages"
+
+
+@pytest.mark.real
+@pytest.mark.slow
+def test_a_new_connection_follows_a_link_that_has_changed(tmp_path: Path) -> None:
+    link, tables = tmp_path / "current", []
+    for name in "old", "new":
+        (tmp_path / name).mkdir()
+        link.unlink(missing_ok=True)
+        link.symlink_to(name)
+        con = quoit.sql.connect(f"file:{link}?idle_s=1&wait=120", "shop", 120)
+        con.execute(f"create table {name}(x)")
+        tables.append((con.execute("select name from sqlite_master").fetchall(), remote_of(con)))
+        con.close()
+    for _, remote in tables:
+        remote.client.close()
+    assert [names for names, _ in tables] == [[("old",)], [("new",)]]
