@@ -199,8 +199,8 @@ class _Planner:
             yield from self._drain(after, node)
         elif verb == "decommission":
             yield f"The replicas of {node.name} move away. Then it is removed, and its process stops."
-            resumes = node.state == DECOMMISSIONING
-            yield from self._resumed_moves(after) if resumes else self._moves(after)
+            # If the node is dead or leaving already, the holders stay the same, but a job can begin.
+            yield from self._moves(after) if node.is_holder else self._resumed_moves(after)
         else:
             state = (after.node(node.id) or node).state
             yield f"{node.name} is {state} again, and may keep replicas and lead shards while it runs."

@@ -1,6 +1,7 @@
 """Routes that change the cluster's record, on real admin ports in front of pure nodes."""
 
 import asyncio
+import re
 import threading
 from collections.abc import Awaitable, Callable, Iterator
 from typing import Any
@@ -360,3 +361,24 @@ def test_a_preview_says_that_its_plan_ignores_moves_under_way(
         )
     monkeypatch.setattr("quoit.gateways.admin.preview.observed", lambda member: seen)
     assert "under way" in previewed(served, action="decommission", node="n2")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("factor", [3, 1])
+def test_the_preview_of_decommissioning_a_dead_node_has_the_steps_of_its_job(
+    served: Served, factor: int
+) -> None:
+    """The job follows a whole new plan, so it can also delete the replicas of healthy nodes."""
+    with served.lock:
+        served.cluster.stop(3)
+    served.sleep(2)
+    change(served, SetState(3, "dead"))
+    ask(served.admins[1], "/v1/settings", {"replication_factor": factor, "split": False}, 10.0)
+    served.sleep(5)
+    before = [served.voters(shard) for shard in (0, 1)]
+    text = previewed(served, action="decommission", node="n3")
+    ask(served.admins[1], "/v1/nodes/n3/decommission", {}, 10.0)
+    served.sleep(10)
+    for shard, voters in enumerate(before):
+        named = re.findall(rf"Shard {shard} (?:moves from|loses its replica on) n(\d)", text)
+        assert "3" in named and set(map(int, named)) == voters - served.voters(shard)
