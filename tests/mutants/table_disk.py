@@ -373,6 +373,17 @@ DISK_MUTANTS = [
         test=_TEST_DRIVER + "test_a_node_on_a_full_disk_does_not_forget_its_first_peer",
     ),
     Mutant(
+        id="xLateWelcome",
+        what="a late welcome of a peer's earlier process gets the later one refused for good",
+        module="quoit.runtime.connections",
+        function="PeerConnections.peer_met",
+        old="if not self._may_be_late(peer, met):",
+        new="if True:",
+        checks="test",
+        test="tests/unit/runtime/test_old_welcomes.py"
+        "::test_a_late_welcome_of_an_earlier_process_does_not_get_a_sound_node_refused",
+    ),
+    Mutant(
         id="xE8",
         what="large writes take the last room of a disk, which deletions need",
         module="quoit.node.space",

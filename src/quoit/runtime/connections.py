@@ -312,7 +312,18 @@ class PeerConnections:
 
     def peer_met(self, peer: int, standing: tuple[int, int, int]) -> None:
         """Record the standing of `peer`, which has proved its identity and was not refused."""
-        self._runner.run(self._guard.met, peer, Standing(*standing))
+        met = Standing(*standing)
+        if not self._may_be_late(peer, met):
+            self._runner.run(self._guard.met, peer, met)
+
+    def _may_be_late(self, peer: int, met: Standing) -> bool:
+        """Whether frames come from another process of `peer`, which may be a later one. They must not count
+        for the process of a late welcome, or the guard would take their sender for an old copy."""
+        for one in self.accepted.live:
+            if one.peer == peer and one.hello and self.accepted.fence.admits(peer, one.number):
+                sender = Standing(*one.hello.standing)
+                return sender.life != met.life and sender.began >= met.began
+        return False
 
     def peer_refuses(self, peer: int, reason: str) -> None:
         """Stop for good, because `peer` has proved its identity and refuses this node."""
