@@ -555,6 +555,17 @@ MEMBER_MUTANTS = [
         "::test_it_does_not_stop_if_its_only_peer_has_restarted",
     ),
     Mutant(
+        id="xSOLEFILE",
+        what="a single node that starts takes its users from an outdated file",
+        module="quoit.cluster.record",
+        function="ClusterRecord.refresh",
+        old="if leads_alone or",
+        new="if",
+        checks="test",
+        test="tests/unit/cluster/test_replayed_removal.py"
+        "::test_a_single_node_does_not_revive_a_user_while_it_waits_for_its_first_log_write",
+    ),
+    Mutant(
         id="xOLDAFTERCUT",
         what="a node that was cut off acts on old versions of the record",
         module="quoit.cluster.record",

@@ -284,7 +284,9 @@ class ClusterRecord(Service):
         # older than the file, until it has applied its log again. A leader has done that.
         must_hear = not self.is_heard and META_SHARD in self.shards.serving
         core = replica.core
-        if META_SHARD in self.shards.serving:
+        # With Raft, a sole voter leads before its first log write. Nobody has a newer copy for it.
+        leads_alone = core.is_leader and core.members.voters == (self.config.node_id,)
+        if leads_alone or META_SHARD in self.shards.serving:
             self.compared_term = core.term
         may_be_behind = core.first_led_term > 0 and core.term != self.compared_term
         seen = (replica.state.seq, may_be_behind)

@@ -5,9 +5,10 @@ from msgspec.structs import replace
 
 from quoit.base import limits
 from quoit.base.slots import META_SHARD
-from quoit.cluster.changes import SetNode, SetSettings, SetState
+from quoit.cluster.changes import ChangeUser, DeleteUsers, SetNode, SetSettings, SetState
 from quoit.cluster.command import RECORD_KEY, record_in
 from quoit.cluster.state import DEAD, DECOMMISSIONING, LIVE, REMOVED, decode_cluster
+from quoit.data.users import User
 from quoit.wire.handshake import PROTOCOL
 from tests.unit.node.damage.test_wrong_record import Remembering
 
@@ -170,3 +171,17 @@ def test_a_node_that_starts_alone_takes_what_its_replica_has_and_its_file_lacks(
     cut_off(cluster, node)
     cluster.pass_ms(50)
     assert cluster.members[node].cluster.state.node(node).zone == "a"
+
+
+@pytest.mark.parametrize("consensus", ["raft", "paxos"])
+def test_a_single_node_does_not_revive_a_user_while_it_waits_for_its_first_log_write(consensus):
+    cluster = Remembering(1, consensus=consensus, sealed=PROTOCOL)
+    cluster.pass_s(3)
+    apply(cluster, ChangeUser("app", ("on",), User()))
+    cluster.records[1] = cluster.members[1].cluster.state
+    apply(cluster, DeleteUsers(("app",)))
+    cluster.stop(1)
+    cluster.held.add(1)
+    cluster.start(1)
+    cluster.pass_ms(50)
+    assert not cluster.members[1].users.all
