@@ -10,6 +10,7 @@ from quoit.cluster.command import RECORD_KEY, record_in
 from quoit.cluster.state import DEAD, DECOMMISSIONING, LIVE, REMOVED, decode_cluster
 from quoit.data.users import User
 from quoit.wire.handshake import PROTOCOL
+from tests.known_limits import beyond
 from tests.unit.node.damage.test_wrong_record import Remembering
 
 pytestmark = pytest.mark.slow
@@ -185,3 +186,19 @@ def test_a_single_node_does_not_revive_a_user_while_it_waits_for_its_first_log_w
     cluster.start(1)
     cluster.pass_ms(50)
     assert not cluster.members[1].users.all
+
+
+@pytest.mark.parametrize(
+    "is_saved", [True, beyond("a node that still has the removal waits for a leader", False)]
+)
+def test_a_node_that_is_taken_back_is_accepted_by_the_only_survivor_of_a_power_cut(is_saved):
+    cluster, leader, node = take_back("raft")
+    apply(cluster, SetState(node, REMOVED))
+    before = cluster.members[leader].cluster.state
+    apply(cluster, SetState(node, DEAD))
+    cluster.records[leader] = cluster.members[leader].cluster.state if is_saved else before
+    for other in list(cluster.nodes):
+        cluster.power_off(other)
+    cluster.start(leader)
+    cluster.pass_s(3)
+    assert not cluster.members[leader].cluster.refuses(node)
