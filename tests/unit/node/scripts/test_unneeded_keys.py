@@ -5,9 +5,11 @@ import pytest
 from quoit.base import limits
 from quoit.data.errors import LOST, CommandError
 from quoit.data.keys import physical_key
+from quoit.node.services.participant import End
 from quoit.shard.borrowed import Borrowed
+from tests.known_limits import beyond
 from tests.unit.node.harness import Client, Cluster
-from tests.unit.node.held_letters import key_in
+from tests.unit.node.held_letters import HeldLetters, HeldReads, key_in
 from tests.unit.node.transactions.test_spanning import settled
 
 GUESSED = (
@@ -143,3 +145,36 @@ def test_a_large_key_fails_only_the_scripts_that_need_it(shard, is_needed, monke
     reply = client.ask("EVAL", FALLBACK, "0", large, *keys)
     assert reply.startswith(b"-ERR too much is needed" if is_needed else b":5\r\n")
     assert settled(cluster)
+
+
+@pytest.mark.parametrize("size", [400, beyond("the keys of trial runs count as needed", 600)])
+def test_a_key_that_a_script_no_longer_needs_does_not_count(size, monkeypatch):
+    cluster = Cluster(shards=2)
+    client, other = (Client(cluster, cluster.leader(0)) for _ in range(2))
+    pointer, old, new = key_in(cluster, 0), key_in(cluster, 1, "old"), key_in(cluster, 1, "new")
+    client.ask("MSET", pointer, old, old, "o" * size, new, "n" * size)
+    monkeypatch.setattr(limits, "LENT_BYTES_MAX", 1100)
+    reads = HeldReads(cluster, b"SHOW")
+    source = "return redis.call('STRLEN', redis.call('GET', KEYS[1]))"
+    ticket = client.send("EVAL", source, "2", pointer, key_in(cluster, 1))
+    cluster.run()
+    other.ask("SET", pointer, new)
+    reads.release()
+    assert client.replies[ticket] == b":%d\r\n" % size
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("is_stuck", [False, beyond("trial runs wait for locked keys", True)])
+def test_a_locked_key_in_a_branch_that_is_not_taken_does_not_fail_a_script(is_stuck):
+    cluster = Cluster(shards=3)
+    client = Client(cluster, cluster.leader(0))
+    home, flag, locked = (key_in(cluster, shard) for shard in range(3))
+    client.ask("SET", flag, "1")
+    if is_stuck:
+        HeldLetters(cluster, End)
+    client.ask("MSET", home, "1", locked, "1")
+    source = "local c = redis.call c('GET', ARGV[3]) return c('GET', ARGV[1]) or c('GET', ARGV[2])"
+    first = key_in(cluster, 1, "first")  # It is locked before the search begins.
+    ticket = client.send("EVAL", source, "0", flag, locked, first)
+    cluster.pass_s(8)
+    assert client.replies[ticket] == b"$1\r\n1\r\n"
