@@ -63,6 +63,11 @@ def catch_up(cluster, leader, node):
         cluster.connect(leader, node)
     else:
         cluster.start(node)
+    yield from frame_by_frame(cluster, node)
+
+
+def frame_by_frame(cluster, node):
+    """Deliver the frames that wait for the node, and yield its record after each."""
     for _ in range(300):
         if cluster.waiting:
             source, _, frame = cluster.waiting.pop(0)
@@ -107,6 +112,41 @@ def test_a_node_does_not_apply_a_setting_that_was_undone_while_it_was_away(leave
     leave(cluster, node)
     apply(cluster, on, *(SetNode(leader, zone, None) for zone in "abcdef"), off)
     assert not any(record.state.settings.plain for record in catch_up(cluster, leader, node))
+
+
+@pytest.mark.parametrize(
+    "both_ways", [True, beyond("a node notices only the connections on which it sends", False)]
+)
+def test_a_node_does_not_apply_a_setting_that_was_undone_while_its_link_was_broken(both_ways):
+    cluster = Remembering(3, consensus="raft", sealed=PROTOCOL)
+    cluster.pass_s(3)
+    leader, node = cluster.leader(META_SHARD), cluster.follower(META_SHARD)
+    settings = cluster.members[leader].cluster.state.settings
+    on, off = (SetSettings(replace(settings, plain=plain)) for plain in (True, False))
+    apply(cluster, off)
+    links = [(leader, node), (node, leader)] if both_ways else [(leader, node)]
+    for source, target in links:
+        cluster.nodes[source].on_peer(target, False)
+    apply(cluster, on, *(SetNode(leader, zone, None) for zone in "abcdef"), off)
+    cluster.slow = {(leader, node)}
+    for source, target in links:
+        cluster.nodes[source].on_peer(target, True)
+    assert not any(record.state.settings.plain for record in frame_by_frame(cluster, node))
+
+
+@pytest.mark.parametrize(
+    "names", [("app", "other"), beyond("a node without users sends no copy first", ("app",))]
+)
+def test_a_node_without_a_link_to_the_leader_learns_of_a_deleted_user_from_a_peer(names):
+    cluster = Remembering(3, sealed=PROTOCOL)
+    cluster.pass_s(3)
+    node, peer = cluster.followers(META_SHARD)
+    apply(cluster, *(ChangeUser(name, ("on",), User()) for name in names))
+    cut_off(cluster, node)
+    apply(cluster, DeleteUsers(("app",)))
+    cluster.connect(node, peer)
+    cluster.pass_s(5)
+    assert "app" not in cluster.members[node].users.all
 
 
 def test_a_dead_node_still_expects_the_users_if_it_meets_only_a_peer_that_is_cut_off():
