@@ -10,10 +10,17 @@ import msgspec
 from quoit.base import limits
 from quoit.base.errors import PeerFault
 from quoit.cluster.fields import NODE_ID_MAX
-from quoit.runtime.descriptors import hung_up, others_possible
+from quoit.runtime.descriptors import others_possible
 from quoit.runtime.pulse import ABSENT_US
 from quoit.runtime.seams import RealClock
-from quoit.runtime.transport import HANDSHAKE_S, TLS_START, PeerEvents, check_certificate, tune
+from quoit.runtime.transport import (
+    HANDSHAKE_S,
+    TLS_START,
+    PeerEvents,
+    check_certificate,
+    has_hung_up,
+    tune,
+)
 from quoit.shard.forgetting import FORGET_MS
 from quoit.wire import handshake
 from quoit.wire.fence import Fence
@@ -35,11 +42,6 @@ def _is_from_here(transport: asyncio.BaseTransport) -> bool:
         (transport.get_extra_info(name) or ("",))[0] for name in ("peername", "sockname")
     )
     return bool(source) and (source == own or source.startswith("127.") or source == "::1")
-
-
-def _has_hung_up(transport: asyncio.BaseTransport) -> bool:
-    found = transport.get_extra_info("socket")
-    return found is not None and bool(hung_up([found.fileno()]))
 
 
 class Accepted:
@@ -198,7 +200,7 @@ class Acceptor(asyncio.Protocol):
                 self.nonce, proof, own, refusal, self.protocol, message.synced > 0
             )
             # An abandoned hello may have waited at the port while the log of a healthy peer went on.
-            if refusal and not _has_hung_up(transport):
+            if refusal and not has_hung_up(transport):
                 self.events.peer_rejected(f"node {message.sender}", refusal)
             transport.write(frame(_encode(welcome)))
             if refusal:

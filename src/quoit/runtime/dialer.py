@@ -25,7 +25,14 @@ from quoit.base.errors import PeerFault
 from quoit.node.config import PeerAddress
 from quoit.runtime.names import Names, Resolver, look_up
 from quoit.runtime.tls import SharedTls
-from quoit.runtime.transport import BACKOFF_MAX_S, HANDSHAKE_S, PeerEvents, check_certificate, tune
+from quoit.runtime.transport import (
+    BACKOFF_MAX_S,
+    HANDSHAKE_S,
+    PeerEvents,
+    check_certificate,
+    has_hung_up,
+    tune,
+)
 from quoit.wire import handshake
 from quoit.wire.frames import FrameReader, frame
 
@@ -179,7 +186,9 @@ class _Outgoing(asyncio.Protocol):
             return True
         refusal = events.peer_refusal(peer, welcome.standing)
         if refusal:
-            events.peer_rejected(self.dialer.address.name, refusal)
+            # A late welcome may come from a process that has ended, while the log of a healthy peer went on.
+            if self.transport is not None and not has_hung_up(self.transport):
+                events.peer_rejected(self.dialer.address.name, refusal)
             if welcome.reads_synced and self.transport is not None:
                 # Tell it. An old copy from before the cluster grew does not know whom it could ask.
                 proof = handshake.proof_of(

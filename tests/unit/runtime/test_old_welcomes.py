@@ -1,5 +1,6 @@
 """After packet loss, a welcome can arrive when its sender has restarted and connected again."""
 
+import socket
 from unittest.mock import AsyncMock, Mock
 
 import pytest
@@ -7,12 +8,13 @@ import pytest
 from quoit.node.rollback_guard import RollbackGuard, Standing
 from quoit.node.runner import Runner
 from quoit.runtime import dialer
+from quoit.runtime.acceptor import Accepted
 from quoit.runtime.connections import PeerConnections
 from quoit.runtime.driver import Driver
 from quoit.storage.peer_marks import PeerMark
 from quoit.wire.frames import frame
 from tests.unit.runtime.test_driver import OK, Client, free_ports, options, until
-from tests.unit.runtime.test_transport import Events, accept, in_loop, introduce
+from tests.unit.runtime.test_transport import Events, accept, dialed, in_loop, introduce
 
 
 @pytest.mark.slow
@@ -76,3 +78,24 @@ async def test_a_later_process_counts_while_a_connection_of_the_earlier_one_is_o
     else:
         peers.peer_met(2, (8, 2, began))
     assert guard.known == {2: PeerMark(8, 2, began)}
+
+
+@pytest.mark.parametrize("has_ended", [True, False])
+@in_loop
+async def test_only_a_process_that_still_waits_is_reported_to_have_lost_writes(has_ended):
+    """The report tells people to replace that peer."""
+    events, earlier = Events(1), Events(2)
+    directory, life, began = earlier.standing
+    guard = RollbackGuard(Standing(1, 1, 0), {2: PeerMark(directory, life + 1, began + 1)})
+    events.peer_refusal = lambda peer, said: guard.refusal(peer, Standing(*said))
+    _, connection, pipe = await dialed(events)
+    acceptor, answers = accept(earlier, Accepted())
+    acceptor.data_received(frame(pipe.taken()[0]))
+    near, far = socket.socketpair()
+    with near, far:
+        pipe.get_extra_info = {"socket": near}.get
+        if has_ended:
+            far.close()
+        connection.data_received(frame(answers.taken()[0]))
+    assert pipe.closed and not events.met
+    assert bool(events.rejected) is not has_ended
