@@ -1,5 +1,6 @@
 """A program abandons a BLPOP, as at a time limit, and goes on while the node has yet to put the job back."""
 
+from collections.abc import Callable
 from typing import Any
 
 import pytest
@@ -8,6 +9,7 @@ import redis
 from quoit.client.simulated import SimulatedCluster
 from quoit.client.simulated_lines import _Channel
 from tests.client.disturbed import SoftTimeLimit
+from tests.known_limits import beyond
 
 JOBS = [b"job%02d" % number for number in range(20)]
 
@@ -99,6 +101,67 @@ def test_a_job_goes_back_if_its_pop_is_abandoned_in_the_login_after_a_time_out(
         patch.setattr(_Channel, "wait", cut_off)
         db.blpop(["jobs"], 0.03)
     assert [db.blpop(["jobs"], 1)[1] for _ in JOBS[1:]] == JOBS[1:]
+    quoit_cluster.heal()
+    quoit_cluster.run(5)
+    assert db.lrange("jobs", 0, -1) == JOBS[:1]
+
+
+def pop_alone(db: Any) -> bytes:
+    return db.blpop(["jobs"], 1)[1]
+
+
+def pop_and_read(db: Any) -> bytes:
+    return db.pipeline(transaction=False).blpop(["jobs"], 1).llen("jobs").ping().execute()[0][1]
+
+
+def pop_and_write(db: Any) -> bytes:
+    return db.pipeline(transaction=False).blpop(["jobs"], 1).incr("{jobs}taken").execute()[0][1]
+
+
+def pop_after_watch(db: Any) -> bytes:
+    with db.pipeline() as tx:
+        tx.watch("{jobs}state")
+        return pop_alone(tx)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("pop", "left_in"),
+    [
+        (pop_alone, "wait"),
+        (pop_and_read, "wait"),
+        (pop_and_write, "wait"),
+        beyond("no numbers are skipped after WATCH", pop_after_watch, "wait"),
+        beyond("a command counts as blocking only once it is sent", pop_alone, "sendall"),
+    ],
+)
+def test_a_job_goes_back_although_its_worker_pops_the_others_at_another_node(
+    quoit_cluster: SimulatedCluster, pop: Callable[[Any], bytes], left_in: str
+) -> None:
+    leader = quoit_cluster.leader("jobs")
+    node = leader % 3 + 1
+    db = quoit_cluster.client()
+    hosts = db.connection_pool.connection_kwargs["hosts"]
+    for earlier in list(hosts)[: node - 1]:
+        hosts.avoid(earlier)
+    db.rpush("jobs", *JOBS)
+    send = _Channel.sendall
+
+    def cut_off(channel: _Channel, data: Any) -> None:
+        if left_in == "sendall":
+            send(channel, data)
+        # The pop reaches the leader, but the reply does not reach the node.
+        quoit_cluster.pause(leader)
+        quoit_cluster.run(0.02)
+        quoit_cluster.partition(node)
+        quoit_cluster.resume(leader)
+        raise SoftTimeLimit
+
+    with pytest.MonkeyPatch.context() as patch, pytest.raises(SoftTimeLimit):
+        patch.setattr(_Channel, left_in, cut_off)
+        db.blpop(["jobs"], 0)
+    hosts.avoid(next(iter(hosts)))
+    assert [pop(db) for _ in JOBS[1:]] == JOBS[1:]
     quoit_cluster.heal()
     quoit_cluster.run(5)
     assert db.lrange("jobs", 0, -1) == JOBS[:1]

@@ -780,6 +780,17 @@ CLIENT_MUTANTS = [
         "test_a_job_goes_back_if_its_pop_is_abandoned_in_the_login_after_a_time_out",
     ),
     Mutant(
+        id="xCLEFT3",
+        what="a pop with reads behind it replaces the receipt of an abandoned one",
+        module=_NUMBERS,
+        function="Numbers.begin",
+        old=" or self.blocks_s",
+        new="",
+        checks="test",
+        test="tests/client/test_abandoned_pops.py::"
+        "test_a_job_goes_back_although_its_worker_pops_the_others_at_another_node",
+    ),
+    Mutant(
         id="xCPART1",
         what="the client says that a pipeline was applied because one of its commands was",
         module="quoit.client.rule",

@@ -123,7 +123,8 @@ class Numbers:
         if self.sends > 1:
             self.doubt = None
         if self.doubt is None:
-            if self._left and self.known and count == depth == 1:
+            # Nodes take a pop for a single command if only reads follow it in its pipeline.
+            if self._left and self.known and depth == 1 and (count == 1 or self.blocks_s):
                 self._skip()
             self._first = self._next
             self._next += count
