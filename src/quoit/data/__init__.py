@@ -57,6 +57,8 @@ Where it deviates from Redis 7.2, on purpose:
     If a command has BLOCK twice, the first one counts.
   - A waiting XREADGROUP reads again after any change of its stream. So it gets entries right after XGROUP
     SETID, and creates its consumer again right after XGROUP DELCONSUMER. Redis waits for the next entry.
+  - A waiting reader of a stream waits on if new entries are gone at once, as with `XADD MAXLEN 0`. Redis 7.0
+    answers with an empty list.
   - If a key gets another type while commands wait for it, a BLMOVE or BRPOPLPUSH that is first in line ends
     with WRONGTYPE. Others, except XREADGROUP, wait on, but get nothing from the keys that they name after
     that one. XREAD gets nothing from any of its keys meanwhile, and a pop with several keys loses its place
@@ -123,6 +125,7 @@ Where it deviates from Redis 7.2, on purpose:
     changes the stream or its groups: `xack`, `xclaim` or `xreadgroup`, but no `xtrim` after `xadd`.
     A command sends no event for a stream in which it finds nothing and only marks a consumer as seen.
     An LTRIM that removes nothing sends no event, and MSET sends only one for a key that it names twice.
+    A BITFIELD that only lengthens its string sends `setbit`.
   - CONFIG GET shows the flag `n` of notify-keyspace-events even beside `A`. If CONFIG SET names this setting
     twice, the last value counts. Redis refuses that.
   - INFO does not wait while a shard has no leader, as for a moment during a split. It leaves out the section
