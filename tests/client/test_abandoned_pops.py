@@ -9,7 +9,6 @@ import redis
 from quoit.client.simulated import SimulatedCluster
 from quoit.client.simulated_lines import _Channel
 from tests.client.disturbed import SoftTimeLimit
-from tests.known_limits import beyond
 
 JOBS = [b"job%02d" % number for number in range(20)]
 
@@ -131,8 +130,8 @@ def pop_after_watch(db: Any) -> bytes:
         (pop_alone, "wait"),
         (pop_and_read, "wait"),
         (pop_and_write, "wait"),
-        beyond("no numbers are skipped after WATCH", pop_after_watch, "wait"),
-        beyond("a command counts as blocking only once it is sent", pop_alone, "sendall"),
+        (pop_after_watch, "wait"),
+        (pop_alone, "sendall"),
     ],
 )
 def test_a_job_goes_back_although_its_worker_pops_the_others_at_another_node(

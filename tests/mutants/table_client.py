@@ -791,6 +791,28 @@ CLIENT_MUTANTS = [
         "test_a_job_goes_back_although_its_worker_pops_the_others_at_another_node",
     ),
     Mutant(
+        id="xCLEFT4",
+        what="a pop after WATCH replaces the receipt of an abandoned one",
+        module=_NUMBERS,
+        function="Numbers.begin",
+        old="follows_watch or ",
+        new="",
+        checks="test",
+        test="tests/client/test_abandoned_pops.py::"
+        "test_a_job_goes_back_although_its_worker_pops_the_others_at_another_node",
+    ),
+    Mutant(
+        id="xCLEFT5",
+        what="a pop that is abandoned while it is sent loses its receipt",
+        module=_RULE,
+        function="Rule._leave_early",
+        old="seconds(words) > 0",
+        new="False",
+        checks="test",
+        test="tests/client/test_abandoned_pops.py::"
+        "test_a_job_goes_back_although_its_worker_pops_the_others_at_another_node",
+    ),
+    Mutant(
         id="xCPART1",
         what="the client says that a pipeline was applied because one of its commands was",
         module="quoit.client.rule",

@@ -273,6 +273,9 @@ class Careful(Rule, NewsReader):
                 self._next = kind_of(name)
                 super().send_command(*args, **kwargs)
                 self._note((*words, *args[1:]))
+        except BaseException:
+            self._leave_early(args)
+            raise
         finally:
             # The command is not sent if it cannot be packed.
             self._next = Sent.PIPELINE

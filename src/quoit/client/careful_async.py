@@ -313,6 +313,9 @@ class AsyncCareful(Rule, AsyncConnectionBase):
                 self._next = kind_of(name)
                 await super().send_command(*args, **kwargs)
                 self._note((*words, *args[1:]))
+        except BaseException:
+            self._leave_early(args)
+            raise
         finally:
             self._next = Sent.PIPELINE
         self._name = name

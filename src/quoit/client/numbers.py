@@ -114,9 +114,9 @@ class Numbers:
         self.rename()
         self._due_s = -math.inf
 
-    def begin(self, count: int, depth: int, *, watched: bool) -> None:
+    def begin(self, count: int, depth: int, *, watched: bool, follows_watch: bool = False) -> None:
         """`count` commands are about to be sent on an open connection. If they were sent before, they keep
-        their numbers."""
+        their numbers. A single command that `follows_watch` is never sent again, but it gets a receipt."""
         self.owed = self.is_answered = False
         self.sends += 1
         self.waits = self.skips = False
@@ -124,7 +124,8 @@ class Numbers:
             self.doubt = None
         if self.doubt is None:
             # Nodes take a pop for a single command if only reads follow it in its pipeline.
-            if self._left and self.known and depth == 1 and (count == 1 or self.blocks_s):
+            is_single = follows_watch or (depth == 1 and (count == 1 or self.blocks_s))
+            if self._left and self.known and is_single:
                 self._skip()
             self._first = self._next
             self._next += count
@@ -150,7 +151,11 @@ class Numbers:
     def leave(self) -> None:
         """The last command may never get its reply. Keep its receipt if it is a blocking one."""
         if self.waits:
-            self._left = self._left | {self._first % _BLOCKING_COUNT: real_s() + _RETURN_S}
+            self.keep_receipt()
+
+    def keep_receipt(self) -> None:
+        """For a while, skip the numbers that would replace the receipt of the last command."""
+        self._left = self._left | {self._first % _BLOCKING_COUNT: real_s() + _RETURN_S}
 
     def stop_waiting(self, *, gave_up: bool = False) -> None:
         """The connection broke, or the node `gave_up`. If a blocking command has taken something, it did so

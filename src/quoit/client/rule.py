@@ -329,7 +329,7 @@ class Rule(_Connection):
             self._selection.sent([("",)])
         if sending is Sent.PIPELINE and not packed.is_counted:
             self.numbers.lose_count()
-        depth, watched = 1, False
+        depth, watched, follows_watch = 1, False, False
         if self._multi or sending is Sent.STATE:
             # The server only queues the commands, also the one that announces a pipeline.
             depth = 0
@@ -338,11 +338,11 @@ class Rule(_Connection):
             depth = depth_of(packed.names) if sending is Sent.PIPELINE else 1
         elif self._bound or self._unread < 0:
             # A node also refuses a subscriber's CLIENT ONCE.
-            depth = 0
+            depth, follows_watch = 0, self._unread >= 0
         if replies > 1:
             # A pipeline after a WATCH ends with EXEC.
             self._bound = self._multi = self._multi and name_of(packed.names[-1]) != "EXEC"
-        self.numbers.begin(replies, depth, watched=watched)
+        self.numbers.begin(replies, depth, watched=watched, follows_watch=follows_watch)
         is_first = self.numbers.sends == 1 or not self.numbers.busy
         self._is_alone = is_first and self._unread == replies
 
@@ -600,6 +600,11 @@ class Rule(_Connection):
         if self._is_inherited():
             self.numbers.rename()
         self._born = os.getpid()
+
+    def _leave_early(self, words: tuple[Any, ...]) -> None:
+        """An exception has come before `_wait_longer`, but the node may have got this command."""
+        if seconds(words) > 0:
+            self.numbers.keep_receipt()
 
     def _wait_longer(self, words: tuple[Any, ...]) -> bool:
         """Change the time-out for a blocking command. Returns whether that is necessary."""
