@@ -1,12 +1,17 @@
 """The summary that `quoit serve` prints once it runs. Its last line has commands to try next. A machine with
 several workers prints one summary for all of them."""
 
+from contextlib import suppress
 from pathlib import Path
 
+import msgspec
+
 from quoit.base import words
+from quoit.base.errors import QuoitError
 from quoit.base.version import VERSION
 from quoit.base.words import url_host
 from quoit.cli.config import ServeConfig, is_exposed
+from quoit.cli.listening import known_cluster
 from quoit.cli.securing import Protection, needs_password, plain_is_off, stored_record
 from quoit.gateways.admin.access import is_loopback
 from quoit.quorum.members import quorums
@@ -50,6 +55,7 @@ def machine_banner(
     protection: Protection | None = None,
 ) -> str:
     """The summary for a machine with several workers. `settings` are those of the machine."""
+    view = _with_own_addresses(view, workers)
     own = {peer.id: peer for peer in view.nodes}
     protection = protection or Protection(values={}, home=Path(settings.data_dir))
     plain = not plain_is_off(workers[0].data_dir, at_first=protection.secured)
@@ -71,6 +77,16 @@ def machine_banner(
         f"zone {first.zone} · {_redundancy(view, first.data_dir, numbers)}"
     )
     return _block(head, rows)
+
+
+def _with_own_addresses(view: ClusterView, workers: list[ServeConfig]) -> ClusterView:
+    """The view with each worker's address from its own directory. The others learn of a new one later."""
+    nodes = {node.id: node for node in view.nodes}
+    for worker in workers:
+        with suppress(QuoitError, OSError):  # The summary must not stop the machine.
+            if known := known_cluster(worker.data_dir):
+                nodes |= {node.id: node for node in known.nodes if node.id == worker.node_id}
+    return msgspec.structs.replace(view, nodes=tuple(nodes.values()))
 
 
 def _redundancy(view: ClusterView, data_dir: str, workers: tuple[int, ...] = ()) -> str:

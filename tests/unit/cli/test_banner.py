@@ -13,7 +13,7 @@ from quoit.cluster.state import ClusterState, NodeRecord, Settings
 from quoit.data.users import User
 from quoit.placement.shard_map import ShardRange
 from quoit.runtime.disk import RealDisk
-from quoit.runtime.nodes_file import view_of
+from quoit.runtime.nodes_file import view_of, write_view
 from quoit.runtime.record_file import write_record
 from tests.known_limits import beyond
 from tests.unit.cluster.test_observers import sealed_site
@@ -205,3 +205,19 @@ def test_it_asks_for_the_host_if_the_other_machines_cannot_reach_this_one(
     view = view_of(config, config.nodes)
     for text in banner(view, settings), machine_banner(view, [settings], settings):
         assert ("start it again with --host" in text) is warns
+
+
+@pytest.mark.parametrize(("before", "now"), [("127.0.0.1", "10.0.0.2"), ("10.0.0.2", "127.0.0.1")])
+def test_all_workers_have_their_new_host_before_they_have_met(
+    tmp_path: Path, before: str, now: str
+) -> None:
+    workers, views = [], []
+    for own, other in (1, 2), (2, 1):
+        peers = [f"{own}={now}:74{own}1/73{own}9", f"{other}={before}:74{other}1/73{other}9"]
+        flags = {"node_id": own, "host": now, "peers": peers, "password": "p", "secret": "s" * 32}
+        workers.append(load({"data_dir": str(tmp_path / str(own)), **flags}, {}))
+        config = node_options(workers[-1]).node
+        views.append(view_of(config, config.nodes))
+        write_view(RealDisk(workers[-1].data_dir), views[-1])
+    text = machine_banner(views[0], workers, workers[0])
+    assert f"//{now}:7329/0" in text and "start it again" not in text
