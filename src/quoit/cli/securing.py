@@ -34,7 +34,7 @@ from quoit.gateways.admin.keys import key_of
 from quoit.runtime import pem
 from quoit.runtime.disk import RealDisk
 from quoit.runtime.encryption import write_ca
-from quoit.runtime.nodes_file import view_file
+from quoit.runtime.nodes_file import ClusterView, view_file
 from quoit.runtime.options import NodeOptions, TlsOptions
 from quoit.runtime.paths import is_file
 from quoit.runtime.record_file import read_record
@@ -133,11 +133,7 @@ def protect(values: dict[str, Any], flags: dict[str, Any]) -> Protection:
     if config.workers > 1:
         first /= f"worker-{first_known(first, config.workers)[0] + 1}"
     view = known_cluster(first)
-    if view is None and config.join and config.host == HOST_PLACEHOLDER:
-        raise BadRequest(
-            f"replace {HOST_PLACEHOLDER} with the name or address at which the other nodes reach this "
-            "machine; nothing was changed, and the token was not used"
-        )
+    _refuse_placeholder(config, view)
     missing = [name for name in _NAMES if not getattr(config, name)]
     provided = {name: _stored(home / name) for name in missing if is_file(home / name)}
     new: dict[str, str] = {}
@@ -174,6 +170,18 @@ def protect(values: dict[str, Any], flags: dict[str, Any]) -> Protection:
         values=values, home=home, secured=secured, new=new,
         on_command_line="password" in flags, password_ignored=ignored,
     )  # fmt: skip
+
+
+def _refuse_placeholder(config: ServeConfig, view: ClusterView | None) -> None:
+    """Raise BadRequest if the command of `quoit node token` was pasted as it is. A member that has this host
+    already must still start."""
+    before = [node.host for node in view.nodes if node.id == view.own] if view else []
+    if config.join and config.host == HOST_PLACEHOLDER and config.host not in before:
+        token = "" if view else ", and the token was not used"
+        raise BadRequest(
+            f"replace {HOST_PLACEHOLDER} with the name or address at which the other nodes reach this "
+            f"machine; nothing was changed{token}"
+        )
 
 
 def _is_pipe(key: str, config: ServeConfig) -> bool:

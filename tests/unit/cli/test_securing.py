@@ -231,3 +231,15 @@ def test_the_placeholder_of_the_printed_command_is_refused_as_a_host(tmp_path):
     with pytest.raises(BadRequest, match="replace THIS-MACHINE"):
         protect(flags, flags)
     assert not list(tmp_path.iterdir())
+
+
+def test_a_member_may_keep_the_placeholder_as_its_host_but_not_change_to_it(tmp_path):
+    def restart(host_before):
+        nodes = (PeerAddress(1, "n1"), PeerAddress(2, "n2", host_before))
+        config = NodeConfig(node_id=2, cluster_id="c", nodes=nodes)
+        write_view(RealDisk(str(tmp_path)), view_of(config, nodes))
+        protect({"data_dir": str(tmp_path), "join": "127.0.0.1:1", "host": "THIS-MACHINE"}, {})
+
+    restart("THIS-MACHINE")
+    with pytest.raises(BadRequest, match=r"replace THIS-MACHINE.*nothing was changed$"):
+        restart("10.0.0.2")
