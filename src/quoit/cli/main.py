@@ -124,8 +124,10 @@ def dispatch(argv: list[str]) -> int:
 
         return _exit_code(lambda: show_version(as_json or "--json" in rest))
     if name not in COMMANDS:
+        from quoit.base.addresses import without_password
+
         near = did_you_mean(name, COMMANDS)
-        print(f"quoit: there is no command {name!r}.{near}", file=sys.stderr)
+        print(f"quoit: there is no command {without_password(name)!r}.{near}", file=sys.stderr)
         print("  quoit --help", file=sys.stderr)
         return 2
     if as_json and "--json" not in rest:

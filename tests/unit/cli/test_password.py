@@ -14,6 +14,7 @@ import redis
 from quoit.cli import bench, serve, server
 from quoit.cli.clients import connect_url
 from quoit.cli.main import dispatch
+from tests.known_limits import beyond
 
 URL = "redis://127.0.0.1:7379/0"
 
@@ -235,9 +236,25 @@ def test_a_password_without_a_host_is_not_shown(capsys: pytest.CaptureFixture[st
     assert "secret" not in capsys.readouterr().err
 
 
-@pytest.mark.parametrize("rest", [":secret", "a?Password=secret", "a?password=x)secret"])
+@pytest.mark.parametrize(
+    "rest",
+    [
+        ":secret",
+        "a?Password=secret",
+        "a?password=x)secret",
+        beyond("a space that is not escaped ends the address", ":x secret@a"),
+    ],
+)
 def test_an_unexpected_argument_is_shown_without_its_password(
     rest: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
     assert dispatch(["kv", "get", "key", f"redis://{rest}"]) == 2
     assert "secret" not in capsys.readouterr().err
+
+
+@pytest.mark.parametrize("option", ["", "--url="])
+def test_an_address_in_the_place_of_the_command_is_shown_without_its_password(
+    option: str, capsys: pytest.CaptureFixture[str]
+) -> None:
+    assert dispatch([f"{option}redis://:secret@a:1", "kv", "get", "key"]) == 2
+    assert f"there is no command '{option}redis://a:1'" in capsys.readouterr().err
