@@ -295,6 +295,17 @@ HISTORY_MUTANTS = [
         "test_a_whole_log_replaces_the_copy_that_a_salvage_has_dropped",
     ),
     Mutant(
+        id="xRESCUEINTENT",
+        what="in a rescue, an intent from before a split overwrites the other half's newer data",
+        module="quoit.backup.survivors",
+        function="Remains.write",
+        old="if is_current else",
+        new="if True else",
+        checks="test",
+        test="tests/unit/node/damage/test_rescued_transactions.py::"
+        "test_an_intent_from_before_a_split_revives_nothing_in_the_other_half",
+    ),
+    Mutant(
         id="xRESCUEHIDDEN",
         what="in a rescue, an older replica hides the damage in a newer log",
         module="quoit.backup.survivors",
