@@ -27,6 +27,7 @@ from quoit.shard.state import decode_state, encode_state, state_key
 from quoit.storage.engine import RocksEngine
 from quoit.storage.identity import IDENTITY_FILE, claim
 from quoit.storage.peer_marks import PeerMarks, read_peer_marks
+from tests.known_limits import beyond
 from tests.real.nodes import Cluster, port_of, sure, until
 from tests.real.test_backup import LIBRARY
 
@@ -139,6 +140,16 @@ def test_an_encrypted_directory_is_rescued_once_it_is_open(tmp_path, rescue, inn
     assert "is encrypted" in rescue(old)[1]["message"]
     build_store(old / inner, lambda engine: 0, 0, ClusterState())
     assert rescue(old)[0] == 0
+
+
+@pytest.mark.parametrize(
+    "worker", ["worker-1", beyond("a rescue leaves out a node beside workers", "old/worker-1")]
+)
+def test_a_node_that_began_beside_workers_is_rescued(tmp_path, rescue, worker):
+    for name in ("old", worker):
+        build_store(tmp_path / name, lambda engine: 0, 0, ClusterState())
+    shares = rescue(tmp_path / "old")[1]["shares"]
+    assert str(tmp_path / "old") in [share["directory"] for share in shares]
 
 
 def test_a_directory_without_a_node_is_refused_and_not_created(tmp_path, rescue):
