@@ -541,40 +541,7 @@ MEMBER_MUTANTS = [
         new="False",
         checks="test",
         test="tests/unit/cluster/test_replayed_removal.py"
-        "::test_it_does_not_stop_if_it_restarts_while_its_replica_has_the_removal",
-    ),
-    Mutant(
-        id="xOLDVERSION",
-        what="a node acts on old versions of the record while its replica catches up",
-        module="quoit.cluster.record",
-        function="ClusterRecord.refresh",
-        old="if not may_be_behind or",
-        new="if True or",
-        checks="test",
-        test="tests/unit/cluster/test_replayed_removal.py"
-        "::test_it_does_not_stop_if_its_only_peer_has_restarted",
-    ),
-    Mutant(
-        id="xSOLEFILE",
-        what="a single node that starts takes its users from an outdated file",
-        module="quoit.cluster.record",
-        function="ClusterRecord.refresh",
-        old="if leads_alone or",
-        new="if",
-        checks="test",
-        test="tests/unit/cluster/test_replayed_removal.py"
-        "::test_a_single_node_does_not_revive_a_user_while_it_waits_for_its_first_log_write",
-    ),
-    Mutant(
-        id="xOLDAFTERCUT",
-        what="a node that was cut off acts on old versions of the record",
-        module="quoit.cluster.record",
-        function="ClusterRecord.connection",
-        old="self.compared_term = 0",
-        new="pass",
-        checks="test",
-        test="tests/unit/cluster/test_replayed_removal.py"
-        "::test_a_node_does_not_apply_a_setting_that_was_undone_while_it_was_away",
+        "::test_a_node_that_is_taken_back_does_not_stop_while_it_catches_up",
     ),
     Mutant(
         id="xCLOSEDOBS",

@@ -143,9 +143,6 @@ class ClusterRecord(Service):
     found_us      when this node creates the first record without the names of all founders
     spread_us     when this node last sent all peers the record
     confirmed_us  when the meta shard's leader last announced the version of this copy
-    compared_term  the meta shard's term in which this copy was last known to be as new as the leader's; 0 if
-                   a peer has connected since, because this node may have been cut off
-    seen      the replica's sequence number when `refresh` last read it, and whether it might have been behind
     is_heard  whether the copy comes from the cluster in this life, and not from some node's file alone
     users_changed  is called when the first copy arrives, and when a newer one has other users. It is told
                    whether versions were skipped
@@ -178,8 +175,7 @@ class ClusterRecord(Service):
         self.state = ClusterState()
         self.changed = False
         self.waiting: list[Proposal] = []
-        self.compared_term = 0
-        self.seen = (-1, False)
+        self.seen_seq = -1
         self.announce_us = 0
         self.spread_us = -_ANNOUNCE_US
         self.confirmed_us = -_CURRENT_US
@@ -252,12 +248,8 @@ class ClusterRecord(Service):
     def ask(self) -> None:
         """This copy is old, and somebody needs a newer one now. If the record is large, the next one would
         come after a second, and be old again."""
-        if META_SHARD not in self.shards.replicas:
-            self._ask_leader()
-
-    def _ask_leader(self) -> None:
         leader = self.commands.leader_of(META_SHARD)
-        if leader in self.links.connected:
+        if META_SHARD not in self.shards.replicas and leader in self.links.connected:
             self.links.send(leader, self.number, VersionMessage(self.state.version))
 
     def ask_peers(self) -> None:
@@ -272,41 +264,19 @@ class ClusterRecord(Service):
     # The copy
 
     def refresh(self) -> None:
-        """If this node has a replica of the meta shard, read the record from it when it has changed.
-
-        A replica that catches up passes through old versions, such as a removal that was undone long ago. So
-        the node gets the leader's copy first. What the replica has before it meets a leader counts at once.
-        """
+        """If this node has a replica of the meta shard, read the record from it when it has changed."""
         replica = self.shards.replicas.get(META_SHARD)
         if replica is None or replica.core.incomplete:
             return
         # Nobody has agreed on the file with which the node started. But after a power cut, the replica is
         # older than the file, until it has applied its log again. A leader has done that.
         must_hear = not self.is_heard and META_SHARD in self.shards.serving
-        core = replica.core
-        # With Raft, a sole voter leads before its first log write. Nobody has a newer copy for it.
-        leads_alone = core.is_leader and core.members.voters == (self.config.node_id,)
-        if leads_alone or META_SHARD in self.shards.serving:
-            self.compared_term = core.term
-        may_be_behind = core.first_led_term > 0 and core.term != self.compared_term
-        seen = (replica.state.seq, may_be_behind)
-        if seen == self.seen and not must_hear:
+        if replica.state.seq == self.seen_seq and not must_hear:
             return
-        self.seen = seen
+        self.seen_seq = replica.state.seq
         data = record_in(self.shards.disk.engine.get(RECORD_KEY))
-        if data is None:
-            return
-        state = decode_cluster(data)
-        if not may_be_behind or not self.state.nodes:
-            self._replace(state, always=must_hear)
-        elif state.version > self.state.version:
-            self._ask_leader()
-
-    def _compared_with(self, peer: int) -> None:
-        """Note that this copy is at least as new as the peer's."""
-        replica = self.shards.replicas.get(META_SHARD)
-        if replica is not None and replica.core.leader == peer:
-            self.compared_term = replica.core.term
+        if data is not None:
+            self._replace(decode_cluster(data), always=must_hear)
 
     def _replace(self, state: ClusterState, *, always: bool = False, is_heard: bool = True) -> None:
         if state.version <= self.state.version and not always:
@@ -337,10 +307,7 @@ class ClusterRecord(Service):
 
     def connection(self, peer: int, connected: bool, now_us: int) -> None:
         """A node that is new or was away must know the users before it can forward a command to this one.
-        One that was taken back must know that before its removal is in its log. Otherwise it would stop if it
-        restarts just then, or runs release c8dffe02 or older."""
-        if connected:
-            self.compared_term = 0
+        One that was taken back must know that before it finds its removal in the log, or it would stop."""
         node = self.state.node(peer)
         returns = self.is_heard and node is not None and node.state == DEAD
         if connected and self.state.users:
@@ -367,7 +334,6 @@ class ClusterRecord(Service):
                     self._replace(state, is_heard=False)
             elif leads or state.version >= self.state.version:
                 self._replace(state, always=not self.is_heard)
-                self._compared_with(peer)
             return
         self.refresh()
         if message.version and not self.is_heard:
@@ -379,7 +345,6 @@ class ClusterRecord(Service):
             self.links.send(peer, self.number, VersionMessage(self.state.version))
         else:
             self.confirmed_us = now_us
-            self._compared_with(peer)
 
     def _follow(self, before: ClusterState, after: ClusterState) -> None:
         """Apply a new copy to this node: known nodes and their addresses, dead and removed nodes, and the

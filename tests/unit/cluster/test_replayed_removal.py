@@ -10,10 +10,11 @@ from quoit.cluster.command import RECORD_KEY, record_in
 from quoit.cluster.state import DEAD, DECOMMISSIONING, LIVE, REMOVED, decode_cluster
 from quoit.data.users import User
 from quoit.wire.handshake import PROTOCOL
-from tests.known_limits import beyond
+from tests.known_limits import beyond, limit
 from tests.unit.node.damage.test_wrong_record import Remembering
 
 pytestmark = pytest.mark.slow
+_NOT_DEAD = limit("without users, only a dead node gets the record first")
 
 
 @pytest.fixture(autouse=True)
@@ -84,6 +85,7 @@ def test_a_node_that_is_taken_back_does_not_stop_while_it_catches_up(consensus):
 
 
 @pytest.mark.parametrize("consensus", ["raft", "paxos"])
+@limit("a peer that has only its file does not send it first")
 def test_it_does_not_stop_if_its_only_peer_has_restarted(consensus):
     cluster, leader, node = take_back(consensus)
     for other in list(cluster.nodes):
@@ -93,6 +95,7 @@ def test_it_does_not_stop_if_its_only_peer_has_restarted(consensus):
 
 
 @pytest.mark.parametrize("consensus", ["raft", "paxos"])
+@_NOT_DEAD
 def test_it_does_not_stop_early_if_it_is_being_decommissioned(consensus):
     cluster, leader, node = take_back(consensus)
     apply(cluster, SetState(node, DECOMMISSIONING))
@@ -102,6 +105,7 @@ def test_it_does_not_stop_early_if_it_is_being_decommissioned(consensus):
 
 
 @pytest.mark.parametrize("leave", [stop, cut_off])
+@_NOT_DEAD
 def test_a_node_does_not_apply_a_setting_that_was_undone_while_it_was_away(leave):
     cluster = Remembering(3, consensus="raft", sealed=PROTOCOL)
     cluster.pass_s(3)
@@ -114,9 +118,8 @@ def test_a_node_does_not_apply_a_setting_that_was_undone_while_it_was_away(leave
     assert not any(record.state.settings.plain for record in catch_up(cluster, leader, node))
 
 
-@pytest.mark.parametrize(
-    "both_ways", [True, beyond("a node notices only the connections on which it sends", False)]
-)
+@pytest.mark.parametrize("both_ways", [True, False])
+@_NOT_DEAD
 def test_a_node_does_not_apply_a_setting_that_was_undone_while_its_link_was_broken(both_ways):
     cluster = Remembering(3, consensus="raft", sealed=PROTOCOL)
     cluster.pass_s(3)

@@ -6,15 +6,12 @@ from quoit.base.slots import META_SHARD
 from quoit.cluster.changes import ChangeUser, DeleteUsers
 from quoit.data.users import User
 from quoit.wire.handshake import PROTOCOL
-from tests.known_limits import beyond
 from tests.unit.node.harness import Cluster
 
 pytestmark = [pytest.mark.slow, pytest.mark.only("paxos")]
 
 
-@pytest.mark.parametrize(
-    "leads", [False, beyond("a leader that cannot serve keeps its old copy", True)]
-)
+@pytest.mark.parametrize("leads", [False, True])
 def test_a_node_deletes_a_user_if_it_learns_the_outcome_after_the_leader_has_died(leads):
     cluster = Cluster(quorum="all", meta_shard=True, sealed=PROTOCOL)
     cluster.pass_s(3)
