@@ -1,5 +1,6 @@
-"""Which directory an address means after the program has changed its working directory."""
+"""Which directory an address means after the program has changed its working directory or a symbolic link."""
 
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
@@ -7,7 +8,8 @@ import pytest
 import quoit.sql
 from quoit.client.directory import _module_path
 from quoit.client.place import absolute, parse
-from tests.sql.conftest import remote_of
+from tests.known_limits import beyond
+from tests.sql.conftest import column, remote_of
 
 
 def test_an_absolute_address_needs_no_working_directory(
@@ -43,18 +45,50 @@ def test_a_server_gets_its_modules_without_a_working_directory(
     assert found == "/packages"
 
 
+@pytest.fixture
+def link(tmp_path: Path) -> Iterator[Path]:
+    """A link to a running store. Its server was started by the real path, so it ignores the link."""
+    (tmp_path / "current").symlink_to("old")
+    (tmp_path / "new").mkdir()
+    with quoit.connect(address_of(tmp_path / "old")) as client:
+        client.ping()
+        yield tmp_path / "current"
+
+
+def address_of(directory: Path) -> str:
+    return f"file:{directory}?idle_s=1&wait=120"
+
+
+def insert(directory: Path, value: int) -> quoit.sql.Connection:
+    """Insert a row with a new connection, and return that."""
+    con = quoit.sql.connect(address_of(directory), "shop", 120)
+    con.executescript(f"create table if not exists t(x); insert into t values ({value})")
+    return con
+
+
 @pytest.mark.real
 @pytest.mark.slow
-def test_a_new_connection_follows_a_link_that_has_changed(tmp_path: Path) -> None:
-    link, tables = tmp_path / "current", []
-    for name in "old", "new":
-        (tmp_path / name).mkdir()
-        link.unlink(missing_ok=True)
-        link.symlink_to(name)
-        con = quoit.sql.connect(f"file:{link}?idle_s=1&wait=120", "shop", 120)
-        con.execute(f"create table {name}(x)")
-        tables.append((con.execute("select name from sqlite_master").fetchall(), remote_of(con)))
-        con.close()
-    for _, remote in tables:
-        remote.client.close()
-    assert [names for names, _ in tables] == [[("old",)], [("new",)]]
+def test_the_connections_of_a_thread_agree_after_a_link_has_changed(link: Path) -> None:
+    """A pool uses old and new connections in turn, so each store would get a part of the rows."""
+    first = insert(link, 1)
+    link.unlink()
+    link.symlink_to("new")
+    second = insert(link, 2)
+    with remote_of(first).client, remote_of(second).client:
+        assert column(first) == column(second)
+
+
+@pytest.mark.real
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "name", ["new", beyond("the driver stays connected to the link's old target", "current")]
+)
+def test_a_new_connection_reaches_the_new_target_of_a_link(link: Path, name: str) -> None:
+    first = insert(link, 1)
+    with remote_of(first).client:
+        first.close()
+        link.unlink()
+        link.symlink_to("new")
+        second = insert(link.with_name(name), 2)
+        with remote_of(second).client:
+            assert column(second) == [2]

@@ -22,7 +22,7 @@ from redis.connection import parse_url
 from quoit.base.addresses import without_password
 from quoit.runtime.paths import expanded
 
-__all__ = ["DIRECTORY", "MEMORY", "NODES", "PORT", "Place", "absolute", "parse", "real_directory"]
+__all__ = ["DIRECTORY", "MEMORY", "NODES", "PORT", "Place", "absolute", "parse"]
 
 MEMORY = "memory"
 DIRECTORY = "file"
@@ -89,13 +89,6 @@ def absolute(url: str) -> str:
     path = os.path.abspath(parse(url).name).replace("%", "%25").replace("?", "%3F")
     _, mark, query = url.partition("?")
     return f"{DIRECTORY}:{path}{mark}{query}"
-
-
-def real_directory(url: str) -> str:
-    """The path of a `file:` store without symbolic links, or "" for other stores. Raises ValueError."""
-    if not url.startswith(f"{DIRECTORY}:"):
-        return ""
-    return os.path.realpath(os.path.abspath(parse(url).name))
 
 
 def _nodes(url: str, scheme: str) -> Place:

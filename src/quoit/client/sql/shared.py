@@ -25,7 +25,7 @@ import redis
 from quoit.client.clock import real_s
 from quoit.client.errors import OutcomeUnknown
 from quoit.client.locks import reentrant_lock
-from quoit.client.place import absolute, real_directory
+from quoit.client.place import absolute
 from quoit.client.pool import Pool
 from quoit.client.signals import uninterrupted
 from quoit.client.sql.cache import Cache, Conflict, Snapshot
@@ -305,9 +305,7 @@ _recent: deque[Shared] = deque(maxlen=_KEPT)
 def shared_for(store: str | redis.Redis, name: bytes) -> Shared:
     """This process's Shared for a database of the store with this address, or of this client."""
     if isinstance(store, str):
-        # A symbolic link may lead to another store than at the last call.
-        key = (absolute(store), real_directory(store), name)
-        return _find(key, partial(Pool.client, store), name)
+        return _find((absolute(store), name), partial(Pool.client, store), name)
     return _find((id(store), name), lambda: store, name)
 
 
