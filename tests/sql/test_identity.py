@@ -9,8 +9,9 @@ import pytest
 import quoit
 import quoit.sql
 from quoit.client import store
+from tests.known_limits import beyond
 from tests.real.nodes import Cluster, client_at, port_of, sure
-from tests.sql.conftest import column
+from tests.sql.conftest import column, remote_of
 
 
 def file_with(value: str) -> bytes:
@@ -116,3 +117,42 @@ def test_cached_pages_do_not_pass_for_those_of_another_database_number(tmp_path)
                 assert column(con) == ["second"]
                 con.execute("insert into t values ('new')")
             assert column(quoit.sql.connect(f"{address}/2", "shop")) == ["new", "second"]
+
+
+@pytest.mark.parametrize(
+    "overlap", [False, beyond("the cache takes overlapping replies for those of one store", True)]
+)
+def test_a_client_that_reaches_two_stores_does_not_mix_their_pages(url, monkeypatch, overlap):
+    """After a symbolic link has changed, a client can have sockets to both of its targets."""
+    clients = [quoit.connect(url), quoit.connect(f"{url}-other")]
+    for client in clients:
+        client.set("shop", file_with("first"))
+    lower, higher = sorted(clients, key=lambda one: one.execute_command("SQL.PULL", "shop", 0)[0])
+    quoit.sql.connect(lower, "shop").executescript("update t set x = 'foreign'")
+    con, other = (quoit.sql.connect(higher, "shop") for _ in range(2))
+    remote = remote_of(con)
+    assert column(con) == ["first"]
+
+    def read_other_store():
+        monkeypatch.setattr(remote, "client", lower)
+        column(other)
+        monkeypatch.undo()
+
+    def late_pull(since):
+        monkeypatch.undo()
+        news = remote.pull(since)
+        read_other_store()
+        return news
+
+    if overlap:
+        monkeypatch.setattr(remote, "pull", late_pull)
+    else:
+        read_other_store()
+    column(con)
+    con.executescript("insert into t values ('second')")
+    stored = higher.get("shop")
+    store.forget(f"{url}-other".removeprefix("memory:"))
+    assert [word for word in (b"first", b"foreign", b"second") if word in stored] == [
+        b"first",
+        b"second",
+    ]
