@@ -12,14 +12,17 @@ from quoit.runtime.acceptor import Accepted, Acceptor
 from quoit.runtime.descriptors import hung_up
 from quoit.storage.peer_marks import PeerMark
 from quoit.wire.frames import frame
+from tests.known_limits import beyond
 from tests.unit.runtime.test_driver import until
 from tests.unit.runtime.test_transport import Events, encode, hello
 
 
 @pytest.mark.parametrize("run", [uvloop.run, asyncio.run])
 @pytest.mark.parametrize("life", [9, 10], ids=["same process", "restarted"])
-@pytest.mark.parametrize("gives_up", [True, False])
-def test_only_a_peer_that_still_waits_is_reported_to_have_lost_writes(run, life, gives_up):
+@pytest.mark.parametrize(
+    "hangs_up", ["never", "before", beyond("the node reports before it sees the hang-up", "after")]
+)
+def test_only_a_peer_that_still_waits_is_reported_to_have_lost_writes(run, life, hangs_up):
     """The report tells people to replace that peer."""
     guard = RollbackGuard(Standing(1, 1, 0), {2: PeerMark(8, life, 100)})
     events, accepted = Events(), Accepted()
@@ -32,12 +35,15 @@ def test_only_a_peer_that_still_waits_is_reported_to_have_lost_writes(run, life,
         ):
             dialer.sendall(frame(encode(hello(standing=(8, 9, 10), synced=20))))
             waiting, acceptor = port.accept()[0], Acceptor(events, accepted)
-            if gives_up:
+            if hangs_up == "before":
                 dialer.close()
                 await until(lambda: hung_up([waiting.fileno()]))
             await asyncio.get_running_loop().connect_accepted_socket(lambda: acceptor, waiting)
+            if hangs_up == "after":
+                await until(lambda: acceptor.hello)
+                dialer.close()
             await until(lambda: acceptor.hello and not accepted.live)
 
     run(main())
     assert not events.met
-    assert bool(events.rejected) is not gives_up
+    assert bool(events.rejected) is (hangs_up == "never")

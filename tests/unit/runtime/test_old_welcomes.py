@@ -13,6 +13,7 @@ from quoit.runtime.connections import PeerConnections
 from quoit.runtime.driver import Driver
 from quoit.storage.peer_marks import PeerMark
 from quoit.wire.frames import frame
+from tests.known_limits import beyond
 from tests.unit.runtime.test_driver import OK, Client, free_ports, options, until
 from tests.unit.runtime.test_transport import Events, accept, dialed, in_loop, introduce
 
@@ -80,9 +81,11 @@ async def test_a_later_process_counts_while_a_connection_of_the_earlier_one_is_o
     assert guard.known == {2: PeerMark(8, 2, began)}
 
 
-@pytest.mark.parametrize("has_ended", [True, False])
+@pytest.mark.parametrize(
+    "hangs_up", ["never", "before", beyond("the node reports before it sees the hang-up", "after")]
+)
 @in_loop
-async def test_only_a_process_that_still_waits_is_reported_to_have_lost_writes(has_ended):
+async def test_only_a_process_that_still_waits_is_reported_to_have_lost_writes(hangs_up):
     """The report tells people to replace that peer."""
     events, earlier = Events(1), Events(2)
     directory, life, began = earlier.standing
@@ -94,8 +97,11 @@ async def test_only_a_process_that_still_waits_is_reported_to_have_lost_writes(h
     near, far = socket.socketpair()
     with near, far:
         pipe.get_extra_info = {"socket": near}.get
-        if has_ended:
+        if hangs_up == "before":
             far.close()
         connection.data_received(frame(answers.taken()[0]))
+        if hangs_up == "after":
+            far.close()
+            connection.connection_lost(None)
     assert pipe.closed and not events.met
-    assert bool(events.rejected) is not has_ended
+    assert bool(events.rejected) is (hangs_up == "never")
