@@ -39,6 +39,9 @@ Where it deviates from Redis 7.2, on purpose:
     If the shard fails in between, the error is `UNKNOWN`. After any error, some members may be gone.
     Send the command again. If the leader changes in between, or a split or merge moves the key to another
     shard, the reply can be too low.
+  - Ranges of names (BYLEX, ZLEXCOUNT) need equal scores. Members above the lowest score count as greater than
+    any name, so ZREMRANGEBYLEX up to `+` removes them all. Redis promises nothing for different scores
+    either, but finds the right members if the scores rise with the names.
   - INCRBYFLOAT, HINCRBYFLOAT and time-outs do not take hexadecimal numbers. A score of -0 is 0.
     A zero byte does not end a number. SORT takes a number such as 1e-999 for 0, where Redis refuses it.
   - Where Redis leaves the order of SORT open, it may differ: with ALPHA and equal weights, and for a set with
