@@ -6,6 +6,7 @@ from typing import Any
 import pytest
 import redis
 
+from quoit.client.errors import OutcomeUnknown
 from quoit.client.simulated import SimulatedCluster
 from quoit.client.simulated_lines import _Channel
 from tests.client.disturbed import SoftTimeLimit
@@ -161,6 +162,39 @@ def test_a_job_goes_back_although_its_worker_pops_the_others_at_another_node(
         db.blpop(["jobs"], 0)
     hosts.avoid(next(iter(hosts)))
     assert [pop(db) for _ in JOBS[1:]] == JOBS[1:]
+    quoit_cluster.heal()
+    quoit_cluster.run(5)
+    assert db.lrange("jobs", 0, -1) == JOBS[:1]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("reads_reply", [True, False])
+def test_a_job_goes_back_if_its_worker_uses_a_connection_without_the_retry_policy(
+    quoit_cluster: SimulatedCluster, reads_reply: bool
+) -> None:
+    leader = quoit_cluster.leader("jobs")
+    node = leader % 3 + 1
+    db = quoit_cluster.client()
+    hosts = db.connection_pool.connection_kwargs["hosts"]
+    for earlier in list(hosts)[: node - 1]:
+        hosts.avoid(earlier)
+    own = next(iter(hosts))
+    db.rpush("jobs", *JOBS)
+    connection = db.connection_pool.get_connection()
+    connection.send_command("BLPOP", "jobs", 1)
+    # The pop reaches the leader, but the reply does not reach the node.
+    quoit_cluster.pause(leader)
+    quoit_cluster.run(0.02)
+    quoit_cluster.partition(node)
+    quoit_cluster.resume(leader)
+    if reads_reply:
+        with pytest.raises(OutcomeUnknown):
+            connection.read_response()
+    connection.disconnect()
+    hosts.avoid(own)
+    for job in JOBS[1:]:
+        connection.send_command("BLPOP", "jobs", 1)
+        assert connection.read_response()[1] == job
     quoit_cluster.heal()
     quoit_cluster.run(5)
     assert db.lrange("jobs", 0, -1) == JOBS[:1]

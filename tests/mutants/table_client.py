@@ -813,6 +813,28 @@ CLIENT_MUTANTS = [
         "test_a_job_goes_back_although_its_worker_pops_the_others_at_another_node",
     ),
     Mutant(
+        id="xCLEFT6",
+        what="a pop that gets UNKNOWN and cannot be repeated loses its receipt",
+        module=_RULE,
+        function="Rule._refused",
+        old="numbers.leave()",
+        new="pass",
+        checks="test",
+        test="tests/client/test_abandoned_pops.py::"
+        "test_a_job_goes_back_if_its_worker_uses_a_connection_without_the_retry_policy",
+    ),
+    Mutant(
+        id="xCLEFT7",
+        what="a pop whose connection the program closes loses its receipt",
+        module=_RULE,
+        function="Rule._forget_replies",
+        old="self.numbers.leave()",
+        new="pass",
+        checks="test",
+        test="tests/client/test_abandoned_pops.py::"
+        "test_a_job_goes_back_if_its_worker_uses_a_connection_without_the_retry_policy",
+    ),
+    Mutant(
         id="xCPART1",
         what="the client says that a pipeline was applied because one of its commands was",
         module="quoit.client.rule",

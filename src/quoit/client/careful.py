@@ -136,7 +136,7 @@ class Careful(Rule, NewsReader):
             return
         self._check_login()
         self.forget_cached()
-        self._unread = 0
+        self._forget_replies()
         self._logs_in = True
         try:
             super().connect_check_health(*args, **options)

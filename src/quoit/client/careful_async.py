@@ -247,7 +247,7 @@ class AsyncCareful(Rule, AsyncConnectionBase):
         if self.is_open():
             return
         self._check_login()
-        self._unread = 0
+        self._forget_replies()
         self._logs_in = True
         try:
             await super().connect_check_health(*args, **options)

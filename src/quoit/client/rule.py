@@ -447,6 +447,9 @@ class Rule(_Connection):
             # Nodes treat a transaction like a write, even if it only reads.
             self.avoid(is_lost=False)
             return redis.ConnectionError(text)
+        if text.startswith(_UNKNOWN):
+            # The node needs a pop's receipt even if the client cannot repeat the pop.
+            numbers.leave()
         if self._sent not in HARMLESS and numbers.can_repeat():
             if text.startswith("UNKNOWN maybe applied"):
                 numbers.stop_waiting(gave_up=True)
@@ -600,6 +603,12 @@ class Rule(_Connection):
         if self._is_inherited():
             self.numbers.rename()
         self._born = os.getpid()
+
+    def _forget_replies(self) -> None:
+        """A login begins, so the replies that are missing from the previous connection will never come."""
+        if self._unread > 0:
+            self.numbers.leave()
+        self._unread = 0
 
     def _leave_early(self, words: tuple[Any, ...]) -> None:
         """An exception has come before `_wait_longer`, but the node may have got this command."""
