@@ -5,11 +5,14 @@ from typing import Any
 
 import pytest
 import redis
+from redis.backoff import NoBackoff
+from redis.retry import Retry
 
-from quoit.client.errors import OutcomeUnknown
+from quoit import OutcomeUnknown
 from quoit.client.simulated import SimulatedCluster
 from quoit.client.simulated_lines import _Channel
 from tests.client.disturbed import SoftTimeLimit
+from tests.known_limits import beyond
 
 JOBS = [b"job%02d" % number for number in range(20)]
 
@@ -106,6 +109,27 @@ def test_a_job_goes_back_if_its_pop_is_abandoned_in_the_login_after_a_time_out(
     assert db.lrange("jobs", 0, -1) == JOBS[:1]
 
 
+def client_of_follower(cluster: SimulatedCluster, **options: Any) -> tuple[Any, Callable[[], None]]:
+    """A client that has pushed the jobs, and a function to call when it has sent a pop. That pop then reaches
+    the leader, but its reply does not reach the node, and the client next connects to another one."""
+    leader = cluster.leader("jobs")
+    node = leader % 3 + 1
+    db = cluster.client(**options)
+    hosts = db.connection_pool.connection_kwargs["hosts"]
+    for earlier in list(hosts)[: node - 1]:
+        hosts.avoid(earlier)
+    db.rpush("jobs", *JOBS)
+
+    def cut_off() -> None:
+        cluster.pause(leader)
+        cluster.run(0.02)
+        cluster.partition(node)
+        cluster.resume(leader)
+        hosts.avoid(next(iter(hosts)))
+
+    return db, cut_off
+
+
 def pop_alone(db: Any) -> bytes:
     return db.blpop(["jobs"], 1)[1]
 
@@ -138,29 +162,18 @@ def pop_after_watch(db: Any) -> bytes:
 def test_a_job_goes_back_although_its_worker_pops_the_others_at_another_node(
     quoit_cluster: SimulatedCluster, pop: Callable[[Any], bytes], left_in: str
 ) -> None:
-    leader = quoit_cluster.leader("jobs")
-    node = leader % 3 + 1
-    db = quoit_cluster.client()
-    hosts = db.connection_pool.connection_kwargs["hosts"]
-    for earlier in list(hosts)[: node - 1]:
-        hosts.avoid(earlier)
-    db.rpush("jobs", *JOBS)
+    db, cut_off = client_of_follower(quoit_cluster)
     send = _Channel.sendall
 
-    def cut_off(channel: _Channel, data: Any) -> None:
+    def leave(channel: _Channel, data: Any) -> None:
         if left_in == "sendall":
             send(channel, data)
-        # The pop reaches the leader, but the reply does not reach the node.
-        quoit_cluster.pause(leader)
-        quoit_cluster.run(0.02)
-        quoit_cluster.partition(node)
-        quoit_cluster.resume(leader)
+        cut_off()
         raise SoftTimeLimit
 
     with pytest.MonkeyPatch.context() as patch, pytest.raises(SoftTimeLimit):
-        patch.setattr(_Channel, left_in, cut_off)
+        patch.setattr(_Channel, left_in, leave)
         db.blpop(["jobs"], 0)
-    hosts.avoid(next(iter(hosts)))
     assert [pop(db) for _ in JOBS[1:]] == JOBS[1:]
     quoit_cluster.heal()
     quoit_cluster.run(5)
@@ -168,33 +181,43 @@ def test_a_job_goes_back_although_its_worker_pops_the_others_at_another_node(
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("reads_reply", [True, False])
-def test_a_job_goes_back_if_its_worker_uses_a_connection_without_the_retry_policy(
-    quoit_cluster: SimulatedCluster, reads_reply: bool
+@pytest.mark.parametrize("reads", [False, True])
+def test_a_job_goes_back_if_a_library_pops_without_a_retry_policy(
+    quoit_cluster: SimulatedCluster, reads: bool
 ) -> None:
-    leader = quoit_cluster.leader("jobs")
-    node = leader % 3 + 1
-    db = quoit_cluster.client()
-    hosts = db.connection_pool.connection_kwargs["hosts"]
-    for earlier in list(hosts)[: node - 1]:
-        hosts.avoid(earlier)
-    own = next(iter(hosts))
-    db.rpush("jobs", *JOBS)
+    db, cut_off = client_of_follower(quoit_cluster)
     connection = db.connection_pool.get_connection()
     connection.send_command("BLPOP", "jobs", 1)
-    # The pop reaches the leader, but the reply does not reach the node.
-    quoit_cluster.pause(leader)
-    quoit_cluster.run(0.02)
-    quoit_cluster.partition(node)
-    quoit_cluster.resume(leader)
-    if reads_reply:
+    cut_off()
+    if reads:
         with pytest.raises(OutcomeUnknown):
             connection.read_response()
     connection.disconnect()
-    hosts.avoid(own)
     for job in JOBS[1:]:
         connection.send_command("BLPOP", "jobs", 1)
         assert connection.read_response()[1] == job
+    quoit_cluster.heal()
+    quoit_cluster.run(5)
+    assert db.lrange("jobs", 0, -1) == JOBS[:1]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "pop", [pop_alone, beyond("later writes replace the receipts of a pipeline", pop_and_write)]
+)
+def test_a_job_goes_back_if_its_worker_goes_on_after_an_unknown_outcome(
+    quoit_cluster: SimulatedCluster, pop: Callable[[Any], bytes]
+) -> None:
+    db, cut_off = client_of_follower(quoit_cluster, retry=Retry(NoBackoff(), 0))
+
+    def broken(channel: _Channel, seconds: float | None) -> bytes:
+        cut_off()
+        return b""
+
+    with pytest.MonkeyPatch.context() as patch, pytest.raises(OutcomeUnknown):
+        patch.setattr(_Channel, "wait", broken)
+        pop(db)
+    assert [pop(db) for _ in JOBS[1:]] == JOBS[1:]
     quoit_cluster.heal()
     quoit_cluster.run(5)
     assert db.lrange("jobs", 0, -1) == JOBS[:1]
