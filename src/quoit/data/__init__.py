@@ -102,6 +102,9 @@ Where it deviates from Redis 7.2, on purpose:
     variables, and may keep them if the library is replaced or loaded again with the same source.
     So a variable must not hold the value of a key that calls with keys of several shards change. The
     variables are also set anew when they need [too much memory](limits.md#scripts-and-transactions).
+  - The shards that a node leads share these variables. So a call can commit a value from an earlier call that
+    another shard then loses in a change of leader. If a function reserves blocks of IDs, it can give one out
+    twice; keep a separate block and counter for each `{tag}`.
   - FCALL_RO reads committed keys, but its variables already have the changes of calls that are not committed
     yet. So call a function with FCALL if its library keeps the values of keys in variables. If FCALL_RO
     meets an expired key, the function runs again, and so changes its variables at least twice.
