@@ -3,6 +3,7 @@
 import itertools
 
 import pytest
+from tests.known_limits import beyond
 from tests.unit.data.conftest import Shard
 
 
@@ -47,4 +48,15 @@ def test_a_large_library_is_collected_as_soon_as_it_is_replaced():
     shard = Shard()
     before = looks_at_the_clock(shard)
     replace_a_large_library(shard)
+    assert looks_at_the_clock(shard) < 10 * before
+
+
+@pytest.mark.parametrize("size", [1, beyond("A refused library counts, too.", 4_000_000)])
+def test_a_refused_library_does_not_slow_down_scripts(size):
+    shard = Shard()
+    body = "local s = ('x'):rep({}) redis.register_function('f', function() return #s end)"
+    shard.run("FUNCTION", "LOAD", "#!lua name=first\n" + body.format(1))
+    before = looks_at_the_clock(shard)
+    reply = shard.run("FUNCTION", "LOAD", "#!lua name=second\n" + body.format(size))
+    assert reply == b"-ERR Function f already exists\r\n"
     assert looks_at_the_clock(shard) < 10 * before
