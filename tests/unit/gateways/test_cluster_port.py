@@ -11,6 +11,7 @@ from quoit.data.users import User, changed
 from quoit.gateways.resp.cluster_port import Shares
 from quoit.gateways.resp.gateway import RespGateway, RespSettings, Teller
 from quoit.gateways.resp.slot_map import SlotMap
+from tests.known_limits import beyond
 from tests.unit.gateways.harness import FakeTransport, Place, encode
 from tests.unit.gateways.test_cluster_map import SHARD, decoded
 from tests.unit.node.harness import Cluster
@@ -181,6 +182,35 @@ def test_a_scan_misses_no_key_if_its_node_starts_again_and_leads_others() -> Non
         if cursor != "0":
             found += again.scan(node, cursor)
     assert set(found) == set(KEYS)
+
+
+@pytest.mark.parametrize(
+    ("is_connected", "has_heard"),
+    [
+        (True, True),
+        beyond("the map omits the peers that a node has not reached yet", False, False),
+        beyond("the map names the ordinary ports of peers that have not spoken yet", True, False),
+    ],
+)
+def test_a_node_that_has_started_again_names_the_cluster_port_of_each_master(
+    is_connected: bool, has_heard: bool
+) -> None:
+    """Clients keep this map, so they miss keys or get them twice (docs/how-to/connect-redis-clients.md)."""
+    cluster = Cluster(shards=3, cluster_port=7402)
+    cluster.stop(3)
+    cluster.start(3)
+    if not is_connected:
+        cluster.disconnect(1, 3)
+        cluster.disconnect(2, 3)
+    if has_heard:
+        cluster.run()
+    host: Any = Host(cluster, 3)
+    connection, transport = Gateway(RespSettings()).connect_cluster_client(host), FakeTransport()
+    connection.connection_made(transport)
+    connection.data_received(encode("CLUSTER", "SLOTS"))
+    masters = [row[2] for row in decoded(b"".join(transport.writes))]
+    ports = {name: port for _, port, name, _ in masters}
+    assert list(ports.values()) == [7402] * 3
 
 
 def missed_after_restart(
