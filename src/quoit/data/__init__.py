@@ -24,6 +24,8 @@ Where it deviates from Redis 7.2, on purpose:
     Redis estimates. A consumer's `idle` time goes on while XREADGROUP with BLOCK finds nothing, so it does
     not show whether the consumer is alive.
   - RANDOMKEY favours the keys of small shards, and keys that share their `{tag}` with few others.
+  - With write-all, or in scripts and transactions over several shards, two nodes can draw the same random
+    members within one millisecond.
   - SCAN looks at no more than 10,000 keys per call, whatever COUNT says, and refuses a negative cursor.
   - The cursors of SCAN and its relatives take only digits, and stream IDs take no spaces. Redis also accepts
     the cursor `+1`, and spaces before an ID.

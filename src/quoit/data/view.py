@@ -547,14 +547,16 @@ class View(Layers):
         self._seed, self._draws = seed, 0
 
     def draw(self, below: int) -> int:
-        """A pseudo-random number in [0, below) that depends only on the shard's time and a counter.
+        """A pseudo-random number in [0, below), from the shard's time, its first slot and a counter.
 
         SplitMix64 (Steele, Lea and Flood, 2014) is good enough for RANDOMKEY, and pure packages must not
         use any other randomness.
         """
         self._draws += 1
         mask = (1 << 64) - 1
-        mixed = ((self._seed or self.now_ms) + self._draws * 0x9E3779B97F4A7C15) & mask
+        # The counters of two shards stay equal if a program always draws from both.
+        seed = self._seed or self.now_ms + (self.slot_low << 48)
+        mixed = (seed + self._draws * 0x9E3779B97F4A7C15) & mask
         mixed = ((mixed ^ (mixed >> 30)) * 0xBF58476D1CE4E5B9) & mask
         mixed = ((mixed ^ (mixed >> 27)) * 0x94D049BB133111EB) & mask
         return (mixed ^ (mixed >> 31)) % below
