@@ -244,10 +244,21 @@ DISK_MUTANTS = [
         what="the files of a half rebuilt engine replace those that had all data",
         module=_QUARANTINE,
         function="Quarantine._set_aside",
-        old="shutil.rmtree(data)",
+        old="delete_engine(data)",
         new="shutil.rmtree(aside)\n            data.rename(aside)",
         checks="test",
         test=_TEST_QUARANTINE + "test_damage_while_the_data_are_rebuilt_keeps_what_was_there_first",
+    ),
+    Mutant(
+        id="xForeignDeleted",
+        what="other programs' files are deleted with a damaged engine",
+        module=_QUARANTINE,
+        function="Quarantine.release",
+        old="delete_engine(",
+        new="shutil.rmtree(",
+        checks="test",
+        test="tests/unit/runtime/test_foreign_files.py::"
+        "test_damage_during_a_rebuild_keeps_foreign_files_too",
     ),
     Mutant(
         id="xE5e",

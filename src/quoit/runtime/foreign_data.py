@@ -1,30 +1,59 @@
 """Protects a folder `data` that a new node finds in its directory, as with `--data-dir .` or `file:.`.
 
-A file such as `2024.log` makes that folder look like a damaged engine, which a node with peers deletes as a
-whole (quarantine.py).
+A file such as `2024.log` makes that folder look like a damaged engine, so it is renamed at once. Other files
+stay beside those of the engine, and must outlast its deletion after damage (quarantine.py).
 """
 
 import itertools
 import os
+import re
+import shutil
 from collections.abc import Callable
 from pathlib import Path
 
 from quoit.runtime.paths import matching
 
-__all__ = ["keep_foreign_data"]
+__all__ = ["delete_engine", "keep_foreign_data"]
 
 _LIKE_AN_ENGINE = ("data/[0-9]*.log", "data/*.sst")
 _OF_A_NODE = ("data/CURRENT", "data/MANIFEST-*", "node.json*", "nodes.json*")
+_OF_AN_ENGINE = re.compile(
+    r"(\d{6,}\.(sst|log|dbtmp)|(MANIFEST|OPTIONS)-\d+|CURRENT|IDENTITY|LOCK|LOG(\.old\.\d+)?"
+    r"|rocksdict-config\.json|spare|older|beside|lost\.json(\.copy)?|unreadable-.+\.orig)(\.new|\.dbtmp)?"
+)
+"""The names that RocksDB, spares.py and a salvage create in the folder of an engine."""
 
 
 def keep_foreign_data(directory: Path, warn: Callable[[str], object]) -> None:
     """Rename such a folder, and call `warn` to say so. Raises OSError."""
     if not _has(directory, _LIKE_AN_ENGINE) or _has(directory, _OF_A_NODE):
         return
-    places = (directory / f"data.before-quoit-{number}" for number in itertools.count(1))
-    kept = next(place for place in places if not os.path.lexists(place))
-    (directory / "data").rename(kept)
+    kept = _keep(directory / "data")
     warn(f"the node needs the name {directory / 'data'}, so that folder is now {kept}")
+
+
+def delete_engine(folder: Path, *, ignore_errors: bool = False) -> None:
+    """Delete the folder of an engine. If it has other files, too, they stay, and the folder is renamed.
+    Raises OSError. `ignore_errors` only concerns the deletion of a whole folder."""
+    found = matching(folder, "*")
+    own = [path for path in found if _OF_AN_ENGINE.fullmatch(path.name)]
+    if own == found or folder.is_symlink():
+        shutil.rmtree(folder, ignore_errors=ignore_errors)  # This refuses a link.
+        return
+    for path in own:
+        try:
+            path.unlink()
+        except IsADirectoryError:
+            shutil.rmtree(path)
+    _keep(folder)
+
+
+def _keep(folder: Path) -> Path:
+    """Give the folder a name that no node uses, and return its new path."""
+    places = (folder.with_name(f"data.before-quoit-{number}") for number in itertools.count(1))
+    kept = next(place for place in places if not os.path.lexists(place))
+    folder.rename(kept)
+    return kept
 
 
 def _has(directory: Path, patterns: tuple[str, ...]) -> bool:

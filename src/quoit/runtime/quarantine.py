@@ -29,6 +29,7 @@ the machine.
 import errno
 import shutil
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from pathlib import Path
 
 import msgspec
@@ -38,6 +39,7 @@ from quoit.base.errors import Corruption, DiskFault, Diverged, EngineDamaged
 from quoit.base.seams import Disk
 from quoit.placement.shard_map import ShardRange
 from quoit.runtime.disk import RealDisk, is_io_error, patiently, survived
+from quoit.runtime.foreign_data import delete_engine
 from quoit.runtime.gaps import Gap
 from quoit.runtime.lost import kept_at, marks_of, next_kept, note_loss
 from quoit.runtime.newest_tables import leave_out_newest
@@ -323,7 +325,7 @@ class Quarantine:
             if exists(data) and exists(aside):
                 # The engine was damaged again while it was being rebuilt. Keep the first files, which had
                 # all data.
-                shutil.rmtree(data)
+                delete_engine(data)
             elif exists(data):
                 data.rename(aside)
         except OSError as error:
@@ -339,7 +341,8 @@ class Quarantine:
 
     def release(self) -> None:
         """Delete the damaged files, because the data have been rebuilt. Blocks."""
-        shutil.rmtree(self._path / _ASIDE, ignore_errors=True)
+        with suppress(OSError):
+            delete_engine(self._path / _ASIDE, ignore_errors=True)
         self._write(_Note(self._note.found_ms))
         logger.warning("engine_rebuilt")
 

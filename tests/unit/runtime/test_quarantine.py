@@ -24,11 +24,11 @@ def opened(tmp_path, alone=False):
 
 def fill(tmp_path, text="one"):
     (tmp_path / "data").mkdir()
-    (tmp_path / "data" / "table").write_text(text)
+    (tmp_path / "data" / "000007.sst").write_text(text)
 
 
 def kept(tmp_path):
-    return (tmp_path / "data.damaged" / "table").read_text()
+    return (tmp_path / "data.damaged" / "000007.sst").read_text()
 
 
 def test_a_damaged_engine_is_set_aside_at_the_next_start_and_deleted_when_all_is_rebuilt(tmp_path):
@@ -37,7 +37,7 @@ def test_a_damaged_engine_is_set_aside_at_the_next_start_and_deleted_when_all_is
     first.repair(lambda: Recovery({}), 1)
     assert not first.rebuilding
     assert first.found(EngineDamaged("block 7"), 1000)
-    assert (tmp_path / "data" / "table").exists()
+    assert (tmp_path / "data" / "000007.sst").exists()
     second = opened(tmp_path)
     second.repair(lambda: Recovery({}), 1)
     assert second.rebuilding == "block 7"
@@ -50,7 +50,7 @@ def test_a_damaged_engine_is_set_aside_at_the_next_start_and_deleted_when_all_is
     assert third.rebuilding == "block 7"
     third.release()
     assert not (tmp_path / "data.damaged").exists()
-    assert (tmp_path / "data" / "table").read_text() == "new"
+    assert (tmp_path / "data" / "000007.sst").read_text() == "new"
     assert not opened(tmp_path).rebuilding
 
 
@@ -126,7 +126,7 @@ def test_nothing_is_set_aside_without_peers(tmp_path):
         match=r"knows of no other copy. Nothing was removed.*for `record`.*replace this node",
     ):
         opened(tmp_path, alone=True).repair(lambda: Recovery({}), 1)
-    assert (tmp_path / "data" / "table").exists()
+    assert (tmp_path / "data" / "000007.sst").exists()
 
 
 def test_the_owner_of_the_only_copy_keeps_it_although_there_are_other_nodes(tmp_path):
@@ -134,7 +134,7 @@ def test_the_owner_of_the_only_copy_keeps_it_although_there_are_other_nodes(tmp_
     assert opened(tmp_path).found(EngineDamaged("block 7"), 1000, alone=True)
     with pytest.raises(Corruption, match="Nothing was removed"):
         opened(tmp_path).repair(lambda: Recovery({}), 1)
-    assert (tmp_path / "data" / "table").exists()
+    assert (tmp_path / "data" / "000007.sst").exists()
 
 
 @pytest.mark.parametrize("voters", [(1,), (1, 2, 3)])
@@ -281,7 +281,7 @@ def test_a_note_that_cannot_be_read_throws_nothing_away(tmp_path):
     note = tmp_path / "damage.json"
     note.write_bytes(note.read_bytes()[:-9])
     opened(tmp_path).repair(lambda: Recovery({}), 1)
-    assert (tmp_path / "data" / "table").exists()
+    assert (tmp_path / "data" / "000007.sst").exists()
 
 
 @pytest.mark.slow

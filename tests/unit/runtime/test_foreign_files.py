@@ -1,0 +1,93 @@
+"""Files of other programs in the folder `data`, as with `--data-dir .` in a project."""
+
+import os
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+from rocksdict import Options, Rdict
+
+from quoit.base.errors import EngineDamaged
+from quoit.runtime.foreign_data import keep_foreign_data
+from quoit.runtime.lost import note_loss
+from quoit.runtime.spares import SparedEngine
+from quoit.storage.api import Recovery
+from tests.known_limits import limit
+from tests.unit.runtime.test_quarantine import fill, opened
+
+FOREIGN = ["2024.log", "LOGINS", "photos/1.jpg", "x.csv"]
+LEFT_BY_SALVAGES = ["000009.sst.new", "beside/CURRENT", "older/CURRENT", "unreadable-IDENTITY.orig"]
+
+
+def create(folder, names):
+    for name in names:
+        (folder / name).parent.mkdir(parents=True, exist_ok=True)
+        (folder / name).touch()
+
+
+def files(folder):
+    return sorted(str(one.relative_to(folder)) for one in folder.rglob("*") if one.is_file())
+
+
+def set_aside(home):
+    opened(home).found(EngineDamaged("block 7"), 1000)
+    opened(home).repair(lambda: Recovery({}), 1)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("foreign", [[], FOREIGN])
+def test_a_rebuild_deletes_all_files_of_the_engine_and_no_others(tmp_path, foreign):
+    data = tmp_path / "data"
+    for _ in range(2):
+        with closing(SparedEngine(str(data))) as engine:
+            engine.fill({b"m1": b"value"})
+            engine.flush()
+    note_loss(data, "block 7", [])
+    create(data, LEFT_BY_SALVAGES + foreign)
+    set_aside(tmp_path)
+    opened(tmp_path).release()
+    assert files(tmp_path) == ["damage.json", *(f"data.before-quoit-1/{one}" for one in foreign)]
+    assert len(os.listdir(tmp_path)) == 1 + bool(foreign)
+
+
+def test_damage_during_a_rebuild_keeps_foreign_files_too(tmp_path):
+    for name in ("first.csv", "second.csv"):
+        fill(tmp_path)
+        create(tmp_path / "data", [name])
+        set_aside(tmp_path)
+    opened(tmp_path).release()
+    kept = ["data.before-quoit-1/second.csv", "data.before-quoit-2/first.csv"]
+    assert files(tmp_path) == ["damage.json", *kept]
+
+
+@pytest.mark.parametrize("step", ["unlink", "rename"])
+def test_the_next_process_finishes_an_interrupted_deletion(tmp_path, monkeypatch, step):
+    def crash(*_):
+        raise SystemExit
+
+    fill(tmp_path)
+    create(tmp_path / "data", ["x.csv"])
+    set_aside(tmp_path)
+    with monkeypatch.context() as patch, pytest.raises(SystemExit):
+        patch.setattr(Path, step, crash)
+        opened(tmp_path).release()
+    assert opened(tmp_path).rebuilding
+    opened(tmp_path).release()
+    assert files(tmp_path) == ["damage.json", "data.before-quoit-1/x.csv"]
+
+
+def test_nothing_is_deleted_behind_a_link(tmp_path):
+    create(tmp_path / "elsewhere", ["000007.sst", "x.csv"])
+    (tmp_path / "data").symlink_to("elsewhere")
+    set_aside(tmp_path)
+    opened(tmp_path).release()
+    assert files(tmp_path / "data.damaged") == ["000007.sst", "x.csv"]
+
+
+@pytest.mark.slow
+@limit("a new node takes another program's RocksDB database for its own engine")
+def test_the_database_of_another_program_is_kept(tmp_path):
+    with closing(Rdict(str(tmp_path / "data"), Options(raw_mode=True))) as other:
+        other[b"user:1"] = b"value"
+    keep_foreign_data(tmp_path, lambda text: None)
+    assert os.listdir(tmp_path) == ["data.before-quoit-1"]
