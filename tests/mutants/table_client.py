@@ -178,8 +178,8 @@ CLIENT_MUTANTS = [
         what="a transaction of single commands shifts the replies of its connection",
         module=_RULE,
         function="Rule._begin",
-        old="if self._multi or sending is Sent.STATE:",
-        new="if sending is Sent.STATE:",
+        old="if self._multi or self._queues or sending is Sent.STATE:",
+        new="if self._queues or sending is Sent.STATE:",
         checks="test",
         test=_TEST_NUMBERS
         + "test_a_pipeline_in_a_transaction_of_single_commands_gets_its_own_replies",
@@ -1408,5 +1408,16 @@ CLIENT_MUTANTS = [
         new="",
         checks="test",
         test="tests/client/test_idle_servers.py::test_a_pending_command_is_work",
+    ),
+    Mutant(
+        id="xOPENMULTI",
+        what="the end of a transaction that an earlier pipeline has begun runs a second time",
+        module=_RULE,
+        function="Rule._begin",
+        old=" or self._queues",
+        new="",
+        checks="test",
+        test="tests/client/test_refused_announcements.py"
+        "::test_the_end_of_a_transaction_is_not_repeated_without_its_beginning",
     ),
 ]

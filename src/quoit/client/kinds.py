@@ -18,6 +18,7 @@ __all__ = [
     "is_word",
     "kind_of",
     "kind_of_pipeline",
+    "leaves_multi_open",
     "name_of",
     "state_words",
 ]
@@ -117,6 +118,14 @@ def is_transaction(names: list[Any]) -> bool:
         and name_of(names[-1]) == "EXEC"
         and ENDINGS.isdisjoint(map(name_of, names[1:-1]))
     )
+
+
+def leaves_multi_open(names: list[Any], *, was_open: bool) -> bool:
+    """Whether the server queues the commands that follow these."""
+    for name in map(name_of, reversed(names)):
+        if name == "MULTI" or name in ENDINGS:
+            return name == "MULTI"
+    return was_open
 
 
 def kind_of_pipeline(names: list[Any]) -> Sent:

@@ -18,12 +18,14 @@ import redis
 from quoit.client.deadline import Deadline
 from quoit.client.errors import OutcomeUnknown, in_seconds
 from quoit.client.kinds import (
+    ENDINGS,
     HARMLESS,
     LISTENING,
     SCRIPTS,
     Sent,
     depth_of,
     kind_of_pipeline,
+    leaves_multi_open,
     name_of,
 )
 from quoit.client.numbers import Numbers
@@ -143,6 +145,7 @@ class Rule(_Connection):
     _monitors  whether the reply to MONITOR has been asked for, if that was sent last
     _bound     whether WATCH or MULTI was sent. The connection cannot be opened again while this is true.
     _multi     whether MULTI was sent as a single command
+    _queues    whether a pipeline has left a MULTI open
     _name      the name of what was sent last, if that is a single command
     _before    `_bound`, `_multi` and `db` before the last command that changed them
     _pooled    whether that was a command of a pooled client, whose next commands belong to the transaction
@@ -169,6 +172,7 @@ class Rule(_Connection):
     _monitors = False
     _bound = False
     _multi = False
+    _queues = False
     _name: Any = ""
     _before: tuple[bool, bool, Any] = (False, False, 0)
     _pooled = False
@@ -321,6 +325,7 @@ class Rule(_Connection):
         self._retry.has_written = sending not in HARMLESS
         self.numbers.blocks_s = blocks_s if sending is Sent.PIPELINE else 0.0
         if self._logs_in:
+            self._queues = False
             return
         if isinstance(packed, PackedPipeline):
             if self._selection is not None or may_select(packed.names):
@@ -330,7 +335,7 @@ class Rule(_Connection):
         if sending is Sent.PIPELINE and not packed.is_counted:
             self.numbers.lose_count()
         depth, watched, follows_watch = 1, False, False
-        if self._multi or sending is Sent.STATE:
+        if self._multi or self._queues or sending is Sent.STATE:
             # The server only queues the commands, also the one that announces a pipeline.
             depth = 0
         elif replies > 1:
@@ -342,6 +347,8 @@ class Rule(_Connection):
         if replies > 1:
             # A pipeline after a WATCH ends with EXEC.
             self._bound = self._multi = self._multi and name_of(packed.names[-1]) != "EXEC"
+        if not is_single:
+            self._queues = leaves_multi_open(packed.names, was_open=self._queues)
         self.numbers.begin(replies, depth, watched=watched, follows_watch=follows_watch)
         is_first = self.numbers.sends == 1 or not self.numbers.busy
         self._is_alone = is_first and self._unread == replies
@@ -499,6 +506,8 @@ class Rule(_Connection):
             self._outer = id(sys.exc_info()[1])
         if self._selection is not None or (self._bound and words[0] == "SELECT"):
             self._follow_db().name_last(words)
+        if words[0] in ENDINGS:
+            self._queues = False
         match words[0]:
             case "WATCH":
                 self._bound = True
