@@ -7,6 +7,7 @@ import redis
 import quoit
 from quoit.client.simulated import SimulatedCluster
 from quoit.client.simulated_lines import _Channel
+from tests.known_limits import beyond
 from tests.users.conftest import cluster, new_cluster
 
 __all__ = ["cluster", "new_cluster"]
@@ -79,3 +80,36 @@ def test_writes_are_repeated_again_after_such_a_transaction(
     db.ping()
     lose_next_replies(monkeypatch)
     assert replies(db, "INCR a, INCR a") == [1, 2]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "pipelines",
+    [
+        ["AUTH secret", "INCR n, INCR n"],
+        beyond(
+            "the node refuses the announcement",
+            ["AUTH secret, INCR n, INCR n"],
+            raises=redis.AuthenticationError,
+        ),
+    ],
+)
+def test_a_client_logs_in_again_after_reset(
+    cluster: SimulatedCluster, pipelines: list[str]
+) -> None:
+    cluster.client().config_set("requirepass", "secret")
+    cluster.run(2)
+    db = cluster.client(password="secret", protocol=2)
+    db.reset()
+    assert replies(db, *pipelines) == [True, 1, 2]
+
+
+@pytest.mark.parametrize("closes", [False, beyond("a new connection has no MULTI", True)])
+def test_the_rest_of_a_transaction_is_only_queued(
+    quoit_cluster: SimulatedCluster, closes: bool
+) -> None:
+    db = quoit_cluster.client()
+    replies(db, "MULTI, INCR n")
+    if closes:
+        db.connection_pool.disconnect()
+    assert replies(db, "INCR n") == [b"QUEUED"]
