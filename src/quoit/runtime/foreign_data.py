@@ -34,7 +34,7 @@ def keep_foreign_data(directory: Path, warn: Callable[[str], object]) -> None:
 
 def delete_engine(folder: Path, *, ignore_errors: bool = False) -> None:
     """Delete the folder of an engine. If it has other files, too, they stay, and the folder is renamed.
-    Raises OSError. `ignore_errors` only concerns the deletion of a whole folder."""
+    Raises OSError. With `ignore_errors`, what cannot be deleted stays where it is."""
     found = matching(folder, "*")
     own = [path for path in found if _OF_AN_ENGINE.fullmatch(path.name)]
     if own == found or folder.is_symlink():
@@ -42,10 +42,15 @@ def delete_engine(folder: Path, *, ignore_errors: bool = False) -> None:
         return
     for path in own:
         try:
-            path.unlink()
-        except IsADirectoryError:
-            shutil.rmtree(path)
-    _keep(folder)
+            if path.is_dir() and not path.is_symlink():
+                shutil.rmtree(path, ignore_errors=ignore_errors)
+            else:
+                path.unlink()
+        except OSError:
+            if not ignore_errors:
+                raise
+    if not any(map(os.path.lexists, own)):
+        _keep(folder)
 
 
 def _keep(folder: Path) -> Path:

@@ -8,7 +8,7 @@ import pytest
 from rocksdict import Options, Rdict
 
 from quoit.base.errors import EngineDamaged
-from quoit.runtime.foreign_data import keep_foreign_data
+from quoit.runtime.foreign_data import delete_engine, keep_foreign_data
 from quoit.runtime.lost import note_loss
 from quoit.runtime.spares import SparedEngine
 from quoit.storage.api import Recovery
@@ -91,3 +91,21 @@ def test_the_database_of_another_program_is_kept(tmp_path):
         other[b"user:1"] = b"value"
     keep_foreign_data(tmp_path, lambda text: None)
     assert os.listdir(tmp_path) == ["data.before-quoit-1"]
+
+
+def test_a_file_that_cannot_be_deleted_keeps_no_other_one_of_the_engine(tmp_path, monkeypatch):
+    folder = tmp_path / "data.damaged"
+    (folder / "spare").mkdir(parents=True)
+    for name in "000001.sst", "000002.sst", "000003.sst", "x.csv":
+        (folder / name).touch()
+    unlink, stuck = type(folder).unlink, []
+
+    def failing_once(path):
+        if not stuck:
+            stuck.append(path.name)
+            raise OSError("Input/output error")
+        unlink(path)
+
+    monkeypatch.setattr(type(folder), "unlink", failing_once)
+    delete_engine(folder, ignore_errors=True)
+    assert {path.name for path in folder.iterdir()} == {*stuck, "x.csv"}
