@@ -32,6 +32,16 @@ def test_a_pattern_that_begins_with_plain_text_is_quick_in_a_long_string(shard, 
     assert shard.run("EVAL", f"{TEXT} return 0 + {search}", 0) == b":%d\r\n" % result
 
 
+@pytest.mark.parametrize(
+    ("pattern", "length"),
+    [("^%d+|(.*)$", 2_000_001), ("^.-|(.+)", 2_000_001), ("^(.*)}$", 2_000_003)],
+)
+def test_a_pattern_takes_the_rest_of_a_long_string_at_once(shard, pattern, length):
+    value = b"12|" + b"x" * 2_000_000 + b"}"
+    source = "return #ARGV[1]:match(ARGV[2])"
+    assert shard.run("EVAL", source, 0, value, pattern) == b":%d\r\n" % length
+
+
 def test_a_pattern_that_begins_with_a_class_can_exceed_the_time_limit(shard):
     """This is a documented limit."""
     assert b"ran for too long" in shard.run("EVAL", TEXT + "return s:match('%d+,')", 0)

@@ -173,7 +173,7 @@ local function match_at(subject, items, from)
           return stop
         end
       elseif kind == '*' or kind == '+' then
-        local last = at
+        local last = set.text == '.' and size + 1 or at
         while last <= size and set[byte(subject, last)] do
           last = last + 1
         end
