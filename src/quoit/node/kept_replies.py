@@ -44,6 +44,10 @@ class KeptReplies:
             _, replies, refused = turns.popleft()
             self._count -= len(replies) + len(refused)
 
+    def is_outdated(self, now_us: int) -> bool:
+        """Whether the peer waits for none of these any more."""
+        return not self._turns or self._turns[-1][0] < now_us - KEEP_US
+
     def newest(self, now_us: int) -> tuple[list[tuple[int, bytes]], list[tuple[int, int]]]:
         """The replies and refusals for which the peer may still wait."""
         turns = [turn for turn in self._turns if turn[0] >= now_us - KEEP_US]

@@ -165,6 +165,8 @@ class Links:
         if now_us >= self._sweep_us:
             self._sweep_us = now_us + _SWEEP_US
             self._drop_overdue(now_us)
+            for peer in [peer for peer, kept in self._kept.items() if kept.is_outdated(now_us)]:
+                del self._kept[peer]
         if now_us >= self._tell_us and self.synced != self._told:
             self._tell_us = now_us + _TELL_US
             self._told = self.synced

@@ -65,9 +65,9 @@ class FakeNode:
         self.slow_log = SlowLog()
         self.reads_anywhere = False
         this: Any = self
-        self.channels = Channels(clock, links, shards, this)
+        self.channels = Channels(clock, links, shards, this, lambda *_: False)
         self.waiting = Waiting(clock, links, shards, this)
-        self.tracking = Tracking(clock, links, shards, this)
+        self.tracking = Tracking(clock, links, shards, this, lambda *_: False)
         self.users = SimpleNamespace(
             all_channels=False,
             all={},

@@ -117,6 +117,7 @@ class Channels(Service):
     queue    the messages that wait for this node's subscribers
     _own     how many subscribers there are
     _peers   peer -> what is known of it. Releases up to f19666d never say anything
+    _has_left  see `Peers.has_left`
     _published  how many messages this process has had. A peer that it meets later has missed them
     _changes  how often this node's subscriptions have changed
     _overdue  the newest change that was confirmed because its deadline had passed
@@ -125,9 +126,17 @@ class Channels(Service):
 
     number = 16
 
-    def __init__(self, clock: Clock, links: Links, shards: Shards, commands: Dispatcher) -> None:
+    def __init__(
+        self,
+        clock: Clock,
+        links: Links,
+        shards: Shards,
+        commands: Dispatcher,
+        has_left: Callable[[int, int], bool],
+    ) -> None:
         self.clock = clock
         self.links = links
+        self._has_left = has_left
         self.shards = shards
         self.clients: dict[bytes, dict[Subscriber, int]] = {}
         self.dropped = 0
@@ -392,6 +401,8 @@ class Channels(Service):
         for number, peer in self._peers.items():
             if peer.lacks and number not in self.links.busy:
                 self.drained(number)
+            if self._has_left(number, now_us):
+                peer.names = peer.coming = None
 
     def drained(self, peer: int) -> None:
         """Count the waiting messages anew, and tell the peer if the last ones were left out."""

@@ -17,6 +17,9 @@ from quoit.node.services.liveness import Liveness
 
 __all__ = ["NodeList", "Peers"]
 
+_LEFT_US = 120_000_000
+"""A peer that was silent for so long has to connect again (runtime/acceptor.py)."""
+
 
 class NodeList(msgspec.Struct, frozen=True, array_like=True):
     """The nodes that the sender knows."""
@@ -84,6 +87,13 @@ class Peers(Service):
     def take_back(self, node: int) -> None:
         """Accept reports about a removed node again."""
         self.gone.discard(node)
+
+    def has_left(self, node: int, now_us: int) -> bool:
+        """Whether services may forget what the node has told them. If the cluster takes it back, it tells
+        them everything again on a new connection."""
+        if node not in self.gone or node in self.links.connected:
+            return False
+        return now_us - self.links.heard_us.get(node, 0) > _LEFT_US
 
     def take(self) -> tuple[list[PeerAddress], list[int]]:
         """Return (changed, left) and clear both."""

@@ -10,7 +10,7 @@ A name can arrive before the reply to the read that it concerns. Each client the
 replies to all commands that it has sent so far (gateways/resp/caching.py).
 """
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from functools import cached_property
 from itertools import chain
 from typing import Protocol
@@ -97,6 +97,7 @@ class Tracking(Service):
     _bytes   the bytes of the keys in `readers`, and of their further readers
     _alone   client -> the tuple with only this client
     peers    the nodes that want to know which keys change
+    _has_left  see `Peers.has_left`
     _aware   the peers that know that this node wants the same
     _late    peer -> the bytes that were sent since its connection takes nothing more
     _leaders what `Leaders.changes` was at the latest tick
@@ -112,9 +113,17 @@ class Tracking(Service):
     gets_each_tick = True
     """Clients must forget their caches as soon as a peer is silent."""
 
-    def __init__(self, clock: Clock, links: Links, shards: Shards, commands: Dispatcher) -> None:
+    def __init__(
+        self,
+        clock: Clock,
+        links: Links,
+        shards: Shards,
+        commands: Dispatcher,
+        has_left: Callable[[int, int], bool],
+    ) -> None:
         self.clock = clock
         self.links = links
+        self._has_left = has_left
         self.shards = shards
         self.commands = commands
         self.readers: dict[bytes, tuple[Cache] | dict[Cache, None]] = {}
@@ -397,6 +406,10 @@ class Tracking(Service):
         for peer in list(self._late):
             if peer not in self.links.busy:
                 self.drained(peer)
+        for peer in list(self.peers):
+            if self._has_left(peer, now_us):
+                del self.peers[peer]
+                self._collect()
 
     def drained(self, peer: int) -> None:
         """Count the waiting names anew. If some may have been left out, the peer forgets everything."""
