@@ -101,6 +101,20 @@ def test_a_removal_with_a_contract_is_not_done_in_parts(monkeypatch):
     assert client.ask("ZCARD", "kept") == b":4000\r\n"
 
 
+@pytest.mark.parametrize(
+    ("rule", "reply", "left"),
+    [("return", b":40\r\n", 60), ("return {err='REFUSED no'}", b"-", 100)],
+)
+def test_a_long_removal_with_a_contract_is_done_at_once_if_it_fits(monkeypatch, rule, reply, left):
+    client = Client(Cluster(1), 1)
+    client.ask("ZADD", "kept", *[word for n in range(100) for word in (str(n), f"{n:020}")])
+    load(client, library("kept", rule))
+    monkeypatch.setattr(limits, "REMOVED_MEMBERS_MAX", 10)
+    monkeypatch.setattr(limits, "BATCH_BYTES_MAX", 2_000)
+    assert client.ask("ZREMRANGEBYSCORE", "kept", "0", "39").startswith(reply)
+    assert client.ask("ZCARD", "kept") == b":%d\r\n" % left
+
+
 def test_a_leader_that_returns_knows_the_contracts_that_were_loaded_meanwhile():
     cluster = Cluster()
     first = cluster.leader()

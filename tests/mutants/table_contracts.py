@@ -86,4 +86,9 @@ CONTRACT_MUTANTS = [
         "spec.name in _IN_PARTS", "False",
         "test_batches.py::test_the_deadline_does_not_end_the_matching_for_a_removal_that_may_work_in_parts",
     ),
+    _mutant(
+        14, "a part of a removal stays when it runs again", "shard.batch:Runner._run_with_contracts",
+        "view.command_undo()", "pass",
+        "test_batches.py::test_a_long_removal_with_a_contract_is_done_at_once_if_it_fits",
+    ),
 ]  # fmt: skip

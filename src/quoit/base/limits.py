@@ -9,6 +9,7 @@ __all__ = [
     "BATCH_COMMANDS_MAX",
     "BULK_BYTES_DEFAULT",
     "BULK_BYTES_MAX",
+    "REMOVED_MEMBERS_MAX",
     "REQUEST_BYTES_DEFAULT",
     "CLIENTS_BYTES_MAX",
     "COMMAND_US",
@@ -123,6 +124,9 @@ BATCH_BYTES_MAX = 8 * 1024 * 1024
 # The changes of a batch are one entry of the log. A batch should end at BATCH_BYTES_MAX and must end at
 # ENTRY_BYTES_MAX.
 ENTRY_BYTES_MAX = 52 * 1024 * 1024
+# ZREMRANGEBYSCORE and its relatives work in parts instead of removing more members one by one, which takes
+# about a second. The changes for over a million short members would fit into an entry.
+REMOVED_MEMBERS_MAX = 70_000
 
 # Committed entries that a replica cannot apply yet, because another replica on its node still has the slots.
 # At either limit, the following entries stay in the log on disk until these are applied.

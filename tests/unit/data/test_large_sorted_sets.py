@@ -3,8 +3,10 @@
 from contextlib import suppress
 
 import pytest
+from tests.known_limits import beyond
 from tests.unit.data.conftest import Shard
 
+from quoit.base import limits
 from quoit.data.collections.buckets import LinearHash
 from quoit.data.deadline import Deadline
 from quoit.data.effects import encode_effects
@@ -57,6 +59,28 @@ def test_short_members_are_removed_in_parts_if_long_ones_stay(
     shard.view.bytes_max = room
     run_in_parts(shard, "ZREMRANGEBYSCORE z 0 0")
     assert shard.run("ZRANGE", "z", 0, -1) == resp.bulk_array(members)
+
+
+@pytest.mark.parametrize(
+    "command",
+    [
+        "ZREMRANGEBYSCORE z 0 0",
+        "ZREMRANGEBYRANK z 0 -601",
+        beyond("these ranks cannot be removed in parts", "ZREMRANGEBYRANK z 0 499"),
+    ],
+)
+def test_many_members_are_removed_in_parts_although_the_changes_fit_into_a_batch(
+    shard: Shard, monkeypatch: pytest.MonkeyPatch, command: str
+) -> None:
+    """These commands have no deadline, and a million removals would hold up the node for many seconds."""
+    members = fill(shard, 500, 600, 1)
+    monkeypatch.setattr(limits, "REMOVED_MEMBERS_MAX", 100)
+    monkeypatch.setattr(limits, "BATCH_BYTES_MAX", 20_000)
+    batches = []
+    monkeypatch.setattr(shard, "apply", lambda data: batches.append(Shard.apply(shard, data)))
+    run_in_parts(shard, command)
+    assert shard.run("ZRANGE", "z", 0, -1) == resp.bulk_array(members)
+    assert len(batches) >= 5
 
 
 @pytest.mark.parametrize("command", ["ZREMRANGEBYSCORE z 0 0", "ZREMRANGEBYRANK z 0 -4"])

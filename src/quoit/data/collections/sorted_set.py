@@ -261,7 +261,8 @@ class SortedSet(Collection):
 
     def droppable(self, first: int, count: int, bytes_max: int) -> int:
         """How many of `count` members from a rank on `discard` can remove, if the changes may have about
-        `bytes_max`: all of them, or a small part. Each may be in another page of part 0."""
+        `bytes_max`: all of them, or a small part. Each may be in another page of part 0. Without a deadline,
+        it also returns a part if removing all of them one by one would take long."""
         if self._scores is None or not count:
             return count
         scores, length = self._scores, len(self)
@@ -276,6 +277,8 @@ class SortedSet(Collection):
             fits = size <= room or (
                 size * left <= room and (may_try or self._others(first, end, room) is not None)
             )
+        elif count > limits.REMOVED_MEMBERS_MAX and not may_try:
+            fits = False
         else:
             pages = scores.width * -expm1(-count / scores.width)
             left_max = (room / pages - _CHANGE_BYTES) / page_bytes
