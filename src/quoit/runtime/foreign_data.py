@@ -1,7 +1,8 @@
 """Protects a folder `data` that a new node finds in its directory, as with `--data-dir .` or `file:.`.
 
-A file such as `2024.log` makes that folder look like a damaged engine, so it is renamed at once. Other files
-stay beside those of the engine, and must outlast its deletion after damage (quarantine.py).
+A file such as `2024.log` makes that folder look like a damaged engine, and a start deletes one such as
+`20240101.blob` as a leftover. So such a folder is renamed at once. Other files stay beside those of the
+engine, and must outlast its deletion after damage (quarantine.py).
 """
 
 import itertools
@@ -15,7 +16,10 @@ from quoit.runtime.paths import matching
 
 __all__ = ["delete_engine", "keep_foreign_data"]
 
-_LIKE_AN_ENGINE = ("data/[0-9]*.log", "data/*.sst")
+_LIKE_AN_ENGINE = (
+    "data/[0-9]*.log", "data/*.sst", "data/[0-9]*.blob", "data/[0-9]*.dbtmp", "data/OPTIONS-*", "data/LOG",
+    "data/LOG.old*", "data/spare",
+)  # fmt: skip
 _OF_A_NODE = ("data/CURRENT", "data/MANIFEST-*", "node.json*", "nodes.json*")
 _OF_AN_ENGINE = re.compile(
     r"(\d{6,}\.(sst|log|dbtmp)|(MANIFEST|OPTIONS)-\d+|CURRENT|IDENTITY|LOCK|LOG(\.old\.\d+)?"

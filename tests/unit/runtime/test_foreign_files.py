@@ -85,6 +85,19 @@ def test_nothing_is_deleted_behind_a_link(tmp_path):
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize(
+    "name", ["20240101.blob", "5.dbtmp", "OPTIONS-2024.csv", "LOG", "LOG.old.1", "spare/parts.csv"]
+)
+def test_the_starts_of_a_new_node_delete_no_foreign_file(tmp_path, name):
+    create(tmp_path / "data", [name])
+    (tmp_path / "data" / name).write_text("mine")
+    keep_foreign_data(tmp_path, lambda text: None)
+    for _ in range(3):
+        SparedEngine(str(tmp_path / "data")).close()
+    assert [one.read_text() for one in tmp_path.glob(f"data*/{name}")].count("mine") == 1
+
+
+@pytest.mark.slow
 @limit("a new node takes another program's RocksDB database for its own engine")
 def test_the_database_of_another_program_is_kept(tmp_path):
     with closing(Rdict(str(tmp_path / "data"), Options(raw_mode=True))) as other:
