@@ -26,7 +26,7 @@ from quoit.client.careful import sync_retry
 from quoit.client.errors import DirectoryUnusable
 from quoit.client.server_log import open_log
 from quoit.node.config import NodeConfig, PeerAddress
-from quoit.runtime.directory import StartLock
+from quoit.runtime.directory import StartLock, take_over
 from quoit.runtime.disk import RealDisk
 from quoit.runtime.nodes_file import view_of, write_view
 from tests.client.servers import server_of
@@ -611,6 +611,21 @@ def test_a_folder_that_would_pass_for_a_damaged_engine_is_kept(directory: Path) 
     assert _client(directory).set("a", 1)
     assert sorted(os.listdir(directory / "data.before-quoit-1")) == ["2024.log", "7.sst"]
     assert not list(directory.glob("*damage*"))
+
+
+@pytest.mark.slow
+def test_other_users_cannot_read_the_tables_in_a_folder_that_existed(directory: Path) -> None:
+    data = directory / "data"
+    before = os.umask(0o022)
+    try:
+        data.mkdir(parents=True)
+        assert _client(directory).set("a", 1)
+    finally:
+        os.umask(before)
+    with take_over(directory) as lock:
+        lock.release()
+    assert list(data.glob("*.sst"))
+    assert [one.name for one in data.iterdir() if one.stat().st_mode & 0o077] == []
 
 
 def test_only_a_log_that_quoit_has_begun_is_replaced(tmp_path: Path) -> None:

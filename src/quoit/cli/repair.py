@@ -59,6 +59,8 @@ def repair(
     \b
     Without --accept-loss, no acknowledged write is given up: the command only says what is missing.
     A node with peers needs no repair. Start it, and the others bring it up to date."""
+    from quoit.runtime.process import private_files
+
     directory = Path(expanded(str(directory)))
     owned = _view_file(directory)
     if owned is None:
@@ -68,7 +70,7 @@ def repair(
     _warn_of_links(directory)
     try:
         # The engine logs warnings, which structlog prints to standard output by default.
-        with _for_owner(directory, owned), redirect_stdout(sys.stderr):
+        with _for_owner(directory, owned), private_files(), redirect_stdout(sys.stderr):
             text = _repair(directory, accept_loss, stop_at_gap, read_data=read_data)
     except DataLost as error:
         fail(CONFLICT, "DATA_LOST", str(error), as_json=json)

@@ -17,6 +17,7 @@ from quoit.runtime.machine import resident_bytes
 
 __all__ = [
     "ignore_hangup",
+    "private_files",
     "run_process",
     "show_stacks_on_sigquit",
     "sigquit_blocked",
@@ -55,7 +56,19 @@ def run_process(work: Coroutine[Any, Any, _Result]) -> _Result:
     # The log thread needs the interpreter for a few microseconds after each sync. With the default interval
     # of 5 ms, a busy event loop would delay every write.
     sys.setswitchinterval(_SWITCH_INTERVAL_S)
-    return _runner()(work)
+    with private_files():
+        return _runner()(work)
+
+
+@contextlib.contextmanager
+def private_files() -> Iterator[None]:
+    """Let only this user read the files that the process creates meanwhile. RocksDB takes their mode from the
+    umask, and its folder may be open to others if the node has not created it."""
+    before = os.umask(0o077)
+    try:
+        yield
+    finally:
+        os.umask(before)
 
 
 def _runner() -> Callable[[Coroutine[Any, Any, _Result]], _Result]:

@@ -60,6 +60,17 @@ def test_a_sound_log_needs_no_repair(directory: Path, capsys: pytest.CaptureFixt
     assert not (directory / "before-repair").exists()
 
 
+@pytest.mark.slow
+def test_other_users_cannot_read_the_files_that_a_repair_writes(directory: Path) -> None:
+    before = os.umask(0o022)
+    try:
+        assert main.dispatch(["repair", str(directory)]) == 0
+    finally:
+        assert os.umask(before) == 0o022
+    assert (directory / "data" / "CURRENT").exists()
+    assert [one.name for one in directory.glob("data/*") if one.stat().st_mode & 0o077] == []
+
+
 def test_a_repair_allows_no_merge_of_tables_on_a_nearly_full_disk(
     directory: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
