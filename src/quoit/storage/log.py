@@ -585,6 +585,11 @@ class Log:
         return ShardUpdate(shard, None, entries, None, None, chosen=known.chosen, moved=True)
 
     @property
+    def segment(self) -> int:
+        """The number of the segment with the last prepared record."""
+        return self._segment
+
+    @property
     def segments(self) -> int:
         """Number of segment files."""
         return len(self._highest)
