@@ -7,7 +7,7 @@ import shutil
 import pytest
 
 from quoit.gateways.resp.gateway import RespGateway, RespSettings
-from quoit.runtime import driver as driver_module
+from quoit.runtime import directory_watch
 from quoit.runtime.driver import Driver
 from quoit.runtime.spares import read_own
 from quoit.shard.state import decode_state, state_key
@@ -22,7 +22,7 @@ def rotate(segment):
 @pytest.mark.slow
 @pytest.mark.parametrize("take", [lambda segment: segment.unlink(), rotate])
 def test_a_crash_loses_nothing_after_the_present_segment_was_taken(tmp_path, monkeypatch, take):
-    monkeypatch.setattr(driver_module, "_WATCH_S", 0.01)
+    monkeypatch.setattr(directory_watch, "_WATCH_S", 0.01)
     home, crashed = tmp_path / "n1", tmp_path / "crashed"
 
     def is_flushed():

@@ -22,7 +22,7 @@ from quoit.gateways.resp.gateway import RespGateway, RespSettings
 from quoit.node.config import NodeConfig, PeerAddress
 from quoit.node.node import TurnEffects
 from quoit.node.session import Session
-from quoit.runtime import acceptor, connections, notes, opening, upkeep
+from quoit.runtime import acceptor, connections, directory_watch, notes, opening, upkeep
 from quoit.runtime import driver as driver_module
 from quoit.runtime.directory import DirectoryLock
 from quoit.runtime.disk import RealDisk
@@ -619,7 +619,7 @@ def test_a_long_flush_does_not_hide_that_the_directory_was_moved(tmp_path, monke
         assert go_on.wait(60)
 
     async def main():
-        monkeypatch.setattr(driver_module, "_WATCH_S", 0.001)
+        monkeypatch.setattr(directory_watch, "_WATCH_S", 0.001)
         monkeypatch.setattr(MemoryEngine, "flush", flush)
         driver = Driver(options(tmp_path))
         await driver.start()

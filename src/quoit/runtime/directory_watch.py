@@ -1,0 +1,83 @@
+"""Notices when another program takes away the data directory, or the log segment to which the node writes.
+
+Writes to a deleted file succeed, so the node would go on to acknowledge writes that no start can find.
+"""
+
+import asyncio
+from collections.abc import Callable
+from concurrent.futures import Executor
+from contextlib import suppress
+
+import structlog
+
+from quoit.node.disk import Disk
+from quoit.node.runner import Runner
+from quoit.runtime.directory import DirectoryLock
+from quoit.runtime.paths import status_of
+from quoit.storage.log_format import segment_name
+
+__all__ = ["DirectoryWatch"]
+
+_WATCH_S = 1.0
+
+logger = structlog.get_logger("quoit")
+
+
+class DirectoryWatch:
+    """See the module's docstring.
+
+    _segment  the segment of the log's last durable record
+    _is_lost  whether another program has taken that segment
+    """
+
+    def __init__(
+        self,
+        lock: DirectoryLock,
+        disk: Disk,
+        executor: Executor,
+        runner: Runner,
+        kick: Callable[[], None],
+    ) -> None:
+        """`executor` must not be the engine's thread, which a flush can keep busy for a long time. `kick`
+        asks for a turn of the node."""
+        self._lock = lock
+        self._disk = disk
+        self._executor = executor
+        self._runner = runner
+        self._kick = kick
+        self._segment = disk.log.segment
+        self._is_lost = False
+
+    async def until_gone(self) -> None:
+        """Leave each segment that is taken, and return when the directory was deleted or moved."""
+        aside = asyncio.get_running_loop().run_in_executor
+        while await aside(self._executor, self._lock.is_in_place):
+            segment = self._segment
+            if await aside(self._executor, self._is_missing, segment):
+                self._runner.run(self._leave, segment)
+            await asyncio.sleep(_WATCH_S)
+
+    def persisted(self, segment: int) -> None:
+        """A record in this segment is durable. If the previous segment is lost, a flush saves its writes."""
+        if segment != self._segment:
+            if self._is_lost:
+                self._disk.compaction.want_flush()
+            self._segment, self._is_lost = segment, False
+
+    def _is_missing(self, segment: int) -> bool:
+        """Whether the segment's file is missing or empty. Blocks."""
+        with suppress(OSError):  # The log notices faults of the disk.
+            found = status_of(self._lock.place / "log" / segment_name(segment))
+            return found is None or not found.st_size
+        return False
+
+    def _leave(self, segment: int) -> None:
+        if self._is_lost or segment != self._segment:
+            return  # In the second case, the log itself may have removed the file.
+        self._is_lost = True
+        logger.error(
+            "log_deleted", file=segment_name(segment),
+            hint="keep logrotate and other jobs that clean up *.log away from the data directory",
+        )  # fmt: skip
+        self._disk.end_segment()
+        self._kick()
