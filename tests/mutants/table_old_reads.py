@@ -123,4 +123,15 @@ OLD_READ_MUTANTS = [
         checks="test",
         test="tests/client/test_max_age.py::test_a_client_that_moves_sees_its_transaction",
     ),
+    Mutant(
+        id="xORfrozen",
+        what="a leader that was frozen within a turn proves the age of its data by a lease that has ended",
+        module=_FRESHNESS,
+        function="Freshness._is_after_lease",
+        old="ask.asked_us > now_us",
+        new="False",
+        checks="test",
+        test="tests/unit/node/agreement/test_old_reads.py::"
+        "test_a_leader_that_was_frozen_within_a_turn_does_not_take_its_data_for_new",
+    ),
 ]

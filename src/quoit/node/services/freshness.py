@@ -260,9 +260,16 @@ class Freshness(Service):
     def _answer(self, peer: int, ask: Ask, now_us: int) -> None:
         for shard in ask.shards:
             replica = self.shards.serving.get(shard)
-            if replica is not None:
+            if replica is not None and not self._is_after_lease(replica, peer, ask, now_us):
                 index = replica.core.commit_index
                 answer = Reached(ask.life, ask.asked_us, shard, index, replica.now_ms())
                 _Question(self, peer, answer).begin(replica)
                 if ask.waits and peer != self.links.own:
                     replica.core.send_heartbeats(now_us)
+
+    def _is_after_lease(self, replica: Replica, peer: int, ask: Ask, now_us: int) -> bool:
+        """Whether the lease has ended between `now_us`, when the turn began, and this node's own question.
+        The turn would still take the lease for a proof, however long the process was frozen in between."""
+        core = replica.core
+        is_later = peer == self.links.own and ask.asked_us > now_us
+        return is_later and core.lease_valid(now_us) and not core.lease_valid(ask.asked_us)

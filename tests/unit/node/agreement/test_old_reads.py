@@ -111,6 +111,28 @@ def test_a_node_that_was_busy_does_not_take_itself_for_cut_off(cluster, ticks_fi
     assert client.replies[ticket] == ONE
 
 
+def test_a_leader_that_was_frozen_within_a_turn_does_not_take_its_data_for_new(cluster):
+    client = Client(cluster, cluster.leader())
+    cluster.members[client.number].old_reads.accept(client.session, 500)
+
+    def read_and_freeze():
+        del cluster.clock.now_us
+        before_us = cluster.clock.us
+        node = cluster.nodes.pop(client.number)
+        cluster.pass_s(1)
+        assert Client(cluster, cluster.leader()).ask("SET", "a", "2") == b"+OK\r\n"
+        cluster.pass_s(1)
+        cluster.nodes[client.number] = node
+        return before_us
+
+    client.send("GET", "first")
+    cluster.clock.now_us = read_and_freeze
+    cluster.turn(client.number)
+    ticket = client.send("GET", "a")
+    cluster.pass_ms(200)
+    assert client.replies[ticket] == TWO
+
+
 def test_a_short_election_time_out_does_not_make_a_quiet_peer_count_as_lost():
     """Two followers hear each other only when their failure detectors ask."""
     cluster = Cluster(election_timeout_us=100_000, heartbeat_us=20_000)
