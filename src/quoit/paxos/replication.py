@@ -232,7 +232,7 @@ def on_beat_reply(core: Core, sender: NodeId, message: BeatReply, now_us: int) -
         # The follower ignores the request while it has entries to apply, so it is asked again.
         hand_over(core)
     last = core.log.last_index
-    if follower.mode is _SNAPSHOT or (follower.match_index >= last and follower.voting):
+    if follower.mode is _SNAPSHOT or follower.is_settled(last):
         return
     if follower.mode is _PROBE:
         # The follower has everything that it knows to be chosen, so it needs no snapshot for that.

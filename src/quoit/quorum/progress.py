@@ -101,6 +101,11 @@ class Progress:
             return len(self.inflight) < self._window(from_disk)
         return self.mode is PROBE and not self.probing
 
+    def is_settled(self, last_index: Index) -> bool:
+        """Whether the leader has nothing to send or to ask. After a snapshot, it has to ask even a follower
+        with the whole log, because that may still lack the data."""
+        return self.match_index >= last_index and self.voting and self.mode is REPLICATE
+
     def sent(self, last: Index, count: int, weight: int = 1) -> None:
         """An append of `count` entries up to `last` was sent. A large one has the weight of several."""
         self.pushed = self.pushed or count > 0

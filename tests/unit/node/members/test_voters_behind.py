@@ -223,3 +223,22 @@ def test_with_write_all_nodes_are_not_ready_if_a_frozen_leader_has_left_a_write_
     cluster.slow |= {(former, one) for one in others}
     cluster.pass_s(6)
     assert not any(are_ready(cluster, others))
+
+
+@pytest.mark.slow
+def test_a_voter_of_a_quiet_shard_counts_although_it_restarted_at_the_end_of_its_snapshot():
+    cluster = Cluster(flush_log_bytes=1000, log_tail_entries=0)
+    leader, rebuilt = cluster.leader(), cluster.follower()
+    for number in range(30):
+        Client(cluster, leader).ask("SET", f"k{number}", b"v" * 100)
+    cluster.stop(rebuilt)
+    cluster.engines[rebuilt] = MemoryEngine(crashable=True)
+    cluster.still = {rebuilt}
+    cluster.start(rebuilt)
+    cluster.pass_ms(300)
+    assert cluster.members[rebuilt].incoming.incoming[0].whole
+    cluster.stop(rebuilt)
+    cluster.still = set()
+    cluster.start(rebuilt)
+    cluster.pass_s(3)
+    assert answers(cluster, leader) == ALL_WELL
