@@ -140,6 +140,17 @@ MEMBER_MUTANTS = [
         "test_no_operation_counts_on_a_replica_whose_removal_may_still_take_effect",
     ),
     Mutant(
+        id="xRemovedTarget",
+        what="a running move gives a vote to a node that has been removed",
+        module="quoit.cluster.membership",
+        function="Membership._begin_step",
+        old="node in self.cluster.peers.gone",
+        new="False",
+        checks="test",
+        test="tests/unit/cluster/test_removal_during_a_move.py::"
+        "test_a_removed_node_gets_no_vote_from_a_move_that_began_earlier",
+    ),
+    Mutant(
         id="xNM1",
         what="the substitute for a full node is in a zone that has a replica already",
         module="quoit.placement.full",

@@ -19,7 +19,7 @@ from quoit.base.words import count
 from quoit.cluster.leadership import Leadership
 from quoit.cluster.messages import BEHIND_SPLIT, KEEPING_UP, UNCOMMITTED
 from quoit.cluster.observed import fingerprint
-from quoit.cluster.record import ClusterRecord
+from quoit.cluster.record import WAS_REMOVED, ClusterRecord
 from quoit.cluster.state import DECOMMISSIONING, DRAINING, OBSERVERS_LEVEL
 from quoit.detector.peer import PeerState
 from quoit.node.config import NodeConfig
@@ -435,6 +435,10 @@ class Membership(Service):
         core, holds = replica.core, operation.holds
         ready = what == "vote" and holds is not None and holds >= replica.state.config_index
         if what != "leave":
+            if node in self.cluster.peers.gone:
+                # It may answer for some more seconds, but stops as soon as it hears of that.
+                self._end(operation, "failed", f"node {node} {WAS_REMOVED}")
+                return
             absence = self._absence(node)
             is_urgent = ready and self._holds_up_others(node)
             if not (absence or operation.is_blocked or is_urgent):
