@@ -8,6 +8,9 @@ them takes effect once.
 If the program abandons a blocking command, the node needs its receipt to put back what it has taken. A later
 blocking command would replace this receipt if its number had the same remainder (node/numbering.py), so the
 connection skips such numbers for a while. If no remainder is free, it goes on under a new name.
+
+So does a connection that has been idle for long. Its process may be one of several that were started from a
+saved image of its memory. These have the same process id, and would get the replies to each other's writes.
 """
 
 import math
@@ -30,6 +33,8 @@ _BLOCKING_COUNT = 8
 _GIVES_UP_S = 5.0
 """A node that cannot look for a receipt usually answers UNKNOWN within this time."""
 _GIVES_UP_MAX_S = 15.0
+_IDLE_S = 60.0
+"""With a shorter time, nodes would keep more receipts, because writes replace only those of their name."""
 _STALE_MS = 5000
 """A node may underestimate the age of a repetition by this much, and still finds its receipt."""
 _RETURN_S = 120.0
@@ -71,15 +76,18 @@ class Numbers:
                but the pipeline goes on ageing, so nodes end its repetitions
     _left      remainder of a number -> until when it is skipped
     skips      whether the node must be told the name and number of the command that is being sent
+    _used_s    the wall clock at the latest command or login; _was_idle: whether the name has had a long pause
+    _writes    whether the commands that were sent last include a write
+    _keeps_name  whether a write has got no reply. Later ones with the same name keep it from running late
     wait_ms    how long nodes may let a command wait for a leader; 0: as long as they like
     _due_s     when to ask again whether the node can count; _pause_s: how long to wait after the next refusal
     """
 
     __slots__ = (
-        "_age_ms", "_began_s", "_count", "_depth", "_due_s", "_first", "_lead_s", "_left", "_name",
-        "_next", "_pause_s", "_resent_s", "_since_s", "_watched", "blocks_s", "busy", "doubt",
-        "is_answered", "is_past_write", "is_shared", "known", "owed", "sends", "skips", "wait_ms",
-        "waited_s", "waits",
+        "_age_ms", "_began_s", "_count", "_depth", "_due_s", "_first", "_keeps_name", "_lead_s", "_left",
+        "_name", "_next", "_pause_s", "_resent_s", "_since_s", "_used_s", "_was_idle", "_watched", "_writes",
+        "blocks_s", "busy", "doubt", "is_answered", "is_past_write", "is_shared", "known", "owed", "sends",
+        "skips", "wait_ms", "waited_s", "waits",
     )  # fmt: skip
 
     def __init__(self) -> None:
@@ -99,6 +107,8 @@ class Numbers:
         self._left: dict[int, float] = {}
         self._watched = self.waits = self.skips = False
         self._began_s = self._resent_s = self._since_s = self._lead_s = self.waited_s = 0.0
+        self._used_s = _wall_s()
+        self._was_idle = self._writes = self._keeps_name = False
         self._age_ms = 0
         self._due_s = math.inf
         self._pause_s = _ASK_AGAIN_S
@@ -119,7 +129,8 @@ class Numbers:
         their numbers. A single command that `follows_watch` is never sent again, but it gets a receipt."""
         self.owed = self.is_answered = False
         self.sends += 1
-        self.waits = self.skips = False
+        self.waits = self.skips = self._writes = False
+        self._note_use()
         if self.sends > 1:
             self.doubt = None
         if self.doubt is None:
@@ -133,9 +144,28 @@ class Numbers:
             self._depth = depth
             self._watched = watched
             self._began_s = self._since_s = real_s()
-            self._lead_s = _wall_s() - self._began_s
+            self._lead_s = self._used_s - self._began_s
         else:
             self._resent_s = real_s()
+
+    def note_write(self, *, is_alone: bool) -> None:
+        """The commands of `begin` include a write. It `is_alone` if it follows no unanswered command."""
+        self._writes = True
+        # `batch` tells the node the new name.
+        if self._was_idle and is_alone and self.can_repeat() and self._drop_idle_name():
+            self.skips = self._depth == 1
+
+    def _note_use(self) -> None:
+        # The monotonic clock may stand still while a process is saved.
+        before_s, self._used_s = self._used_s, _wall_s()
+        self._was_idle |= self._used_s > before_s + _IDLE_S
+
+    def _drop_idle_name(self) -> bool:
+        """Take a new name if the connection was idle, and no write needs the old one. Returns whether so."""
+        if not self._was_idle or self._keeps_name or self.doubt is not None:
+            return False
+        self._name, self._was_idle = os.urandom(8), False
+        return True
 
     def _skip(self) -> None:
         now_s = real_s()
@@ -150,6 +180,7 @@ class Numbers:
 
     def leave(self) -> None:
         """The last command may never get its reply. Keep its receipt if it is a blocking one."""
+        self._keeps_name |= self._writes
         if self.waits:
             self.keep_receipt()
 
@@ -184,6 +215,8 @@ class Numbers:
 
     def claim(self) -> tuple[Any, ...]:
         """The command that tells a node where the numbers begin."""
+        self._note_use()
+        self._drop_idle_name()
         self.owed = self.doubt is not None
         number = self._first if self.owed else self._next
         self._age_ms = self._present_age_ms()

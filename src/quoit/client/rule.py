@@ -352,6 +352,8 @@ class Rule(_Connection):
         self.numbers.begin(replies, depth, watched=watched, follows_watch=follows_watch)
         is_first = self.numbers.sends == 1 or not self.numbers.busy
         self._is_alone = is_first and self._unread == replies
+        if sending not in HARMLESS:
+            self.numbers.note_write(is_alone=self._is_alone)
 
     def _follow_db(self) -> Selection:
         self._selection = selection = self._selection or Selection(self.db)
