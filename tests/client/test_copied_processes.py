@@ -1,11 +1,13 @@
 """Copies of a process must not share the name under which a connection numbers its writes."""
 
 import copy
+import os
 
 import pytest
 
 from quoit.client import numbers
 from quoit.client.simulated import SimulatedCluster
+from tests.client.plain import Plain
 from tests.client.test_numbers import Losses, cluster, db, losses
 from tests.known_limits import beyond
 
@@ -88,3 +90,18 @@ def test_a_connection_keeps_the_name_of_an_unanswered_write(db, losses: Losses, 
     clock_s[0] += 70
     db.incr("n")
     assert connection_of(db).numbers._name == name
+
+
+@pytest.mark.parametrize("is_closed", [False, True])
+def test_a_child_that_sends_by_itself_has_its_own_connection_and_name(db, monkeypatch, is_closed):
+    connection = Plain(connection_of(db), db._run) if isinstance(db, Plain) else connection_of(db)
+    parents = db.client_id(), connection.numbers._name
+    if is_closed:
+        connection.disconnect()
+    child = os.getpid() + 1
+    with monkeypatch.context() as patch:
+        patch.setattr(os, "getpid", lambda: child)
+        connection.send_command("CLIENT", "ID")
+        assert connection.read_response() != parents[0]
+        assert connection.numbers._name != parents[1]
+        connection.disconnect()

@@ -305,6 +305,7 @@ class Rule(_Connection):
     def _describe(self, packed: Any) -> tuple[Any, Sent, int, float]:
         """The chunks to send, their kind, the number of replies to them, and how long they may block if they
         are a pipeline. Call this once, before a login or a health check can send something else."""
+        self._leave_parent()
         self.note_command()
         single, self._next = self._next, Sent.PIPELINE
         if single is not Sent.PIPELINE and not isinstance(packed, PackedPipeline):
@@ -600,6 +601,12 @@ class Rule(_Connection):
         because uWSGI forks without calling the functions of os.register_at_fork."""
         return self._born not in (os.getpid(), 0)
 
+    def _leave_parent(self) -> None:
+        """Give up the parent's socket and name. Otherwise only the pool and the retry policy do that, and a
+        library may send without either."""
+        if not self.numbers.busy and self._is_inherited():
+            self._start_anew()
+
     def _is_inherited_monitor(self) -> bool:
         """Whether a read would take a line from the parent's monitor, which uses no retry policy."""
         return name_of(self._name) == "MONITOR" and self.is_connected and self._is_inherited()
@@ -660,6 +667,7 @@ class Rule(_Connection):
 
     def _check_login(self) -> None:
         """Raise an exception if the connection must not be opened now."""
+        self._leave_parent()
         if self._bound:
             self.forget_choice()
             raise _lost_transaction()
