@@ -10,7 +10,6 @@ from pathlib import Path
 import pytest
 
 from quoit.cli.main import dispatch
-from tests.known_limits import limit
 from tests.real.nodes import (
     PATIENCE_S,
     Cluster,
@@ -128,10 +127,10 @@ def test_an_emptied_directory_is_refused(cluster: Cluster) -> None:
     _read_all(cluster, 60)
 
 
-@pytest.mark.long
-@limit("a new node trusts the first directory that it meets")
+@pytest.mark.slow
 def test_a_node_returns_with_its_disk_after_a_start_without_it(tmp_path: Path) -> None:
     with Cluster(tmp_path / "cluster").started() as cluster:
+        cluster.wait_connected(cluster.nodes[2])
         cluster.kill(cluster.nodes[2])
         cluster.launch(cluster.add())
         first, second, third, new = cluster.nodes
@@ -143,19 +142,15 @@ def test_a_node_returns_with_its_disk_after_a_start_without_it(tmp_path: Path) -
             peers = (cluster.status(new) or {}).get("peers", ())
             return any(peer["id"] == third["id"] and peer["connected"] for peer in peers)
 
-        def start_third() -> None:
-            until(lambda: not is_connected(), "the end of the earlier connection")
-            cluster.launch(third)
-            until(lambda: is_connected() or not cluster.running(third), "the handshake")
-
         place = Path(third["data"])
         disk = place.rename(tmp_path / "disk")
         place.mkdir()
-        start_third()
+        cluster.launch(third)
+        until(lambda: is_connected() or "emptied or replaced" in log_of(new), "the handshake")
+        assert not is_connected()
         if cluster.running(third):
             cluster.kill(third)
         shutil.rmtree(place)
         disk.rename(place)
-        cluster.launch(first)
-        start_third()
-        assert cluster.running(third)
+        cluster.launch(third)
+        until(is_connected, "the connection with the real directory")

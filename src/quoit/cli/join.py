@@ -33,7 +33,7 @@ from quoit.runtime.nodes_file import ClusterView, write_view
 from quoit.runtime.output import write_now
 from quoit.runtime.paths import exists
 from quoit.runtime.record_file import RECORD_FILE, read_record, write_record
-from quoit.storage.peer_marks import read_peer_marks, write_peer_marks
+from quoit.storage.peer_marks import PeerMark, PeerMarks, read_peer_marks, write_peer_marks
 from quoit.storage.small_file import read_file, replace_file
 from quoit.wire.handshake import join_proof, secrets_in
 
@@ -434,8 +434,20 @@ def _ask_for_number(config: ServeConfig) -> tuple[ClusterView, str]:
     own = PeerAddress(assigned["id"], assigned["name"], config.host, *ports, config.zone)
     others = [node for node in view.nodes if node.id not in (own.id, replaced)]
     mine = msgspec.structs.replace(view, own=own.id, nodes=(*others, own))
-    write_view(RealDisk(config.data_dir), mine)
+    disk = RealDisk(config.data_dir)
+    _note_directories(disk, assigned.get("directories", {}))  # Older releases do not send them.
+    write_view(disk, mine)
     return mine, assigned["name"]
+
+
+def _note_directories(disk: RealDisk, directories: dict[str, int]) -> None:
+    """Store which data directories the members have. Otherwise this node would trust a member that returns
+    without its disk, and refuse the real directory afterwards (node/rollback_guard.py).
+
+    This replaces all earlier marks, which an attempt to join another cluster may have left."""
+    marks = {int(node): PeerMark(number, life=0, synced=0) for node, number in directories.items()}
+    before = read_peer_marks(disk) or PeerMarks()
+    write_peer_marks(disk, msgspec.structs.replace(before, marks=marks))
 
 
 def _own_nonce(data_dir: str) -> str:

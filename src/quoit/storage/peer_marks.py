@@ -21,7 +21,7 @@ class PeerMark(msgspec.Struct, frozen=True):
     """The last known state of a peer's log.
 
     directory  the number that its data directory got when it was created
-    life       the number of its process
+    life       the number of its process, or 0 if this node has only heard of the peer when it joined
     synced     sequence of the newest log record that it reported as durable
     """
 

@@ -20,7 +20,11 @@ from quoit.cluster.changes import Join, NodeSeen, PlaceShards
 from quoit.cluster.observed import fingerprint
 from quoit.cluster.rules import change_cluster
 from quoit.cluster.state import ClusterState, NodeRecord, Settings
+from quoit.node.config import NodeConfig, PeerAddress
 from quoit.runtime.authority import Authority
+from quoit.runtime.disk import RealDisk
+from quoit.runtime.nodes_file import view_of
+from quoit.storage.peer_marks import PeerMark, PeerMarks, read_peer_marks, write_peer_marks
 from quoit.wire.handshake import join_proof
 from tests.unit.cluster.test_decide import record
 
@@ -113,6 +117,22 @@ def test_a_node_joins_while_the_secret_is_changed(own, accepted, joins, tmp_path
     config = ServeConfig(data_dir=str(tmp_path), secret=text(own))
     with nullcontext() if joins else pytest.raises(AdminError):
         assert join._register(config, "c", 0) == {"id": 4}
+
+
+@pytest.mark.parametrize("told", [{"directories": {"1": 11, "3": 33}}, {}], ids=["new", "old"])
+def test_a_new_node_knows_only_the_directories_of_the_cluster_that_it_has_joined(
+    told, tmp_path, monkeypatch
+):
+    """Marks from another cluster would make it refuse sound members, which then stop for good."""
+    config = NodeConfig(node_id=1, nodes=(PeerAddress(1, "n1", "127.0.0.1", 1, 2),))
+    view = msgspec.to_builtins(view_of(config, config.nodes))
+    answers = {"/v1/cluster": view, "/v1/nodes": {"id": 4, "name": "n4", **told}}
+    monkeypatch.setattr(join, "ask", lambda admin, path, *_: answers[path])
+    disk = RealDisk(str(tmp_path))
+    write_peer_marks(disk, PeerMarks({1: PeerMark(71, 0, 0), 2: PeerMark(72, 0, 0)}))
+    join._ask_for_number(ServeConfig(data_dir=str(tmp_path), join="127.0.0.1:1"))
+    known = {str(node): mark.directory for node, mark in read_peer_marks(disk).marks.items()}
+    assert known == told.get("directories", {})
 
 
 @pytest.mark.parametrize(

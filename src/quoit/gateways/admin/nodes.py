@@ -111,10 +111,15 @@ class TokenWanted(msgspec.Struct, forbid_unknown_fields=True):
 
 
 class Joined(msgspec.Struct):
-    """The number and name of the new node."""
+    """The number and name of the new node.
+
+    directories  The numbers of the other members' data directories, by node. The new node refuses a member
+                 that comes with another directory.
+    """
 
     id: int
     name: str
+    directories: dict[int, int] = {}
 
 
 class Token(msgspec.Struct):
@@ -261,8 +266,12 @@ class NodeRoutes:
             proposal = await proposed(self.host.member, Join(record, digest, "." in body.token))
         except Wrong as wrong:
             return wrong.answer
-        joined = self.host.member.cluster.state.node(proposal.number)
-        return as_json(Joined(proposal.number, joined.name if joined else body.name), 201)
+        state, number = self.host.member.cluster.state, proposal.number
+        others = {node.id for node in state.nodes if node.state != REMOVED} - {number}
+        known = self.host.member.directories()
+        directories = {node: known[node] for node in known if node in others}
+        joined = state.node(number)
+        return as_json(Joined(number, joined.name if joined else body.name, directories), 201)
 
     async def change(self, request: web.Request) -> web.Response:
         member, action = self.host.member, request.match_info["action"]
