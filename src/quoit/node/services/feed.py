@@ -321,7 +321,10 @@ class Feed(Service):
         kept = self._unkeep((name, request.rights, place))
         if kept is None:
             wants = _filter(name, request.rights)
-            kept = FeedReader(self._all_shards, int(found[1]), wants, place, is_ours=is_new)
+            is_slow = b"?" in found[2] or b"[" in found[2]
+            kept = FeedReader(
+                self._all_shards, int(found[1]), wants, place, is_ours=is_new, is_slow=is_slow
+            )
         return _Read(item, kept, 0 if text == b"+" else count)
 
     def _all_shards(self) -> list[int]:

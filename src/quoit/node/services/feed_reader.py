@@ -61,6 +61,8 @@ _REPLY_BYTES = 1024 * 1024
 """A reply ends with the change that exceeds this size. With so much, a reader reads only shards that lag."""
 _ENTRY_REPLIES = 4
 """A reader collects about so many replies from one entry, and reads the entry again for the rest."""
+_SLOW_NAMES_BYTES = 1024 * 1024
+"""A reader with a slow pattern matches so many bytes of an entry's names, and reads it again for the rest."""
 _CHANGE_BYTES = 200
 """About what a change takes besides its fields."""
 _ROUNDS_MAX = 16
@@ -128,6 +130,7 @@ class FeedReader:
     written  the latest moment at which any key was seen to change
     begun    the earliest moment that may be in an ID. A merge can bring an earlier one from before a restore
     is_ours  whether `told` is known to be a place in the history of this store
+    is_slow  whether `wants` may read names byte by byte
     missed   whether the latest look has found that entries are missing
     scanned  how many bytes of the logs it has looked through
     """
@@ -140,6 +143,7 @@ class FeedReader:
         place: Place,
         *,
         is_ours: bool,
+        is_slow: bool,
     ) -> None:
         self.shards = shards
         self.db = db
@@ -148,6 +152,7 @@ class FeedReader:
         self.told = self.after = place
         self.begun = place[0] or _ENDLESS
         self.is_ours = is_ours
+        self.is_slow = is_slow
         self.cursors: dict[int, _Cursor] = {}
         self.found: list[Change] = []
         self.size = self.written = self.scanned = 0
@@ -365,13 +370,18 @@ class FeedReader:
         return finished
 
     def _collect(self, shard: int, effects: Effects, after: Place) -> Place | None:
-        """Add the changes behind `after` to `found`. If they are too many, returns where it has stopped."""
+        """Add the changes behind `after` to `found`. If they are too many, or take too long to find, returns
+        where it has stopped."""
         if effects.moment and (effects.items or effects.ranges):
             self.written = max(self.written, effects.moment)
+            if effects.moment < after[0]:
+                return None
             size_max = self.size + _ENTRY_REPLIES * _REPLY_BYTES
             skipped = max(0, after[1] - (shard << 24)) if after[0] == effects.moment else 0
             for number, key, fields in self._changes(effects, skipped):
                 place = (effects.moment, shard << 24 | number)
+                if not fields:
+                    return place
                 if place > after:
                     self.found.append(Change(place, key, resp.bulk_array(fields)))
                     self.size += _size(self.found[-1])
@@ -382,7 +392,8 @@ class FeedReader:
     def _changes(
         self, effects: Effects, skipped: int
     ) -> Iterable[tuple[int, bytes | None, list[bytes]]]:
-        """(number within the entry, key, fields) of the changes that are wanted, without the first items."""
+        """(number within the entry, key, fields) of the changes that are wanted, without the first items. If
+        it stops early, the last one has only the number of the last item that it has looked at."""
         for low, end in effects.ranges:
             if low.startswith(self.prefix):
                 slots = (int.from_bytes(low[2:], "big"), int.from_bytes(end[2:], "big") - 1)
@@ -390,6 +401,7 @@ class FeedReader:
                     # Its home slot has all keys, whatever their own slots are.
                     slots = (0, SLOTS - 1)
                 yield 0, None, [b"type", b"flush", b"slots", b"%d-%d" % slots]
+        names = 0
         for number, (physical, raw) in islice(enumerate(effects.items.items(), 1), skipped, None):
             if physical.startswith(self.prefix) and self.wants(key := physical[HEAD_BYTES:]):
                 fields = [b"key", key, b"type", TYPE_NAMES[raw[0] & TYPE] if raw else b"none"]
@@ -397,6 +409,11 @@ class FeedReader:
                 if record and record.type == STRING and len(record.payload) <= _VALUE_BYTES_MAX:
                     fields += (b"value", record.payload)
                 yield number, key, fields
+            if self.is_slow and physical.startswith(self.prefix):
+                names += len(physical)
+                if names >= _SLOW_NAMES_BYTES:
+                    yield number, None, []
+                    return
 
     def _take(self, count: int) -> list[Change]:
         """Hand out the first changes that are ready."""
