@@ -124,7 +124,9 @@ def test_a_new_node_knows_only_the_directories_of_the_cluster_that_it_has_joined
     told, tmp_path, monkeypatch
 ):
     """Marks from another cluster would make it refuse sound members, which then stop for good."""
-    config = NodeConfig(node_id=1, nodes=(PeerAddress(1, "n1", "127.0.0.1", 1, 2),))
+    config = NodeConfig(
+        cluster_id="local", node_id=1, nodes=(PeerAddress(1, "n1", "127.0.0.1", 1, 2),)
+    )
     view = msgspec.to_builtins(view_of(config, config.nodes))
     answers = {"/v1/cluster": view, "/v1/nodes": {"id": 4, "name": "n4", **told}}
     monkeypatch.setattr(join, "ask", lambda admin, path, *_: answers[path])
