@@ -83,3 +83,16 @@ def test_a_client_without_an_address_is_described_in_words(cluster, admin, audit
     assert {one["what"]: one["address"] for one in events} == dict.fromkeys(
         ("acl.setuser", "flushall", "login.failed"), address
     )
+
+
+@pytest.mark.parametrize("host", ["192.0.2.7", "2001:db8::7"])
+def test_both_ports_count_the_wrong_passwords_of_an_address_together(admin, audit, host):
+    logins = admin.connection.gateway.access.logins
+    logins._passwords._now_s = lambda: 0.0
+    admin.pipe.get_extra_info = {"peername": (host, 50000)}.get
+    for number in range(20):
+        # The admin port names the address as the socket does.
+        logins.check("nobody", b"%d" % number, host, lambda result: None)
+    assert "too many" in admin("AUTH nobody another")
+    audit.close()
+    assert json.loads(audit.read(audit.files()[0]))["address"] == host

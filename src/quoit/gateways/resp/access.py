@@ -473,5 +473,6 @@ def _seen(rights: Rights, encoded: bytes) -> bool:
 
 
 def _host(connection: "RespConnection") -> str:
-    """The client's origin without its port."""
-    return Access.origin(connection).rsplit(":", 1)[0]
+    """The client's origin without its port. An IPv6 address has no brackets, as at the admin port, so that
+    both ports count its wrong passwords together."""
+    return Access.origin(connection).rsplit(":", 1)[0].strip("[]")
