@@ -323,6 +323,17 @@ MESSAGE_MUTANTS = [
         "test_subscribers_learn_that_a_deposed_coordinator_has_dropped_a_message",
     ),
     Mutant(
+        id="xWfirstcontact",
+        what="a node overlooks the messages that a peer had before their first connection",
+        module=_CHANNELS,
+        function="Channels._has_missed",
+        old="first.sent > 0",
+        new="False",
+        checks="test",
+        test="tests/unit/node/messages/test_channels.py::"
+        "test_subscribers_learn_that_a_new_node_has_published_before_it_was_connected",
+    ),
+    Mutant(
         id="xW42",
         what="the reply to a blocked XREAD stays in a cache although its stream was named before",
         module="quoit.gateways.resp.caching",

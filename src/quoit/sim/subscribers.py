@@ -9,7 +9,8 @@ unique. It is also the name of a key, which all but a plain PUBLISH create.
  * A message that is published after the confirmation arrives, unless the subscriber is disconnected. No later
    one takes its place. This does not hold if its sender dies, if the subscriber's node could not reach the
    sender before it confirmed, or if a write was answered from its receipt.
- * A node disconnects its subscribers only if a connection to it has broken, or a leader has dropped messages.
+ * A node disconnects its subscribers only if a connection to it has broken or is new, or a leader has dropped
+   messages.
 """
 
 from collections.abc import Callable
@@ -201,8 +202,12 @@ class Subscription:
 
     def miss(self) -> None:
         """The node disconnects the client."""
-        if not (self.news.has_lost_a_connection(self.node) or self.news.has_dropped_messages()):
-            self.news.fail(f"node {self.node} disconnects a subscriber although its links hold")
+        news = self.news
+        lacks_peers = len(self.member.channels.partners()) < len(news.nodes) - 1
+        if not (
+            lacks_peers or news.has_lost_a_connection(self.node) or news.has_dropped_messages()
+        ):
+            news.fail(f"node {self.node} disconnects a subscriber although its links hold")
         self.client.place.saw("subscribers_disconnected")
         self.end()
 

@@ -6,10 +6,11 @@ all connected peers have heard of it. A message that is published after that arr
 yet what it wants gets everything, because this process may have started after the confirmation. If an
 observer has let a subscription wait in vain, later ones do not wait for it until it has heard of that one.
 
-Messages between two nodes are numbered. If some are missing because a connection broke or was too slow, the
-receiving node disconnects its subscribers, as Redis does with a slow one. They subscribe again and look at
-the data. Without this, a client could wait for ever for a message that was lost without a word. The same
-happens if a node gives up the messages of a write because it cannot learn whether that was committed.
+Messages between two nodes are numbered. If some are missing because a connection broke, was too slow or did
+not exist yet, the receiving node disconnects its subscribers, as Redis does with a slow one. They subscribe
+again and look at the data. Without this, a client could wait for ever for a message that was lost without a
+word. The same happens if a node gives up the messages of a write because it cannot learn whether that was
+committed.
 """
 
 from collections import deque
@@ -359,10 +360,7 @@ class Channels(Service):
             self._confirm(now_us)
         else:
             if message.life:
-                # If its process has not restarted, some messages may have been lost with the last connection.
-                if known.got >= 0 and message.sent != (
-                    known.got if known.life == message.life else 0
-                ):
+                if self._has_missed(known, message):
                     self._miss()
                 known.life, known.got = message.life, message.sent
                 known.coming = Names()
@@ -373,6 +371,17 @@ class Channels(Service):
                 if message.number or not message.counts:  # This is the last part (see `_parts`).
                     known.names, known.coming = names, None
                 self.links.send(peer, self.number, Heard(message.number))
+
+    def _has_missed(self, known: _Peer, first: Wanted) -> bool:
+        """Whether subscribers may lack messages that a peer had before this connection."""
+        if known.got >= 0:
+            # If its process has not restarted, some messages may have been lost with the last connection.
+            return first.sent != (known.got if known.life == first.life else 0)
+        # This process has got none of them. They are owed only to subscriptions that are confirmed.
+        unconfirmed = self._waiting[0][0] if self._waiting else self._changes + 1
+        return first.sent > 0 and any(
+            since < unconfirmed for found in self.clients.values() for since in found.values()
+        )
 
     def _miss(self) -> None:
         """Messages were lost. Disconnect all subscribers, so that their programs learn of it."""

@@ -176,6 +176,44 @@ def test_subscribers_learn_that_a_node_has_published_before_it_was_connected(clu
     assert (client.got, client.missed) == ([], 1)
 
 
+@pytest.mark.slow
+def test_subscribers_learn_that_a_new_node_has_published_before_it_was_connected(monkeypatch):
+    cluster = Cluster(absent=(3,))
+    client = Subscriber(cluster, 1, b"cnews")
+    cluster.run()
+    with monkeypatch.context() as patch:
+        patch.setattr(cluster, "connect", lambda one, other: None)
+        cluster.start(3)
+    publish(cluster, 3, b"cnews")
+    cluster.connect(1, 3)
+    cluster.run()
+    assert (client.got, client.missed) == ([], 1)
+
+
+@pytest.mark.parametrize("messages", [0, 1])
+def test_subscribers_learn_what_they_have_missed_just_after_their_nodes_start(cluster, messages):
+    cluster.stop(1)
+    cluster.start(1)
+    for other in (2, 3):
+        cluster.disconnect(1, other)
+    client = Subscriber(cluster, 1, b"cnews")
+    assert client.confirmed
+    for _ in range(messages):
+        publish(cluster, 2, b"cnews")
+    cluster.connect(1, 2)
+    cluster.run()
+    assert (client.got, client.missed) == ([], messages)
+
+
+def test_a_subscriber_that_waits_for_its_confirmation_after_a_start_has_missed_nothing(cluster):
+    cluster.stop(1)
+    publish(cluster, 2, b"cnews")
+    cluster.start(1)
+    client = Subscriber(cluster, 1, b"cnews")
+    cluster.run()
+    assert (client.confirmed, client.missed) == (True, 0)
+
+
 def test_a_script_publishes_once_when_its_batch_is_committed(cluster):
     subscriber = Subscriber(cluster, cluster.leader(), b"cnews")
     cluster.run()
