@@ -450,4 +450,15 @@ SQL_MUTANTS = [
         test="tests/sql/test_nested_use.py"
         "::test_a_finalizer_at_any_allocation_neither_loses_a_commit_nor_shows_half_of_it[cold]",
     ),
+    Mutant(
+        id="xSQLTASK1",
+        what="an interrupted command of con.redis leaves the driver's own transaction open",
+        module="quoit.client.sql.connection",
+        function="Connection._queue",
+        old="self.rollback()",
+        new="pass",
+        checks="test",
+        test="tests/sql/test_time_limits.py"
+        "::test_an_interrupted_task_outside_a_transaction_leaves_none_open",
+    ),
 ]

@@ -1,7 +1,10 @@
-"""A time limit may raise one of sqlite3's own errors, which must not count as that of the statement."""
+"""A time limit may come at any point. It may raise one of sqlite3's own errors, which must not count as that
+of the statement."""
 
+import itertools
 import signal
 import sqlite3
+import sys
 from collections.abc import Callable, Iterator
 from typing import Any
 
@@ -74,3 +77,32 @@ def test_a_time_limit_in_a_write_does_not_hold_up_other_writers(
     expire(con, "insert into t values (1)")
     process(timeout=0).execute("insert into t values (2)")
     assert column(con) == [2]
+
+
+@pytest.mark.slow
+def test_an_interrupted_task_outside_a_transaction_leaves_none_open(
+    con: quoit.sql.Connection,
+) -> None:
+    """The program has begun none, so it would never commit the statements that follow."""
+    con.isolation_level = None
+    left = 0
+
+    def interrupt(frame: Any, event: str, argument: object) -> None:
+        nonlocal left
+        is_driver = frame.f_code.co_filename.endswith(("sql/connection.py", "sql/session.py"))
+        if is_driver and event in ("call", "c_return", "return"):
+            left -= 1
+            if left == 0:
+                raise KeyboardInterrupt
+
+    for number in itertools.count(1):
+        left = number
+        try:
+            sys.setprofile(interrupt)
+            con.redis.rpush("{shop}mails", number)
+            break
+        except KeyboardInterrupt:
+            assert not con.in_transaction, number
+        finally:
+            sys.setprofile(None)
+    assert left > 0 and number > 100

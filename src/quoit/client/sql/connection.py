@@ -373,12 +373,18 @@ class Connection:
             if session.in_transaction:
                 session.queue(task)
                 return
-            self._run("BEGIN IMMEDIATE")
             if self._begins_by_itself:
+                self._run("BEGIN IMMEDIATE")
                 session.queue(task)
-            else:
-                with self:
-                    session.queue(task)
+                return
+            # The program does not know of this transaction, so no exception may leave it open. A signal
+            # handler could raise one just before or after the body of `with self`.
+            try:
+                self._run("BEGIN IMMEDIATE")
+                session.queue(task)
+                self.commit()
+            finally:
+                self.rollback()
 
 
 class _Aggregate:
