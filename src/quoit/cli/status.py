@@ -210,7 +210,7 @@ def _fresh_nodes(admin: str) -> Any:
 
 
 def _troubles(admin: str) -> list[str]:
-    """Lines about what only the overview knows: pauses, full disks, broken links and wrong clocks."""
+    """Lines about what only the overview knows: pauses, disks, links, clocks and drained nodes."""
     try:
         nodes = _fresh_nodes(admin)
     except (OSError, ValueError, AdminError):
@@ -227,7 +227,17 @@ def _troubles(admin: str) -> list[str]:
         for node in nodes
         if node["free"] is not None and node["disk"] and is_almost_full(node["free"], node["disk"])
     ]
-    return [*paused, *full, *_broken_links(nodes), *_wrong_clocks(nodes)]
+    return [*paused, *full, *_broken_links(nodes), *_wrong_clocks(nodes), *_drained(nodes)]
+
+
+def _drained(nodes: list[dict[str, Any]]) -> list[str]:
+    """A line for each drained node. The table shows only whether a node answers."""
+    return [
+        f"{node['name']} is drained, so it leaves its shards to other leaders. After its maintenance, run "
+        f"`quoit node recommission {node['name']}`."
+        for node in nodes
+        if node.get("state") == "draining"
+    ]
 
 
 def _broken_links(nodes: list[dict[str, Any]]) -> list[str]:
