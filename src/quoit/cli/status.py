@@ -86,7 +86,10 @@ def status(
         facts = {"healthy": good, "sentence": text, "idle_nodes": idle_nodes(found)}
         print_json("Status", {**found, **facts})
     else:
-        warnings = [*_silent_nodes(found), *_missing_copies(admin, found), *_troubles(admin)]
+        copies = _missing_copies(admin, found)
+        if good and not copies:  # Otherwise the advice says when to switch `rebalance` on.
+            copies = _rebalancing_off(admin, found)
+        warnings = [*_silent_nodes(found), *copies, *_troubles(admin)]
         _show(found, text, [*warnings, *security_lines(admin, found)])
     if check and not good:
         raise typer.Exit(UNHEALTHY)
@@ -194,6 +197,21 @@ def _missing_copies(admin: str, status: dict[str, Any]) -> list[str]:
     return [
         f"Some data have only {fewest} of {settings['replication_factor']} copies, because `rebalance` is "
         "off. Run `quoit settings rebalance on`."
+    ]
+
+
+def _rebalancing_off(admin: str, status: dict[str, Any]) -> list[str]:
+    """A reminder if `rebalance` is off, as it is when somebody forgets the last step of a replacement."""
+    if len(voting(status)) < 2:
+        return []
+    try:
+        if ask(admin, "/v1/settings")["rebalance"]:
+            return []
+    except (OSError, ValueError, AdminError):
+        return []
+    return [
+        "`rebalance` is off, so the cluster moves no data by itself when a node joins or dies. Unless you "
+        "want that, or are replacing a node, run `quoit settings rebalance on`."
     ]
 
 

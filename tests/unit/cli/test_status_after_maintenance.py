@@ -36,3 +36,21 @@ def test_status_names_a_drained_node(warnings):
     (line,) = warnings(found, drained=[2])
     assert line.startswith("n2 is drained")
     assert "`quoit node recommission n2`" in line
+
+
+def test_status_says_that_rebalancing_is_off(warnings):
+    (line,) = warnings(_status("live", "live", "live"), rebalance=False)
+    assert line.startswith("`rebalance` is off")
+    assert "`quoit settings rebalance on`" in line
+
+
+def test_status_does_not_advise_rebalancing_during_a_replacement_or_for_one_node(warnings):
+    assert "is off" not in str(warnings(_status("live", "down", "live"), rebalance=False))
+    assert not warnings(_status("live"), rebalance=False)
+
+
+def test_status_advises_rebalancing_only_once_if_copies_are_missing(warnings):
+    found = _status("live", "live", "live")
+    found["shards"][0]["replicas"] = [1]
+    (line,) = warnings(found, rebalance=False)
+    assert line.startswith("Some data have only 1 of 3 copies")

@@ -203,6 +203,7 @@ def test_status_says_what_to_do_about_a_node_that_does_not_answer(
         return "\n".join(shown)
 
     monkeypatch.setattr(status, "_troubles", lambda _: [])
+    monkeypatch.setattr(status, "ask", lambda *_: {"rebalance": True})
     monkeypatch.setattr(status, "security_lines", lambda *_: [])
     said = warnings(_status("live", state, "live"))
     assert said.startswith("n2 does not answer.")
