@@ -360,4 +360,15 @@ PAXOS_MUTANTS = [
         test="tests/agreement/test_leases.py"
         "::test_a_write_all_replica_does_not_read_before_a_leader_has_reached_it",
     ),
+    Mutant(
+        id="xWaSlots",
+        what="after a snapshot, a write-all replica says that the keys which were split off do not exist",
+        module="quoit.node.services.snapshot_receiving",
+        function="IncomingSnapshots._install",
+        old="self.shards.follow_slots(replica)",
+        new="pass",
+        checks="test",
+        test="tests/unit/node/agreement/test_write_all_snapshots.py"
+        "::test_a_read_that_waited_for_a_snapshot_finds_a_key_that_was_split_off",
+    ),
 ]
