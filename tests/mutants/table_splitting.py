@@ -360,4 +360,15 @@ SPLITTING_MUTANTS = [
         checks="test",
         test="tests/unit/cli/test_empty_directory.py::test_a_member_that_calls_prevents_a_new_store",
     ),
+    Mutant(
+        id="xLateSlots",
+        what="after a late announcement, a leader takes writes for slots that it has given away",
+        module="quoit.node.router",
+        function="Router.learn",
+        old="epoch < known[2]",
+        new="False",
+        checks="test",
+        test="tests/unit/node/splits/test_late_announcements.py::"
+        "test_a_late_announcement_sends_no_write_to_a_shard_that_has_given_its_slots_away",
+    ),
 ]

@@ -42,7 +42,12 @@ class Router:
         """The shard has these slots since `epoch`. Returns whether the map has changed."""
         # Leaders repeat this many times a second.
         heard = (slot_low, slot_high, epoch)
-        if self._heard.get(shard) == heard:
+        known = self._heard.get(shard)
+        if known == heard:
+            return False
+        if known is not None and epoch < known[2]:
+            # This news is late, or its leader has restarted. It must not bring back slots that the shard has
+            # given away, because this node's own commands reach its replica without another check.
             return False
         self._heard[shard] = heard
         taken = self._take(shard, slot_low, slot_high, epoch)
