@@ -590,6 +590,17 @@ ONCE_MUTANTS = [
         + "test_a_removal_that_has_begun_does_not_say_that_nothing_was_changed",
     ),
     Mutant(
+        id="xPartsOfAttempts",
+        what="each attempt of a removal counts only its own parts",
+        module="quoit.shard.batch",
+        function="_identity",
+        old="if once is None",
+        new="if True",
+        checks="test",
+        test="tests/unit/node/load/test_large_removals.py::"
+        + "test_a_removal_that_its_client_sends_again_counts_the_parts_of_both_attempts",
+    ),
+    Mutant(
         id="xST8",
         what="a void receipt replaces that of a newer command in the same batch",
         module="quoit.shard.repeats",

@@ -3,6 +3,7 @@
 import pytest
 
 from quoit.base import limits
+from quoit.node.numbering import Claim, Counted
 from quoit.node.services.participant import End, Granted, Prepare
 from tests.unit.node.harness import Client, Cluster
 from tests.unit.node.held_letters import HeldLetters, another_leaders_shard, key_in
@@ -149,6 +150,26 @@ def test_a_leader_that_returns_does_not_count_a_part_that_was_never_committed(ma
     cluster.pass_ms(500)
     assert cluster.leader() == old
     assert client.replies[ticket] == b":%d\r\n" % GONE
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("is_forwarded", [False, True])
+@pytest.mark.parametrize("is_given_up", [False, True])
+def test_a_removal_that_its_client_sends_again_counts_the_parts_of_both_attempts(
+    make_cluster, is_forwarded, is_given_up
+):
+    cluster = make_cluster()
+    leader = cluster.leader()
+    first, second = (
+        Client(cluster, cluster.follower() if is_forwarded else leader) for _ in range(2)
+    )
+    first.session.numbering = Counted(Claim(b"client-1", 1), 1)
+    second.session.numbering = Counted(Claim(b"client-1", 1, again=1), 1)
+    remove_a_part(cluster, first)
+    if is_given_up:
+        cluster.nodes[leader].replicas[0].refuse_queue()
+    assert second.ask("ZREMRANGEBYSCORE", "z", "-inf", f"({GONE}") == b":%d\r\n" % GONE
+    assert second.ask("ZCARD", "z") == b":%d\r\n" % (MEMBERS - GONE)
 
 
 def test_a_removal_that_is_refused_midway_is_not_repeated_after_a_later_command(make_cluster):
