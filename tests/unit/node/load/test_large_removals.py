@@ -5,6 +5,7 @@ import pytest
 from quoit.base import limits
 from quoit.node.numbering import Claim, Counted
 from quoit.node.services.participant import End, Granted, Prepare
+from tests.known_limits import beyond
 from tests.unit.node.harness import Client, Cluster
 from tests.unit.node.held_letters import HeldLetters, another_leaders_shard, key_in
 
@@ -170,6 +171,27 @@ def test_a_removal_that_its_client_sends_again_counts_the_parts_of_both_attempts
         cluster.nodes[leader].replicas[0].refuse_queue()
     assert second.ask("ZREMRANGEBYSCORE", "z", "-inf", f"({GONE}") == b":%d\r\n" % GONE
     assert second.ask("ZCARD", "z") == b":%d\r\n" % (MEMBERS - GONE)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "is_forwarded", [False, beyond("the leader goes on after the other node has given up", True)]
+)
+def test_a_slow_removal_spares_members_that_are_added_after_its_reply(
+    make_cluster, monkeypatch, is_forwarded
+):
+    cluster = make_cluster()
+    monkeypatch.setattr(limits, "BATCH_BYTES_MAX", 8_000)
+    client = Client(cluster, cluster.follower() if is_forwarded else cluster.leader())
+    other = Client(cluster, cluster.leader())
+    ticket = client.send("ZREMRANGEBYSCORE", "z", "-inf", f"({GONE}")
+    while ticket not in client.replies:
+        cluster.clock.us += 150_000
+        for node in cluster.nodes.values():
+            node.tick()
+        cluster.step()
+    other.ask("ZADD", "z", "1199", "new")
+    assert other.ask("ZSCORE", "z", "new") == b"$4\r\n1199\r\n"
 
 
 def test_a_removal_that_is_refused_midway_is_not_repeated_after_a_later_command(make_cluster):
