@@ -4,13 +4,13 @@ The view and the collections report how much they read and change, and the clock
 work. So short commands never ask it, and a simulation asks it at the same points each time.
 """
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 from itertools import islice
 from typing import Any, TypeVar
 
 from quoit.data.errors import CommandError
 
-__all__ = ["WALK_WORK", "Deadline", "Overdue", "sorted_in_runs"]
+__all__ = ["WALK_WORK", "Deadline", "Overdue", "counted", "sorted_in_runs"]
 
 _LOOK_WORK = 512
 """The work between two looks at the clock. A key, a page, each change of a page, and each KiB of a value
@@ -64,6 +64,13 @@ class Deadline:
             if self._now_us() > self._until_us:
                 self.has_passed = True
                 raise Overdue(self._most_us)
+
+
+def counted(items: Iterable[_Item], spend: Callable[[int], None]) -> Iterator[_Item]:
+    """The items, each of which is reported as work to `spend`, which may raise Overdue."""
+    for item in items:
+        spend(1)
+        yield item
 
 
 def sorted_in_runs(

@@ -2,7 +2,9 @@
 
 import pytest
 
+from quoit.data.collections import Stream
 from quoit.data.commands import geo
+from quoit.data.commands.streams import ids
 from quoit.data.deadline import Deadline
 from quoit.data.glob import Glob, _Segment
 
@@ -47,4 +49,23 @@ def test_the_deadline_ends_a_long_reply_of_places(shard, monkeypatch):
     shard.run("GEOADD", "k", *[word for number in range(1_000) for word in (1, 1, number)])
     calls = pass_deadline_in(shard, monkeypatch, geo, "_coordinates")
     assert shard.run("GEORADIUS_RO", "k", 1, 1, 1, "km", "WITHCOORD").startswith(OVERDUE)
+    assert len(calls) < 600
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("command", "owner", "name"),
+    [
+        ("XREAD", ids, "entry_reply"),
+        ("XREADGROUP GROUP g c", ids, "entry_reply"),
+        ("XREADGROUP GROUP g c", Stream, "has_gap_after"),
+    ],
+)
+def test_the_deadline_ends_the_delivery_of_a_long_backlog(shard, monkeypatch, command, owner, name):
+    shard.batch(*[[b"XADD", b"k", b"*", b"a", b"b"]] * 700)
+    shard.run("XGROUP", "CREATE", "k", "g", 0)
+    after = b"0" if command == "XREAD" else b">"
+    shard.view.begin_batch(shard.now_ms, shard.seq, shard.counts)
+    calls = pass_deadline_in(shard, monkeypatch, owner, name)
+    assert shard.handle([*command.encode().split(), b"STREAMS", b"k", after]).startswith(OVERDUE)
     assert len(calls) < 600

@@ -443,6 +443,7 @@ class Group:
         """Update `last` and `read` after entries were delivered, which must be ordered by ID."""
         stream = self.stream
         for id_ in ids:
+            stream.view.spend(1)
             if id_ > self.last:
                 follows = self.last >= stream.first and not stream.has_gap_after(self.last)
                 if self.read != UNKNOWN and follows:

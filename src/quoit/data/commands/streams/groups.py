@@ -27,6 +27,7 @@ from quoit.data.commands.streams.reading import (
     stream_keys,
 )
 from quoit.data.commands.values import Room
+from quoit.data.deadline import counted
 from quoit.data.errors import SYNTAX, CommandError
 from quoit.data.table import COMMANDS, Context, command, subcommand_error
 from quoit.data.view import View
@@ -126,7 +127,7 @@ def xreadgroup(view: View, args: list[bytes], context: Context) -> bytes:
             entries = _deliver_new(stream, group, reading)
             if entries:
                 delivered.add(key)
-                found.append((key, room.take(entries_reply(entries))))
+                found.append((key, room.take(entries_reply(counted(entries, view.spend)))))
         else:
             again, has_delivered = _redeliver(stream, group, reading, after, context.proto)
             if has_delivered:

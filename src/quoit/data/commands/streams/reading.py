@@ -17,6 +17,7 @@ from quoit.data.commands.streams.ids import (
     shift_id,
 )
 from quoit.data.commands.values import Room
+from quoit.data.deadline import counted
 from quoit.data.errors import SYNTAX, CommandError
 from quoit.data.table import Context, Handler, command
 from quoit.data.view import View
@@ -221,7 +222,7 @@ def xread(view: View, args: list[bytes], context: Context) -> bytes:
         if after < stream.last:
             entries = list(islice(stream.walk(shift_id(after, 1), MAX_ID), reading.count))
             if entries:
-                found.append((key, room.take(entries_reply(entries))))
+                found.append((key, room.take(entries_reply(counted(entries, view.spend)))))
     if not found and reading.blocks:
         # Later, `$` would stand for another ID.
         ids = [id_text(after) for after in afters]
