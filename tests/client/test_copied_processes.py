@@ -1,5 +1,6 @@
 """Copies of a process must not share the name under which a connection numbers its writes."""
 
+import asyncio
 import copy
 import os
 
@@ -105,3 +106,33 @@ def test_a_child_that_sends_by_itself_has_its_own_connection_and_name(db, monkey
         assert connection.read_response() != parents[0]
         assert connection.numbers._name != parents[1]
         connection.disconnect()
+
+
+def test_a_new_event_loop_does_not_make_a_connection_keep_its_name(cluster, clock_s):
+    db = cluster.async_client()
+    asyncio.run(db.incr("n"))
+    name = connection_of(db).numbers._name
+    clock_s[0] += 70
+    asyncio.run(db.incr("n"))
+    assert connection_of(db).numbers._name != name
+
+
+def test_a_failed_login_does_not_make_a_connection_keep_its_name(db, losses: Losses, clock_s):
+    db.incr("n")
+    name = connection_of(db).numbers._name
+    db.aclose() if isinstance(db, Plain) else db.close()
+    clock_s[0] += 70
+    losses.left = 1
+    assert db.incr("n") == 2
+    assert connection_of(db).numbers._name != name
+
+
+@pytest.mark.parametrize("lines", [["INCR n"], ["INCR n", "GET n"]])
+def test_a_connection_keeps_the_name_of_a_write_whose_reply_nobody_has_read(db, clock_s, lines):
+    connection = Plain(connection_of(db), db._run) if isinstance(db, Plain) else connection_of(db)
+    for line in lines:
+        connection.send_command(*line.split())
+    name = connection.numbers._name
+    clock_s[0] += 70
+    db.incr("n")
+    assert connection.numbers._name == name

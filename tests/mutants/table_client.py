@@ -1420,4 +1420,26 @@ CLIENT_MUTANTS = [
         test="tests/client/test_refused_announcements.py"
         "::test_the_end_of_a_transaction_is_not_repeated_without_its_beginning",
     ),
+    Mutant(
+        id="xKEEPNAME1",
+        what="a read hides an unanswered write, whose late attempt then overwrites a newer value",
+        module=_RULE,
+        function="Rule._begin",
+        old="self._unread <= replies",
+        new="True",
+        checks="test",
+        test="tests/client/test_copied_processes.py"
+        "::test_a_connection_keeps_the_name_of_a_write_whose_reply_nobody_has_read",
+    ),
+    Mutant(
+        id="xKEEPNAME2",
+        what="copies of a saved process share a name although all its writes have their replies",
+        module=_RULE,
+        function="Rule._forget_replies",
+        old="self.numbers.forget_writes()",
+        new="pass",
+        checks="test",
+        test="tests/client/test_copied_processes.py"
+        "::test_a_new_event_loop_does_not_make_a_connection_keep_its_name",
+    ),
 ]

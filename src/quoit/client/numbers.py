@@ -77,7 +77,7 @@ class Numbers:
     _left      remainder of a number -> until when it is skipped
     skips      whether the node must be told the name and number of the command that is being sent
     _used_s    the wall clock at the latest command or login; _was_idle: whether the name has had a long pause
-    _writes    whether the commands that were sent last include a write
+    _writes    whether a write was sent since `forget_writes`
     _keeps_name  whether a write has got no reply. Later ones with the same name keep it from running late
     wait_ms    how long nodes may let a command wait for a leader; 0: as long as they like
     _due_s     when to ask again whether the node can count; _pause_s: how long to wait after the next refusal
@@ -129,7 +129,7 @@ class Numbers:
         their numbers. A single command that `follows_watch` is never sent again, but it gets a receipt."""
         self.owed = self.is_answered = False
         self.sends += 1
-        self.waits = self.skips = self._writes = False
+        self.waits = self.skips = False
         self._note_use()
         if self.sends > 1:
             self.doubt = None
@@ -154,6 +154,10 @@ class Numbers:
         # `batch` tells the node the new name.
         if self._was_idle and is_alone and self.can_repeat() and self._drop_idle_name():
             self.skips = self._depth == 1
+
+    def forget_writes(self) -> None:
+        """All writes have their replies, or `leave` has noted those that do not."""
+        self._writes = False
 
     def _note_use(self) -> None:
         # The monotonic clock may stand still while a process is saved.

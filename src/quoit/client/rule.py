@@ -350,6 +350,8 @@ class Rule(_Connection):
             self._bound = self._multi = self._multi and name_of(packed.names[-1]) != "EXEC"
         if not is_single:
             self._queues = leaves_multi_open(packed.names, was_open=self._queues)
+        if self._unread <= replies:
+            self.numbers.forget_writes()
         self.numbers.begin(replies, depth, watched=watched, follows_watch=follows_watch)
         is_first = self.numbers.sends == 1 or not self.numbers.busy
         self._is_alone = is_first and self._unread == replies
@@ -613,7 +615,7 @@ class Rule(_Connection):
 
     def _forget_command(self) -> None:
         """Forget what was sent on a connection that is being closed."""
-        self._unread = 0
+        self._forget_replies()
         self._answered = self.numbers.owed = False
         self.numbers.leave()
         if self._usual_s:
@@ -623,9 +625,10 @@ class Rule(_Connection):
         self._born = os.getpid()
 
     def _forget_replies(self) -> None:
-        """A login begins, so the replies that are missing from the previous connection will never come."""
+        """The connection ends, or a new one logs in, so the replies that are missing will never come."""
         if self._unread > 0:
             self.numbers.leave()
+        self.numbers.forget_writes()
         self._unread = 0
 
     def _leave_early(self, words: tuple[Any, ...]) -> None:
