@@ -113,3 +113,10 @@ def test_the_rest_of_a_transaction_is_only_queued(
     if closes:
         db.connection_pool.disconnect()
     assert replies(db, "INCR n") == [b"QUEUED"]
+
+
+def test_no_health_check_interrupts_such_a_transaction(quoit_cluster: SimulatedCluster) -> None:
+    db = quoit_cluster.client(health_check_interval=1000)
+    replies(db, "MULTI, INCR n")
+    db.connection_pool._available_connections[0].next_health_check = -1
+    assert replies(db, "INCR n, EXEC") == [b"QUEUED", [1, 2]]

@@ -1442,4 +1442,15 @@ CLIENT_MUTANTS = [
         test="tests/client/test_copied_processes.py"
         "::test_a_new_event_loop_does_not_make_a_connection_keep_its_name",
     ),
+    Mutant(
+        id="xOPENMULTI2",
+        what="a health check ends a transaction that a pipeline has begun, and the rest runs by itself",
+        module=_RULE,
+        function="Rule._may_check_health",
+        old=" or self._queues",
+        new="",
+        checks="test",
+        test="tests/client/test_refused_announcements.py"
+        "::test_no_health_check_interrupts_such_a_transaction",
+    ),
 ]

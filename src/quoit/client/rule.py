@@ -263,7 +263,7 @@ class Rule(_Connection):
         if self.numbers.busy and self.numbers.sends:
             # After the PING, the next command would count as the first one of its attempt.
             return False
-        if self._multi or (self._bound and sending in HARMLESS):
+        if self._multi or self._queues or (self._bound and sending in HARMLESS):
             return False
         return self.numbers.doubt is None and not self._logs_in
 
