@@ -268,3 +268,14 @@ def test_a_write_stops_a_pop_on_a_broken_connection_unless_the_name_has_changed(
     quoit_cluster.client().rpush("jobs", *JOBS)
     quoit_cluster.run(2)
     assert db.lrange("jobs", 0, -1) == (JOBS[1:] if count == 8 else JOBS)
+
+
+def test_a_pop_that_has_timed_out_keeps_its_receipt_although_its_connection_stays_open(
+    quoit_cluster: SimulatedCluster,
+) -> None:
+    connection = quoit_cluster.client(socket_timeout=0.03).connection_pool.get_connection("BLPOP")
+    connection.send_command("BLPOP", "jobs", 0.01)
+    quoit_cluster.pause(connection._sock.node)
+    with pytest.raises(OutcomeUnknown):
+        connection.read_response(disconnect_on_error=False)
+    assert connection.numbers._left

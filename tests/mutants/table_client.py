@@ -777,7 +777,7 @@ CLIENT_MUTANTS = [
         new="pass",
         checks="test",
         test="tests/client/test_abandoned_pops.py::"
-        "test_a_job_goes_back_if_its_pop_is_abandoned_in_the_login_after_a_time_out",
+        "test_a_pop_that_has_timed_out_keeps_its_receipt_although_its_connection_stays_open",
     ),
     Mutant(
         id="xCLEFT3",
