@@ -1700,4 +1700,15 @@ DISK_MUTANTS = [
         test="tests/unit/storage/test_outdated_mark.py"
         "::test_a_value_that_has_the_magic_by_chance_does_not_hide_a_spoiled_page",
     ),
+    Mutant(
+        id="xGONE1",
+        what="a node whose log was deleted ends without saving the writes that only its memory has",
+        module="quoit.runtime.driver",
+        function="Driver.fail",
+        old="if self._directory_watch.has_lost_log():",
+        new="if False:",
+        checks="test",
+        test="tests/unit/runtime/test_deleted_log.py"
+        "::test_a_node_whose_log_was_deleted_saves_its_data_before_it_ends",
+    ),
 ]

@@ -64,6 +64,10 @@ class DirectoryWatch:
                 self._disk.compaction.want_flush()
             self._segment, self._is_lost = segment, False
 
+    def has_lost_log(self) -> bool:
+        """Whether the directory is in place, but its log lacks the newest writes. Blocks."""
+        return self._is_missing(self._segment) and self._lock.is_in_place()
+
     def _is_missing(self, segment: int) -> bool:
         """Whether the segment's file is missing or empty. Blocks."""
         with suppress(OSError):  # The log notices faults of the disk.
