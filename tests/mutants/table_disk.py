@@ -1711,4 +1711,15 @@ DISK_MUTANTS = [
         test="tests/unit/runtime/test_deleted_log.py"
         "::test_a_node_whose_log_was_deleted_saves_its_data_before_it_ends",
     ),
+    Mutant(
+        id="xGONE2",
+        what="a node goes on to acknowledge writes to a segment that another file has replaced",
+        module="quoit.runtime.directory_watch",
+        function="DirectoryWatch._is_missing",
+        old="found.st_ino != first.st_ino or ",
+        new="",
+        checks="test",
+        test="tests/unit/runtime/test_deleted_segment.py"
+        "::test_a_node_leaves_a_segment_that_was_replaced_or_shortened",
+    ),
 ]

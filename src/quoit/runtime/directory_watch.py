@@ -4,6 +4,7 @@ Writes to a deleted file succeed, so the node would go on to acknowledge writes 
 """
 
 import asyncio
+import os
 from collections.abc import Callable
 from concurrent.futures import Executor
 from contextlib import suppress
@@ -28,6 +29,7 @@ class DirectoryWatch:
 
     _segment  the segment of the log's last durable record
     _is_lost  whether another program has taken that segment
+    _seen     (segment, status of its file) at the first look at that segment, or None
     """
 
     def __init__(
@@ -47,6 +49,7 @@ class DirectoryWatch:
         self._kick = kick
         self._segment = disk.log.segment
         self._is_lost = False
+        self._seen: tuple[int, os.stat_result] | None = None
 
     async def until_gone(self) -> None:
         """Leave each segment that is taken, and return when the directory was deleted or moved."""
@@ -69,10 +72,16 @@ class DirectoryWatch:
         return self._is_missing(self._segment) and self._lock.is_in_place()
 
     def _is_missing(self, segment: int) -> bool:
-        """Whether the segment's file is missing or empty. Blocks."""
+        """Whether the segment's file is missing or empty, or was replaced or shortened since the first look
+        at it. A segment has its full size from the beginning. Blocks."""
         with suppress(OSError):  # The log notices faults of the disk.
             found = status_of(self._lock.place / "log" / segment_name(segment))
-            return found is None or not found.st_size
+            if found is None or not found.st_size:
+                return True
+            if self._seen is None or self._seen[0] != segment:
+                self._seen = segment, found
+            first = self._seen[1]
+            return found.st_ino != first.st_ino or found.st_size < first.st_size
         return False
 
     def _leave(self, segment: int) -> None:

@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import os
 import shutil
 
 import pytest
@@ -9,9 +10,14 @@ import pytest
 from quoit.gateways.resp.gateway import RespGateway, RespSettings
 from quoit.runtime import directory_watch
 from quoit.runtime.driver import Driver
+from quoit.runtime.paths import status_of
 from quoit.runtime.spares import read_own
 from quoit.shard.state import decode_state, state_key
 from tests.unit.runtime.test_driver import OK, Client, options, run, until
+
+
+def is_flushed(home):
+    return decode_state(read_own(home / "data").get(state_key(0))).applied_index > 0
 
 
 def rotate(segment):
@@ -25,9 +31,6 @@ def test_a_crash_loses_nothing_after_the_present_segment_was_taken(tmp_path, mon
     monkeypatch.setattr(directory_watch, "_WATCH_S", 0.01)
     home, crashed = tmp_path / "n1", tmp_path / "crashed"
 
-    def is_flushed():
-        return decode_state(read_own(home / "data").get(state_key(0))).applied_index > 0
-
     async def main():
         driver = Driver(options(tmp_path, engine="rocks"))
         await driver.start()
@@ -36,7 +39,7 @@ def test_a_crash_loses_nothing_after_the_present_segment_was_taken(tmp_path, mon
         take(max(home.glob("log/*.log")))
         await driver.serve_directory(RespGateway(RespSettings()))
         with contextlib.suppress(TimeoutError):
-            await asyncio.wait_for(until(is_flushed), 20)
+            await asyncio.wait_for(until(lambda: is_flushed(home)), 20)
         assert await client.ask("SET", "after", "2") == OK
         shutil.copytree(home, crashed / "n1", ignore=shutil.ignore_patterns("sock", "*new"))
         await driver.stop()
@@ -46,5 +49,45 @@ def test_a_crash_loses_nothing_after_the_present_segment_was_taken(tmp_path, mon
         reply = await Client(driver).ask("MGET", "before", "after")
         await driver.stop()
         assert reply == b"*2\r\n$1\r\n1\r\n$1\r\n2\r\n"
+
+    run(main)
+
+
+def replace(segment):
+    shutil.copy(segment, f"{segment}.tmp")
+    os.replace(f"{segment}.tmp", segment)
+
+
+def shorten(segment):
+    """A busy node has written again by the time it looks at a segment that was emptied in place."""
+    os.truncate(segment, 100)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("take", [replace, shorten])
+def test_a_node_leaves_a_segment_that_was_replaced_or_shortened(tmp_path, monkeypatch, take):
+    monkeypatch.setattr(directory_watch, "_WATCH_S", 0.01)
+    home, looks = tmp_path / "n1", []
+
+    def look(path):
+        found = status_of(path)
+        looks.append(path)
+        return found
+
+    monkeypatch.setattr(directory_watch, "status_of", look)
+
+    async def main():
+        driver = Driver(options(tmp_path, engine="rocks"))
+        await driver.start()
+        await driver.serve_directory(RespGateway(RespSettings()))
+        assert await Client(driver).ask("SET", "a", "1") == OK
+        await until(lambda: len(looks) > 2)
+        assert driver.directory.log.segment == 1
+        take(max(home.glob("log/*.log")))
+        try:
+            await asyncio.wait_for(until(lambda: is_flushed(home)), 20)
+        finally:
+            await driver.stop()
+        assert driver.directory.log.segment == 2
 
     run(main)
