@@ -305,4 +305,6 @@ class Erasure:
         return [path for path in log.iterdir() if segment_number(path.name) is not None]
 
     def _tables(self) -> list[Path]:
-        return matching(self._directory.lock.place / "data", "*.sst")
+        # RocksDB never removes a file such as `._000012.sst`, which archives from macOS have.
+        found = matching(self._directory.lock.place / "data", "*.sst")
+        return [path for path in found if path.stem.isdecimal()]

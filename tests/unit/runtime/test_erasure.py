@@ -444,6 +444,24 @@ def test_a_round_names_what_a_salvage_has_left_behind(tmp_path, name):
     asyncio.run(main())
 
 
+@pytest.mark.slow
+def test_a_round_does_not_wait_for_files_that_only_look_like_tables(tmp_path, monkeypatch):
+    """An archive from macOS has such a file beside each table."""
+    monkeypatch.setattr(erasure, "_PATIENCE_S", 20.0)
+
+    async def main():
+        driver = Driver(options(tmp_path, engine="rocks"))
+        await driver.start()
+        foreign = tmp_path / "n1/data/._000012.sst"
+        foreign.write_bytes(b"attributes")
+        await driver.erasure._try(driver.clock.wall_ms() + 1)
+        await driver.stop()
+        assert not driver.erasure.problem
+        assert foreign.exists()
+
+    asyncio.run(main())
+
+
 async def log_after(driver, index):
     """The reply to HISTORY LOG for shard 0."""
     replies = []
