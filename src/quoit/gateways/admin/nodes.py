@@ -113,8 +113,8 @@ class TokenWanted(msgspec.Struct, forbid_unknown_fields=True):
 class Joined(msgspec.Struct):
     """The number and name of the new node.
 
-    directories  The numbers of the other members' data directories, by node. The new node refuses a member
-                 that comes with another directory.
+    directories  The numbers of the data directories of the other nodes, including removed ones. The new node
+                 refuses a node that comes with another directory.
     """
 
     id: int
@@ -267,7 +267,8 @@ class NodeRoutes:
         except Wrong as wrong:
             return wrong.answer
         state, number = self.host.member.cluster.state, proposal.number
-        others = {node.id for node in state.nodes if node.state != REMOVED} - {number}
+        # Removed nodes count, because they can be taken back.
+        others = {node.id for node in state.nodes} - {number}
         known = self.host.member.directories()
         directories = {node: known[node] for node in known if node in others}
         joined = state.node(number)

@@ -19,6 +19,7 @@ from quoit.cluster.changes import SetState
 from quoit.cluster.messages import OperationRequest
 from quoit.gateways.admin.routes import add_routes
 from quoit.gateways.admin.server import all_routes
+from quoit.node.rollback_guard import Standing
 from tests.unit.cli.served import Driver, Served
 from tests.unit.cli.test_shard import join_request, post
 
@@ -167,6 +168,18 @@ def test_a_node_that_does_not_know_the_secret_gets_no_number(served: Served) -> 
         refused(served.admins[2], "/v1/nodes", {**recorded, **changed}, "--secret-file FILE", 403)
     with served.lock:
         assert len(served.cluster.members[2].cluster.state.nodes) == 5
+
+
+@pytest.mark.slow
+def test_a_new_node_is_told_the_directories_of_removed_nodes_too(served: Served) -> None:
+    """They can be taken back. Number 9 belongs to no node of the cluster, so it is still free."""
+    with served.lock:
+        for peer in (2, 5, 9):
+            served.cluster.members[1].links.guard.met(peer, Standing(11 * peer, life=1, began=0))
+    ask(served.admins[1], "/v1/nodes/n5/remove", {}, 10.0)
+    told = ask(served.admins[1], "/v1/nodes", join_request(), 10.0)["directories"]
+    assert told.keys() == {"1", "2", "5"}
+    assert (told["2"], told["5"]) == (22, 55)
 
 
 @pytest.mark.slow
