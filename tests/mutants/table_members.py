@@ -151,6 +151,17 @@ MEMBER_MUTANTS = [
         "test_a_removed_node_gets_no_vote_from_a_move_that_began_earlier",
     ),
     Mutant(
+        id="xRemovedVoter",
+        what="a healthy replica is removed although the quorum then needs a node that has been removed",
+        module="quoit.cluster.membership",
+        function="Membership._can_store",
+        old="storing -= self.cluster.peers.gone",
+        new="pass",
+        checks="test",
+        test="tests/unit/cluster/test_removal_during_a_move.py::"
+        "test_a_removal_that_began_earlier_does_not_count_on_a_removed_node",
+    ),
+    Mutant(
         id="xNM1",
         what="the substitute for a full node is in a zone that has a replica already",
         module="quoit.placement.full",

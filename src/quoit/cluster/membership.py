@@ -277,7 +277,8 @@ class Membership(Service):
             plan.notes.append(f"node {node} already leads")
         needed = dict.fromkeys(node for step, node in plan.steps if step != "leave")
         against += [f"node {node} is not connected" for node in needed if node not in up]
-        self._check_quorum(plan, up)
+        # A removed node stays connected for some seconds, and then stops.
+        self._check_quorum(plan, up - self.cluster.peers.gone)
         if self.config.quorum == "all" and plan.steps and not against:
             # A change would stay open, and a new leader could not serve. Either can stop the reads.
             against += [
@@ -539,12 +540,14 @@ class Membership(Service):
 
     def _can_store(self, operation: Operation, replica: Replica, after: Members) -> bool:
         """Whether enough of the voters that remain when one leaves have said that their disks work. A node
-        whose disk hangs or is full still replies to its leader. If the quorum needed one that stores nothing,
-        no entry could be committed any more, not even one that removes it."""
+        whose disk hangs or is full still replies to its leader, and so does a removed one for some seconds.
+        If the quorum needed one that stores nothing, no entry could be committed any more, not even one that
+        removes it."""
         if operation.steps[operation.step][0] != "leave":
             return True  # The new voter keeps up, so the quorum needs no more of the others than before.
         storing = {node for node, hangs in operation.hanging.items() if not hangs}
         storing -= self._left_behind(replica)
+        storing -= self.cluster.peers.gone
         storing = storing & self.links.connected.keys() | {self.config.node_id}
         need = quorums(self.config.quorum, len(after.voters)).write
         return len(storing.intersection(after.voters)) >= need
