@@ -498,6 +498,17 @@ MESSAGE_MUTANTS = [
         test="tests/unit/node/messages/test_channels.py::test_a_message_between_two_parts_of_the_names_arrives",
     ),
     Mutant(
+        id="xWuntold",
+        what="a subscription is confirmed while its name still waits for the connection to a peer",
+        module=_CHANNELS,
+        function="Channels._send_names",
+        old="0 if untold else self._changes",
+        new="self._changes",
+        checks="test",
+        test="tests/unit/node/messages/test_channels.py::"
+        "test_a_subscription_is_not_confirmed_while_its_name_waits_for_a_connection",
+    ),
+    Mutant(
         id="xWrelay",
         what="only the node that got CONFIG SET tells the others which notifications to send",
         module="quoit.node.services.notices",

@@ -51,6 +51,10 @@ class Names:
             self._globs.pop(name, None)
             self._prefixes.discard(prefix, name)
 
+    def count(self, name: bytes) -> int:
+        """How many subscribers the node has for `name` itself."""
+        return (self.patterns if name[:1] == PATTERN else self.channels).get(name, 0)
+
     def matching(self, name: bytes) -> list[bytes]:
         """The patterns that include the channel `name`, the oldest first."""
         if not self.patterns or name[:1] != CHANNEL:

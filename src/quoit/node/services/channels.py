@@ -5,6 +5,7 @@ nodes that want it, and PUBLISH knows the number of receivers without asking. A 
 all connected peers have heard of it. A message that is published after that arrives. A peer that has not said
 yet what it wants gets everything, because this process may have started after the confirmation. If an
 observer has let a subscription wait in vain, later ones do not wait for it until it has heard of that one.
+Names go to a peer only as fast as its connection takes them, because all of them may not fit into its queue.
 
 Messages between two nodes are numbered. If some are missing because a connection broke, was too slow or did
 not exist yet, the receiving node disconnects its subscribers, as Redis does with a slow one. They subscribe
@@ -38,6 +39,8 @@ _TEXT_BYTES_MAX = limits.ENTRY_BYTES_MAX
 """Longer messages do not fit into a frame. Subscribers of other nodes learn that they have missed one."""
 _NAME_BYTES = 20
 """What a name takes in a message besides its text, at most."""
+_NAMES_SHARE = 16
+"""Names take about one part in so many of the queue to a peer."""
 
 Message = tuple[bytes, bytes]
 """(name of a channel, text)."""
@@ -98,15 +101,21 @@ class _Peer:
     heard  the newest of this node's numbers that it has confirmed
     late   the bytes that were sent since its connection takes nothing more
     lacks  whether the newest message for it was left out, so that it cannot know of the gap yet
+    told   the bytes of names that were sent since its connection last had room
+    untold  name -> the outdated number of this node's subscribers that it has been told. These names wait for
+           room on the connection
     """
 
-    __slots__ = ("coming", "got", "heard", "lacks", "late", "life", "names", "sent")
+    __slots__ = (
+        "coming", "got", "heard", "lacks", "late", "life", "names", "sent", "told", "untold",
+    )  # fmt: skip
 
     def __init__(self, sent: int) -> None:
         self.names: Names | None = None
         self.coming: Names | None = None
         self.sent = sent
-        self.heard = self.late = self.life = 0
+        self.heard = self.late = self.life = self.told = 0
+        self.untold: dict[bytes, int] = {}
         self.got = -1
         self.lacks = False
 
@@ -292,29 +301,43 @@ class Channels(Service):
 
     def _tell(self, names: list[bytes]) -> None:
         """Count the subscribers of these names again, and tell the peers."""
-        changed = {name: len(self.clients.get(name, ())) for name in names}
-        for name, count in changed.items():
+        before = {name: self._own.count(name) for name in names}
+        for name in before:
+            count = len(self.clients.get(name, ()))
             self._own.set(name, count)
             if not count:
                 self.clients.pop(name, None)
         self._changes += 1
-        for peer in self.links.connected:
-            for number, counts in self._parts(changed):
-                self.links.send(peer, self.number, Wanted(number, counts))
+        for number in self.links.connected:
+            untold = self._peer(number).untold
+            for name, count in before.items():
+                if untold.setdefault(name, count) == self._own.count(name):
+                    del untold[name]
+            self._send_names(number)
 
-    def _parts(self, counts: dict[bytes, int]) -> list[tuple[int, dict[bytes, int]]]:
-        """These counts in parts that fit into frames, each with the number of its message. Only the last one
-        has the present number, because the answer means that the peer knows everything."""
-        parts: list[tuple[int, dict[bytes, int]]] = []
-        part: dict[bytes, int] = {}
-        size = 0
-        for name, count in counts.items():
-            if size > limits.FRAME_BYTES_SOFT:
-                parts.append((0, part))
-                size, part = 0, {}
-            part[name] = count
-            size += len(name) + _NAME_BYTES
-        return [*parts, (self._changes, part)]
+    def _send_names(self, number: int, life: int = 0) -> None:
+        """Send a peer the counts that it lacks, as far as there is room, in parts that fit into frames. Only
+        the last part has the number of the present change, because the answer means that the peer knows
+        everything."""
+        peer = self._peers[number]
+        untold = peer.untold
+        while not untold or peer.told < limits.PEER_QUEUE_BYTES_MAX // _NAMES_SHARE:
+            part: dict[bytes, int] = {}
+            size = 0
+            for name in untold:
+                if size > limits.FRAME_BYTES_SOFT:
+                    break
+                part[name] = self._own.count(name)
+                size += len(name) + _NAME_BYTES
+            for name in part:
+                del untold[name]
+            peer.told += size
+            wanted = Wanted(0 if untold else self._changes, part, life, peer.sent if life else 0)
+            self.links.send(number, self.number, wanted)
+            if not untold:
+                untold.clear()  # An empty dictionary keeps its memory otherwise.
+                return
+            life = 0
 
     def _is_heard(self, change: int) -> bool:
         """Whether all connected peers know the subscriptions up to this change. Older releases do not answer,
@@ -331,16 +354,16 @@ class Channels(Service):
         """Tell a peer that has just been connected everything."""
         if connected:
             known = self._peer(peer)
-            known.heard = known.late = 0
+            known.heard = known.late = known.told = 0
             known.lacks = False  # The first message says how many there were.
             mark = self.links.guard.known.get(peer)
             if mark is not None and mark.life != known.life:
                 # Another process runs there now. If its release is an older one, it will never say anything.
                 known.names = None
-            life = self.links.guard.own.life
-            for number, counts in self._parts(self._own.all()):
-                self.links.send(peer, self.number, Wanted(number, counts, life, known.sent))
-                life = 0
+            known.untold = dict.fromkeys(self._own.all(), 0)
+            self._send_names(peer, self.links.guard.own.life)
+        elif peer in self._peers:
+            self._peers[peer].untold.clear()
 
     def received(self, peer: int, payload: bytes, now_us: int) -> None:
         """Handle a message of a peer."""
@@ -368,7 +391,7 @@ class Channels(Service):
             if names is not None:
                 for name, count in message.counts.items():
                     names.set(name, count)
-                if message.number or not message.counts:  # This is the last part (see `_parts`).
+                if message.number or not message.counts:  # This is the last part (`_send_names`).
                     known.names, known.coming = names, None
                 self.links.send(peer, self.number, Heard(message.number))
 
@@ -408,17 +431,21 @@ class Channels(Service):
         if self._waiting:
             self._confirm(now_us)
         for number, peer in self._peers.items():
-            if peer.lacks and number not in self.links.busy:
+            if (peer.lacks or peer.told) and number not in self.links.busy:
                 self.drained(number)
             if self._has_left(number, now_us):
                 peer.names = peer.coming = None
 
     def drained(self, peer: int) -> None:
-        """Count the waiting messages anew, and tell the peer if the last ones were left out."""
+        """Count the waiting messages anew, send further names, and tell the peer if the last messages were
+        left out."""
         if peer not in self.links.connected:
             return
         known = self._peer(peer)
         known.late = 0
+        known.told = 0
+        if known.untold:
+            self._send_names(peer)
         if known.lacks:
             known.lacks = False
             known.sent += 1

@@ -4,6 +4,7 @@ import random
 
 import pytest
 
+from quoit.base import limits
 from quoit.data.glob import Glob
 from quoit.node.services.channels import Channels
 from tests.unit.node.harness import Client, Cluster
@@ -651,3 +652,87 @@ def test_a_node_compiles_only_the_patterns_that_a_message_may_match(cluster, mon
         assert publish(cluster, 1, b"cuser:7:mail") == 1
     assert len(client.got) == 3
     assert compiled == [b"user:7:*"] * 2
+
+
+@pytest.fixture
+def many_names(monkeypatch):
+    """Names that are together larger than the queue to a peer."""
+    monkeypatch.setattr(limits, "FRAME_BYTES_SOFT", 2_000)
+    monkeypatch.setattr(limits, "PEER_QUEUE_BYTES_MAX", 64_000)
+    return [(b"c%d" % number).ljust(1_000) for number in range(100)]
+
+
+def _fill_connection(cluster):
+    """Let the connection from node 1 to node 2 take nothing more."""
+    cluster.slow = {(1, 2)}
+    cluster.nodes[1].on_busy(2, True)
+
+
+def _empty_connection(cluster):
+    cluster.release()
+    cluster.nodes[1].on_busy(2, False)
+    cluster.pass_ms(300)
+
+
+@pytest.mark.parametrize("cause", ["connection", "subscriptions", "departures"])
+def test_the_names_of_all_subscribers_never_fill_the_queue_to_a_peer(cluster, many_names, cause):
+    """A full queue breaks the connection, and the next one would begin with the same names."""
+    if cause != "subscriptions":
+        client = Subscriber(cluster, 1, *many_names)
+        cluster.pass_ms(300)
+    if cause == "connection":
+        cluster.disconnect(1, 2)
+        cluster.connect(1, 2)
+    _fill_connection(cluster)
+    for name in many_names:
+        if cause == "subscriptions":
+            Subscriber(cluster, 1, name)
+        elif cause == "departures":
+            client.channels.unsubscribe(client, [name])
+    cluster.pass_ms(100)
+    assert sum(len(payload) for _, _, payload in cluster.waiting) < limits.PEER_QUEUE_BYTES_MAX // 4
+    _empty_connection(cluster)
+    expected = {} if cause == "departures" else {name[1:]: 1 for name in many_names}
+    assert cluster.members[2].channels.subscriptions(b"c") == expected
+
+
+def test_a_subscription_is_not_confirmed_while_its_name_waits_for_a_connection(cluster, many_names):
+    cluster.nodes[1].on_busy(2, True)
+    client = Subscriber(cluster, 1, *many_names)
+    cluster.pass_ms(300)
+    assert not client.confirmed
+    _empty_connection(cluster)
+    assert client.confirmed
+    assert publish(cluster, 2, many_names[-1]) == 1
+
+
+@pytest.mark.parametrize("reconnects", [False, True])
+def test_a_slow_peer_learns_the_result_of_all_changes_of_subscriptions(
+    cluster, many_names, reconnects
+):
+    rng = random.Random(1)
+    clients = [Subscriber(cluster, 1, *many_names[::step]) for step in (2, 3)]
+    own = cluster.members[1].channels
+    cluster.pass_ms(300)
+    if reconnects:
+        cluster.disconnect(1, 2)
+        cluster.connect(1, 2)
+    _fill_connection(cluster)
+    for number in range(500):
+        client, names = rng.choice(clients), rng.sample(many_names, 2)
+        if rng.random() < 0.5:
+            client.subscribe(*names)
+        else:
+            own.unsubscribe(client, names)
+        if number % 50 == 0:
+            cluster.nodes[1].on_drained(2)
+    _empty_connection(cluster)
+    assert cluster.members[2].channels.subscriptions(b"c") == own.subscriptions(b"c")
+
+
+def test_names_that_come_and_go_do_not_pile_up_for_a_slow_peer(cluster, many_names):
+    _fill_connection(cluster)
+    for name in many_names:
+        client = Subscriber(cluster, 1, name)
+        client.channels.unsubscribe(client, [name])
+    assert len(cluster.members[1].channels._peers[2].untold) <= 1
