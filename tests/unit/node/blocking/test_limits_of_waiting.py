@@ -4,6 +4,7 @@ import pytest
 
 from quoit.base import limits
 from quoit.node.services.participant import End, Lock
+from tests.known_limits import beyond
 from tests.unit.node.blocking.test_waiting import pair
 from tests.unit.node.harness import Client, Cluster
 from tests.unit.node.held_letters import HeldLetters, another_leaders_shard, key_in
@@ -118,3 +119,18 @@ def test_a_pop_behind_another_times_out_before_its_node_hears_of_a_push():
     cluster.release()
     assert second.replies == {1: b"*-1\r\n"}
     assert second.ask("BLPOP", "q", "0") == pair("q", "y")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("count", [25, beyond("a node sends all waiting keys at once, twice", 40)])
+def test_the_keys_of_waiting_clients_fit_into_the_queue_of_a_new_connection(monkeypatch, count):
+    monkeypatch.setattr(limits, "PEER_QUEUE_BYTES_MAX", 64_000)
+    cluster = Cluster()
+    leader, follower = cluster.leader(), cluster.follower()
+    for number in range(count):
+        Client(cluster, follower).ask("BLPOP", str(number).ljust(1_000), "0")
+    cluster.disconnect(follower, leader)
+    cluster.connect(follower, leader)
+    cluster.slow = {(follower, leader)}
+    cluster.pass_ms(10)
+    assert sum(len(payload) for _, _, payload in cluster.waiting) < limits.PEER_QUEUE_BYTES_MAX
