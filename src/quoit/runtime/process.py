@@ -6,6 +6,7 @@ import faulthandler
 import gc
 import os
 import signal
+import stat
 import sys
 from collections.abc import Callable, Coroutine, Iterator
 from importlib import import_module
@@ -86,8 +87,18 @@ def ignore_hangup() -> None:
 
 def show_stacks_on_sigquit() -> None:
     """Let SIGQUIT write the stacks of all threads to standard error, even if it came while it was blocked."""
-    faulthandler.register(signal.SIGQUIT)
+    faulthandler.register(signal.SIGQUIT, _descriptor_for_stacks())
     signal.pthread_sigmask(signal.SIG_UNBLOCK, [signal.SIGQUIT])
+
+
+def _descriptor_for_stacks() -> int:
+    """Standard error, opened again without blocking if it is a pipe. The signal's handler interrupts the
+    event loop, which must not wait for a reader."""
+    descriptor = sys.stderr.fileno()
+    with contextlib.suppress(OSError):  # The pipe may belong to another user.
+        if stat.S_ISFIFO(os.fstat(descriptor).st_mode):
+            return os.open(f"/proc/self/fd/{descriptor}", os.O_WRONLY | os.O_NONBLOCK)
+    return descriptor
 
 
 @contextlib.contextmanager
