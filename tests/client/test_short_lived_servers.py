@@ -10,7 +10,6 @@ import pytest
 import quoit
 from quoit.shard.receipts import receipts_range
 from quoit.storage.engine import RocksEngine
-from tests.known_limits import beyond
 from tests.real.nodes import PATIENCE_S
 
 pytestmark = [pytest.mark.real, pytest.mark.slow]
@@ -40,9 +39,7 @@ def run_program(directory: Path, *, after_s: int) -> None:
             server.kill()
 
 
-@pytest.mark.parametrize(
-    ("pause_s", "kept"), [(100, 2), beyond("a server has to run for two minutes", 3600, 1)]
-)
+@pytest.mark.parametrize(("pause_s", "kept"), [(100, 2), (3600, 1)])
 def test_a_server_forgets_the_old_receipts_of_an_earlier_one(
     tmp_path: Path, pause_s: int, kept: int
 ) -> None:

@@ -999,4 +999,15 @@ ONCE_MUTANTS = [
         test="tests/unit/shard/test_forgetting_model.py::"
         "test_a_pinned_receipt_displaces_no_newer_lasting_one",
     ),
+    Mutant(
+        id="xForgetAtStart",
+        what="a directory's server forgets receipts that are still needed when it starts",
+        module="quoit.shard.forgetting",
+        function="Forgetting.trust_wall_clock",
+        old="wall_ms - 5 * FORGET_MS",
+        new="wall_ms",
+        checks="test",
+        test="tests/client/test_short_lived_servers.py::"
+        "test_a_server_forgets_the_old_receipts_of_an_earlier_one",
+    ),
 ]

@@ -168,6 +168,9 @@ async def _serve(options: NodeOptions, lock: DirectoryLock, idle_s: float, outpu
         if stop.is_set() or driver.failed.done() or time.monotonic() > until_s:
             break
         await asyncio.sleep(_LEADER_POLL_S)
+    # This server may end before it could measure the age of any receipt.
+    for replica in replicas.values():
+        replica.receipts.forgetting.trust_wall_clock(driver.clock.wall_ms(), driver.clock.now_us())
     gateway.access.logins.lacks_password = had_password(lock.place)
     if has_chronicle(lock.place) or os.path.isdir(driver.audit.place):
         gateway.access.logins.audit = OptionalAudit(driver.audit)

@@ -2,7 +2,9 @@
 
 Shards split, so the map changes. The shards' logs decide who has a slot. This node's map follows its own
 replicas and the announcements of leaders; a shard's epoch rises whenever its slots change, and the highest
-epoch wins. A leader refuses commands for slots that it does not have, so an old map does no harm.
+epoch wins. A leader refuses forwarded commands for slots that it does not have, so an old map of another node
+does no harm. A node's own commands reach its replica without that check, so the map must never give a replica
+of this node slots that it has lost.
 """
 
 from collections.abc import Iterable

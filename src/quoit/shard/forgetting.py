@@ -207,6 +207,11 @@ class Forgetting:
             marks.popleft()
         return marks[0][1] if marks[0][0] <= old_us else -1
 
+    def trust_wall_clock(self, wall_ms: int, now_us: int) -> None:
+        """Let receipts go at once that are long outdated by the wall clock. This is for a node that has just
+        started, and whose clients share its clock, so that they count a jump as age, too."""
+        self._marks.appendleft((now_us - FORGET_MS * 1000, wall_ms - 5 * FORGET_MS))
+
     def keep_for_ever(self) -> None:
         """Delete no receipts because of their age. This is for nodes whose time passes faster than that of
         their clients, who would understate the age of a repetition."""
