@@ -59,6 +59,17 @@ REPLICA_MUTANTS = [
         scenario="copied-before-its-split",
     ),
     Mutant(
+        id="xV5Again",
+        what="a node that has lost its engine and its log repeats a split, and votes by an empty log",
+        module=_SHARDS,
+        function="Shards._begin_child",
+        old=" or child.may_have_run",
+        new="",
+        checks="test",
+        test="tests/unit/node/damage/test_forgotten_halves.py::"
+        "test_a_repeated_split_does_not_let_a_node_vote_as_if_it_had_acknowledged_nothing",
+    ),
+    Mutant(
         id="xV5b",
         what="a node that had a replica before votes by an empty log, as if it had missed the split",
         module=_SHARDS,
