@@ -2,11 +2,13 @@
 
 import pytest
 
-from quoit.data.collections import Stream
+from quoit.data.collections import Stream, sorted_set
 from quoit.data.commands import geo
 from quoit.data.commands.streams import ids
 from quoit.data.deadline import Deadline
 from quoit.data.glob import Glob, _Segment
+from quoit.data.view import View
+from quoit.wire import resp
 
 OVERDUE = b"-ERR the command ran for too long"
 LONG = bytes(200_000)
@@ -69,3 +71,29 @@ def test_the_deadline_ends_the_delivery_of_a_long_backlog(shard, monkeypatch, co
     calls = pass_deadline_in(shard, monkeypatch, owner, name)
     assert shard.handle([*command.encode().split(), b"STREAMS", b"k", after]).startswith(OVERDUE)
     assert len(calls) < 600
+
+
+@pytest.mark.parametrize(
+    ("command", "owner", "name"),
+    [
+        ("ZRANGE z 0 -1 WITHSCORES", resp, "double"),
+        ("ZUNION 1 z WITHSCORES", resp, "double"),
+        ("ZPOPMIN z 1000", resp, "double"),
+        ("ZPOPMIN z 1000", sorted_set, "unpack_score"),
+        ("ZMPOP 1 z MAX COUNT 1000", resp, "double"),
+        ("ZRANDMEMBER z 1000", View, "draw"),
+        ("SRANDMEMBER s 999", View, "draw"),
+    ],
+)
+@pytest.mark.parametrize("proto", [2, 3])
+def test_the_deadline_ends_a_command_that_returns_many_members(
+    shard, monkeypatch, command, owner, name, proto
+):
+    shard.run("ZADD", "z", *[word for number in range(1_000) for word in (number, number)])
+    shard.run("SADD", "s", *range(1_000))
+    shard.proto = proto
+    shard.view.begin_batch(shard.now_ms, shard.seq, shard.counts)
+    calls = pass_deadline_in(shard, monkeypatch, owner, name)
+    assert shard.handle(command.encode().split()).startswith(OVERDUE)
+    assert len(calls) < 600
+    assert shard.view.finish() is None

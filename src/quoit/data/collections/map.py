@@ -16,7 +16,7 @@ from quoit.base import limits
 from quoit.data.collections.buckets import LinearHash
 from quoit.data.collections.expiring import Expiring, Value
 from quoit.data.collections.pages import INLINE_BYTES, Collection
-from quoit.data.deadline import WALK_WORK
+from quoit.data.deadline import WALK_WORK, counted
 from quoit.data.errors import CommandError
 from quoit.data.view import View
 
@@ -162,7 +162,7 @@ class Map(Collection):
         if count < 0:
             return [items[self.view.draw(len(items))] for _ in range(-count)]
         if count < len(items):
-            for at in range(count):
+            for at in counted(range(count), self.view.spend):
                 other = at + self.view.draw(len(items) - at)
                 items[at], items[other] = items[other], items[at]
         return items[:count]

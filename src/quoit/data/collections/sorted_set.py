@@ -19,7 +19,7 @@ from quoit.base import limits
 from quoit.data.collections.buckets import Buckets
 from quoit.data.collections.pages import INLINE_BYTES, PAGE_BYTES, Collection
 from quoit.data.collections.tree import Inner, Leaf, Tree
-from quoit.data.deadline import WALK_WORK
+from quoit.data.deadline import WALK_WORK, counted
 from quoit.data.errors import BatchFull
 from quoit.data.record import SORTED_SET
 from quoit.data.view import View
@@ -220,7 +220,8 @@ class SortedSet(Collection):
                 self._order.splice(first, end - first, [])
                 for entry in gone:
                     self._scores.remove(entry[SCORE_BYTES:])
-        return [(entry[SCORE_BYTES:], unpack_score(entry)) for entry in gone]
+        entries = counted(gone, self.view.spend)
+        return [(entry[SCORE_BYTES:], unpack_score(entry)) for entry in entries]
 
     def discard(self, first: int, end: int) -> None:
         """Like `drop`, for commands without a deadline. If nearly all members go, it does not read them.

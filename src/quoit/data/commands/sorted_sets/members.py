@@ -11,6 +11,7 @@ from quoit.data.commands.sorted_sets.scored import (
     Scored,
     members_reply,
 )
+from quoit.data.deadline import counted
 from quoit.data.errors import SYNTAX, TOO_MANY_DRAWN, CommandError, wrong_arity
 from quoit.data.table import Context, command
 from quoit.data.view import View
@@ -219,7 +220,7 @@ def _sample(members: SortedSet, count: int) -> list[Scored]:
     else:
         # Floyd's algorithm (Bentley, 1987): every choice is equally likely.
         chosen: dict[int, None] = {}
-        for last in range(max(length - count, 0), length):
+        for last in counted(range(max(length - count, 0), length), members.view.spend):
             rank = draw(last + 1)
             chosen[last if rank in chosen else rank] = None
         ranks = list(chosen)
@@ -256,7 +257,7 @@ def zrandmember(view: View, args: list[bytes], context: Context) -> bytes:
     found = _sample(members, count)
     if len(args) == 2:
         return resp.bulk(found[0][0]) if found else resp.null(context.proto)
-    return members_reply(found, len(args) == 4, context.proto)
+    return members_reply(view, found, len(args) == 4, context.proto)
 
 
 @command(

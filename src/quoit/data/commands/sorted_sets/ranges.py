@@ -19,6 +19,7 @@ from quoit.data.commands.sorted_sets.scored import (
     scored_pair,
     store,
 )
+from quoit.data.deadline import counted
 from quoit.data.errors import SYNTAX, CommandError, Unfinished
 from quoit.data.table import Context, Handler, command, numbered_keys
 from quoit.data.view import View
@@ -151,7 +152,7 @@ def _ranger(kind: bytes, reverse: bool | None) -> Handler:
     def zrange(view: View, args: list[bytes], context: Context) -> bytes:
         """ZRANGE key first last [option ...]: the members, with WITHSCORES also their scores."""
         found, with_scores = _read_range(view, args[1:], context, kind=kind, reverse=reverse)
-        return members_reply(found, with_scores, context.proto)
+        return members_reply(view, found, with_scores, context.proto)
 
     return zrange
 
@@ -283,7 +284,7 @@ def _pop(view: View, args: list[bytes], context: Context, least: bool) -> bytes:
     taken = take_members(SortedSet(view, context.db, args[1]), count, least)
     if len(args) == 2 and taken:
         return scored_pair(*taken[0], context.proto)
-    return scored_array(taken, context.proto)
+    return scored_array(view, taken, context.proto)
 
 
 @command(
@@ -340,6 +341,6 @@ def pop_first_set(
     for key in keys:
         taken = take_members(SortedSet(view, context.db, key), count, least)
         if taken:
-            pairs = [scored_pair(member, score, context.proto) for member, score in taken]
+            pairs = [scored_pair(*pair, context.proto) for pair in counted(taken, view.spend)]
             return resp.array([resp.bulk(key), resp.array(pairs)])
     return None

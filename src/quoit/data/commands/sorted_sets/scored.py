@@ -2,6 +2,7 @@
 
 from quoit.data.collections import SortedSet
 from quoit.data.collections.pages import INLINE_BYTES
+from quoit.data.deadline import counted
 from quoit.data.errors import BatchFull
 from quoit.data.view import View
 from quoit.wire import resp
@@ -28,12 +29,14 @@ Scored = tuple[bytes, float]
 """A member with its score."""
 
 
-def scored_array(found: list[Scored], proto: int) -> bytes:
-    """A reply of members with scores: an array of pairs in RESP3, a flat array in RESP2."""
+def scored_array(view: View, found: list[Scored], proto: int) -> bytes:
+    """A reply of members with scores: an array of pairs in RESP3, a flat array in RESP2. Raises Overdue,
+    because formatting the scores takes much longer than reading them."""
+    pairs = counted(found, view.spend)
     if proto == 3:
-        return resp.array([scored_pair(member, score, proto) for member, score in found])
+        return resp.array([scored_pair(member, score, proto) for member, score in pairs])
     return resp.array(
-        [part for member, score in found for part in (resp.bulk(member), resp.double(score, proto))]
+        [part for member, score in pairs for part in (resp.bulk(member), resp.double(score, proto))]
     )
 
 
@@ -42,10 +45,10 @@ def scored_pair(member: bytes, score: float, proto: int) -> bytes:
     return resp.array([resp.bulk(member), resp.double(score, proto)])
 
 
-def members_reply(found: list[Scored], with_scores: bool, proto: int) -> bytes:
+def members_reply(view: View, found: list[Scored], with_scores: bool, proto: int) -> bytes:
     """A reply of members, with or without their scores."""
     if with_scores:
-        return scored_array(found, proto)
+        return scored_array(view, found, proto)
     return resp.bulk_array([member for member, _ in found])
 
 

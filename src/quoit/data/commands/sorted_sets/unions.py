@@ -145,7 +145,7 @@ def _combiner(name: str) -> Handler:
         """ZUNION numkeys key [key ...] [WEIGHTS ...] [AGGREGATE SUM | MIN | MAX] [WITHSCORES]: members."""
         scores, with_scores = _combine(view, args[1:], context, name, b"WITHSCORES")
         found = sorted_in_runs(scores.items(), view.spend, lambda pair: (pair[1], pair[0]))
-        return members_reply(found, bool(with_scores), context.proto)
+        return members_reply(view, found, bool(with_scores), context.proto)
 
     return combine
 
