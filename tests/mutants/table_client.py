@@ -1453,4 +1453,26 @@ CLIENT_MUTANTS = [
         test="tests/client/test_refused_announcements.py"
         "::test_no_health_check_interrupts_such_a_transaction",
     ),
+    Mutant(
+        id="xUNWATCHED1",
+        what="a transaction that could not be sent runs on a new connection, without its WATCH",
+        module=_RULE,
+        function="Rule._bind_again",
+        old="self._bound = True",
+        new="pass",
+        checks="test",
+        test="tests/client/test_watch_and_pipelines.py"
+        "::test_a_transaction_that_could_not_be_sent_does_not_run_without_its_watch",
+    ),
+    Mutant(
+        id="xUNWATCHED2",
+        what="a pipeline between WATCH and MULTI silently moves to a new connection",
+        module=_RULE,
+        function="Rule._begin",
+        old="ends_watch(packed.names)",
+        new="True",
+        checks="test",
+        test="tests/client/test_watch_and_pipelines.py"
+        "::test_no_pipeline_hides_that_the_watch_is_lost",
+    ),
 ]

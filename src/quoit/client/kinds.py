@@ -14,6 +14,7 @@ __all__ = [
     "Sent",
     "depth_of",
     "effective_name",
+    "ends_watch",
     "is_transaction",
     "is_word",
     "kind_of",
@@ -118,6 +119,11 @@ def is_transaction(names: list[Any]) -> bool:
         and name_of(names[-1]) == "EXEC"
         and ENDINGS.isdisjoint(map(name_of, names[1:-1]))
     )
+
+
+def ends_watch(names: list[Any]) -> bool:
+    """Whether one of these commands ends a WATCH."""
+    return any(name == "UNWATCH" or name in ENDINGS for name in map(name_of, names))
 
 
 def leaves_multi_open(names: list[Any], *, was_open: bool) -> bool:

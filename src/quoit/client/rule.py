@@ -24,6 +24,7 @@ from quoit.client.kinds import (
     SCRIPTS,
     Sent,
     depth_of,
+    ends_watch,
     kind_of_pipeline,
     leaves_multi_open,
     name_of,
@@ -146,6 +147,7 @@ class Rule(_Connection):
     _bound     whether WATCH or MULTI was sent. The connection cannot be opened again while this is true.
     _multi     whether MULTI was sent as a single command
     _queues    whether a pipeline has left a MULTI open
+    _unbinds   whether what was sent last is a pipeline that follows a WATCH and ends it
     _name      the name of what was sent last, if that is a single command
     _before    `_bound`, `_multi` and `db` before the last command that changed them
     _pooled    whether that was a command of a pooled client, whose next commands belong to the transaction
@@ -173,6 +175,7 @@ class Rule(_Connection):
     _bound = False
     _multi = False
     _queues = False
+    _unbinds = False
     _name: Any = ""
     _before: tuple[bool, bool, Any] = (False, False, 0)
     _pooled = False
@@ -325,6 +328,7 @@ class Rule(_Connection):
         self._may_block = self.numbers.busy and (is_single or blocks_s > 0)
         self._retry.has_written = sending not in HARMLESS
         self.numbers.blocks_s = blocks_s if sending is Sent.PIPELINE else 0.0
+        self._unbinds = False
         if self._logs_in:
             self._queues = False
             return
@@ -336,17 +340,17 @@ class Rule(_Connection):
         if sending is Sent.PIPELINE and not packed.is_counted:
             self.numbers.lose_count()
         depth, watched, follows_watch = 1, False, False
+        keeps_watch = replies > 1 and self._bound and not (self._multi or ends_watch(packed.names))
         if self._multi or self._queues or sending is Sent.STATE:
             # The server only queues the commands, also the one that announces a pipeline.
             depth = 0
-        elif replies > 1:
-            watched = self._bound
+        elif replies > 1 and not keeps_watch:
+            self._unbinds = watched = self._bound
             depth = depth_of(packed.names) if sending is Sent.PIPELINE else 1
         elif self._bound or self._unread < 0:
             # A node also refuses a subscriber's CLIENT ONCE.
             depth, follows_watch = 0, self._unread >= 0
-        if replies > 1:
-            # A pipeline after a WATCH ends with EXEC.
+        if replies > 1 and not keeps_watch:
             self._bound = self._multi = self._multi and name_of(packed.names[-1]) != "EXEC"
         if not is_single:
             self._queues = leaves_multi_open(packed.names, was_open=self._queues)
@@ -426,6 +430,7 @@ class Rule(_Connection):
         else:
             self.numbers.stop_waiting()
         if self._sent in HARMLESS or isinstance(error, FINAL):
+            self._bind_again()
             return error
         if self.numbers.can_repeat():
             self.numbers.doubt = error
@@ -437,7 +442,15 @@ class Rule(_Connection):
         if sending is Sent.PIPELINE or complete:
             self._sent = sending
             return self._unanswered(error)
+        self._bind_again()
         return error
+
+    def _bind_again(self) -> None:
+        """What was sent last has not run, and its connection is lost. If that was to end a WATCH, the next
+        attempt must not run it without one. Only redis-py's own pipelines see to that by themselves."""
+        if self._unbinds and self.numbers.doubt is None:
+            self._bound = True
+            self.forget_choice()
 
     def _refused(self, error: redis.ResponseError) -> Exception:
         """The exception to raise for an error reply."""
@@ -457,6 +470,7 @@ class Rule(_Connection):
             return redis.WatchError(f"nothing of the transaction was run ({text}); begin it again")
         if self._sent is Sent.READS and self._is_alone and text.startswith("UNKNOWN maybe applied"):
             # Nodes treat a transaction like a write, even if it only reads.
+            self._bind_again()
             self.avoid(is_lost=False)
             return redis.ConnectionError(text)
         if text.startswith(_UNKNOWN):
@@ -475,6 +489,8 @@ class Rule(_Connection):
                 return redis.ConnectionError(text)
             if numbers.doubt is not None and _ignores_receipts(error):
                 return unknown(error)
+        if is_down and self._sent is not Sent.PIPELINE:
+            self._bind_again()
         return _refused(self._sent, error, self._unread)
 
     def _is_first_of_pipeline(self) -> bool:
@@ -489,7 +505,8 @@ class Rule(_Connection):
             self._start_anew()
         if self.is_connected:
             return False
-        bound = self._bound
+        # After a failed EXEC, a WATCH begins the transaction again.
+        bound = self._bound and not (self._unbinds and name == "WATCH")
         if name in ("WATCH", "UNWATCH", "EXEC", "DISCARD", "RESET"):
             self._bound = self._multi = False
         if name == "UNWATCH" or (bound and name == "DISCARD"):
