@@ -1007,7 +1007,18 @@ ONCE_MUTANTS = [
         old="wall_ms - 5 * FORGET_MS",
         new="wall_ms",
         checks="test",
-        test="tests/client/test_short_lived_servers.py::"
-        "test_a_server_forgets_the_old_receipts_of_an_earlier_one",
+        test="tests/unit/shard/test_forgetting_at_start.py::"
+        "test_only_long_outdated_receipts_go_at_once",
+    ),
+    Mutant(
+        id="xForgetAtStart2",
+        what="a directory's server forgets new receipts at once after its clock was set back",
+        module="quoit.shard.forgetting",
+        function="Forgetting.trust_wall_clock",
+        old=", newest_ms)",
+        new=", wall_ms)",
+        checks="test",
+        test="tests/unit/shard/test_forgetting_at_start.py::"
+        "test_new_receipts_stay_if_the_clock_is_set_back_after_the_start",
     ),
 ]

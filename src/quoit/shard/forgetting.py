@@ -210,7 +210,10 @@ class Forgetting:
     def trust_wall_clock(self, wall_ms: int, now_us: int) -> None:
         """Let receipts go at once that are long outdated by the wall clock. This is for a node that has just
         started, and whose clients share its clock, so that they count a jump as age, too."""
-        self._marks.appendleft((now_us - FORGET_MS * 1000, wall_ms - 5 * FORGET_MS))
+        # If the clock is set back, the stamps of later writes are below `wall_ms`, but above this one.
+        newest_ms = max(map(stamp_of, self._applied.values()), default=-1)
+        before_ms = min(wall_ms - 5 * FORGET_MS, newest_ms)
+        self._marks.appendleft((now_us - FORGET_MS * 1000, before_ms))
 
     def keep_for_ever(self) -> None:
         """Delete no receipts because of their age. This is for nodes whose time passes faster than that of
