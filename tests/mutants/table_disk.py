@@ -1722,4 +1722,15 @@ DISK_MUTANTS = [
         test="tests/unit/runtime/test_deleted_segment.py"
         "::test_a_node_leaves_a_segment_that_was_replaced_or_shortened",
     ),
+    Mutant(
+        id="xGONE3",
+        what="the log goes on to need a segment that another program has taken",
+        module="quoit.runtime.directory_watch",
+        function="DirectoryWatch.until_gone",
+        old="if self._taken:",
+        new="if False:",
+        checks="test",
+        test="tests/unit/runtime/test_deleted_segment.py"
+        "::test_a_cluster_starts_again_after_all_its_nodes_have_lost_their_segments",
+    ),
 ]

@@ -1,6 +1,8 @@
 """Notices when another program takes away the data directory, or the log segment to which the node writes.
 
-Writes to a deleted file succeed, so the node would go on to acknowledge writes that no start can find.
+Writes to a deleted file succeed, so the node would go on to acknowledge writes that no start can find. It
+begins a new segment instead, flushes its engine, and gives up the earlier entries. Otherwise it would stop
+when a follower needs one of them, and its next start would find a damaged log.
 """
 
 import asyncio
@@ -15,6 +17,7 @@ from quoit.node.disk import Disk
 from quoit.node.runner import Runner
 from quoit.runtime.directory import DirectoryLock
 from quoit.runtime.paths import status_of
+from quoit.shard.replica import Replica
 from quoit.storage.log_format import segment_name
 
 __all__ = ["DirectoryWatch"]
@@ -30,12 +33,15 @@ class DirectoryWatch:
     _segment  the segment of the log's last durable record
     _is_lost  whether another program has taken that segment
     _seen     (segment, status of its file) at the first look at that segment, or None
+    _taken    the newest segment that was lost and left, until the log has released it; otherwise 0
+    _reach    shard -> its last index when the log left that segment
     """
 
     def __init__(
         self,
         lock: DirectoryLock,
         disk: Disk,
+        replicas: dict[int, Replica],
         executor: Executor,
         runner: Runner,
         kick: Callable[[], None],
@@ -44,12 +50,15 @@ class DirectoryWatch:
         asks for a turn of the node."""
         self._lock = lock
         self._disk = disk
+        self._replicas = replicas
         self._executor = executor
         self._runner = runner
         self._kick = kick
         self._segment = disk.log.segment
         self._is_lost = False
         self._seen: tuple[int, os.stat_result] | None = None
+        self._taken = 0
+        self._reach: dict[int, int] = {}
 
     async def until_gone(self) -> None:
         """Leave each segment that is taken, and return when the directory was deleted or moved."""
@@ -58,6 +67,8 @@ class DirectoryWatch:
             segment = self._segment
             if await aside(self._executor, self._is_missing, segment):
                 self._runner.run(self._leave, segment)
+            if self._taken:
+                self._runner.run(self._forget)
             await asyncio.sleep(_WATCH_S)
 
     def persisted(self, segment: int) -> None:
@@ -65,6 +76,7 @@ class DirectoryWatch:
         if segment != self._segment:
             if self._is_lost:
                 self._disk.compaction.want_flush()
+                self._taken, self._reach = self._segment, self._disk.log.last_indexes()
             self._segment, self._is_lost = segment, False
 
     def has_lost_log(self) -> bool:
@@ -93,4 +105,17 @@ class DirectoryWatch:
             hint="keep logrotate and other jobs that clean up *.log away from the data directory",
         )  # fmt: skip
         self._disk.end_segment()
+        self._kick()
+
+    def _forget(self) -> None:
+        """Remove the entries up to the lost segment's end, as far as the engine has them durably."""
+        disk, compaction = self._disk, self._disk.compaction
+        if not disk.log.has_segment(self._taken):
+            self._taken = 0  # The next write removes the files, and `forget_entries` asks for one.
+        for shard, replica in self._replicas.items():
+            # The first flush lacks the entries that were not committed yet.
+            reach = self._reach.get(shard, 0)
+            if compaction.started.get(shard, 0) < reach <= replica.state.applied_index:
+                compaction.want_flush()
+        disk.forget_entries(self._replicas, self._reach, waits=False)
         self._kick()

@@ -594,6 +594,10 @@ class Log:
         """Number of segment files."""
         return len(self._highest)
 
+    def has_segment(self, number: int) -> bool:
+        """Whether the log has begun this segment, and has not released it."""
+        return number in self._highest
+
     def is_long(self, bytes_max: int) -> bool:
         """Whether the segments before the present one have `bytes_max` or more, or are too many."""
         sizes = [size for number, size in self._sizes.items() if number < self._segment]

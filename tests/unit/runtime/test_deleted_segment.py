@@ -13,7 +13,7 @@ from quoit.runtime.driver import Driver
 from quoit.runtime.paths import status_of
 from quoit.runtime.spares import read_own
 from quoit.shard.state import decode_state, state_key
-from tests.unit.runtime.test_driver import OK, Client, options, run, until
+from tests.unit.runtime.test_driver import OK, Client, free_ports, options, run, until
 
 
 def is_flushed(home):
@@ -89,5 +89,42 @@ def test_a_node_leaves_a_segment_that_was_replaced_or_shortened(tmp_path, monkey
         finally:
             await driver.stop()
         assert driver.directory.log.segment == 2
+
+    run(main)
+
+
+@pytest.mark.slow
+def test_a_cluster_starts_again_after_all_its_nodes_have_lost_their_segments(tmp_path, monkeypatch):
+    monkeypatch.setattr(directory_watch, "_WATCH_S", 0.01)
+    ports = free_ports(3)
+
+    async def start():
+        drivers = [Driver(options(tmp_path, n, ports, engine="rocks")) for n in (1, 2, 3)]
+        for driver in drivers:
+            await driver.start()
+        return drivers
+
+    async def stop(drivers):
+        await asyncio.gather(*(driver.stop(grace_s=0) for driver in drivers))
+
+    async def main():
+        drivers = await start()
+        assert await Client(drivers[0]).insist("SET", "a", "1") == OK
+        taken = list(tmp_path.glob("n?/log/*.log"))
+        for segment in taken:
+            rotate(segment)
+        for driver in drivers:
+            await driver.serve_directory(RespGateway(RespSettings()))
+        with contextlib.suppress(TimeoutError):
+            await asyncio.wait_for(until(lambda: not any(map(os.path.exists, taken))), 20)
+        await stop(drivers)
+
+        drivers = await start()
+        try:
+            replicas = [one for driver in drivers for one in driver.node.replicas.values()]
+            assert not any(replica.core.damaged for replica in replicas)
+            assert await Client(drivers[0]).insist("GET", "a") == b"$1\r\n1\r\n"
+        finally:
+            await stop(drivers)
 
     run(main)
