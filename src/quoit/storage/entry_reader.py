@@ -100,8 +100,7 @@ class ShardReader:
         if item is None or item[0] != form.ENTRY or (item[2], item[3]) != (self._shard, index):
             raise Corruption(
                 f"entry {index} of {shard_text(self._shard)} is damaged in {form.segment_name(number)} at "
-                f"byte {offset}: this node's data can no longer be trusted; stop the node, remove its "
-                "data directory and let it join again, so that it copies its data from the others"
+                f"byte {offset}: keep the data directory, because it may have the only copy of some writes"
             )
         return Entry(item[3], item[4], item[1], item[5])
 

@@ -102,6 +102,17 @@ def test_reading_checks_what_it_reads() -> None:
         log.reader(0).entries(1, 4, 1 << 20)
 
 
+def test_a_damaged_entry_is_no_reason_to_remove_the_directory() -> None:
+    # It may have the only copy of some writes, and the next start repairs the log.
+    disk = new_disk()
+    log, _ = open_log(disk)
+    made = write(log, update(0, entries(1, 2)))
+    disk.flip_at(form.segment_name(made.segment), made.locations[0][2] & 0xFFFFFFFF, 3)
+    with pytest.raises(Corruption, match="keep the data directory") as raised:
+        log.reader(0).entries(1, 2, 1 << 20)
+    assert "remove" not in str(raised.value)
+
+
 def test_an_unreadable_sector_damages_only_the_entries_in_it() -> None:
     disk = new_disk()
     log, _ = open_log(disk)
