@@ -1733,4 +1733,15 @@ DISK_MUTANTS = [
         test="tests/unit/runtime/test_deleted_segment.py"
         "::test_a_cluster_starts_again_after_all_its_nodes_have_lost_their_segments",
     ),
+    Mutant(
+        id="xGONE4",
+        what="a node deletes the spare copy of a manifest that another program has deleted",
+        module="quoit.runtime.spares",
+        function="SparedEngine._keep",
+        old="if not any(name.startswith(_MANIFEST) for name in names):",
+        new="if False:",
+        checks="test",
+        test="tests/unit/runtime/test_outdated_spares.py"
+        "::test_a_running_engine_keeps_the_copy_of_a_manifest_that_was_deleted",
+    ),
 ]

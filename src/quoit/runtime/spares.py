@@ -142,8 +142,12 @@ class SparedEngine(RocksEngine):
         with os.scandir(self._path) as found:
             names = {one.name for one in found if _is_vital(one.name)}
         failure: OSError | DiskFault | None = None
+        unneeded = self._copied.keys() - names - {_OWN}
+        if not any(name.startswith(_MANIFEST) for name in names):
+            # Another program has deleted the manifest, so a start after a crash depends on its copy.
+            unneeded = {name for name in unneeded if not name.startswith(_MANIFEST)}
         # First make room.
-        for name in self._copied.keys() - names - {_OWN}:
+        for name in unneeded:
             try:
                 with contextlib.suppress(FileNotFoundError):
                     self._spare.remove(name)

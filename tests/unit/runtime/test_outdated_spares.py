@@ -229,3 +229,15 @@ def test_a_manifest_that_lacks_a_flush_serves_no_old_values(tmp_path, data, dama
     else:
         with pytest.raises(DataLost, match="missing"):
             start_and_read()
+
+
+def test_a_running_engine_keeps_the_copy_of_a_manifest_that_was_deleted(tmp_path, data):
+    with closing(SparedEngine(str(data))) as engine:
+        engine.keep()
+        next(data.glob("MANIFEST-*")).unlink()
+        engine.keep()
+        crashed = shutil.copytree(data, tmp_path / "crashed")
+    shutil.rmtree(data)
+    crashed.rename(data)
+    run(start_with_salvage, tmp_path)
+    assert read(tmp_path)[0] == VALUES
