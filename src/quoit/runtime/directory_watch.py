@@ -7,6 +7,7 @@ when a follower needs one of them, and its next start would find a damaged log.
 
 import asyncio
 import os
+import time
 from collections.abc import Callable
 from concurrent.futures import Executor
 from contextlib import suppress
@@ -23,6 +24,9 @@ from quoit.storage.log_format import segment_name
 __all__ = ["DirectoryWatch"]
 
 _WATCH_S = 1.0
+_DELETING_S = 0.5
+"""How long the node waits before it writes new files because of a lost segment. Somebody may be deleting the
+whole directory, and would fail with "Directory not empty"."""
 
 logger = structlog.get_logger("quoit")
 
@@ -66,6 +70,9 @@ class DirectoryWatch:
         while await aside(self._executor, self._lock.is_in_place):
             segment = self._segment
             if await aside(self._executor, self._is_missing, segment):
+                await asyncio.sleep(_DELETING_S)
+                if not await aside(self._executor, self._lock.is_in_place):
+                    return
                 self._runner.run(self._leave, segment)
             if self._taken:
                 self._runner.run(self._forget)
@@ -81,7 +88,10 @@ class DirectoryWatch:
 
     def has_lost_log(self) -> bool:
         """Whether the directory is in place, but its log lacks the newest writes. Blocks."""
-        return self._is_missing(self._segment) and self._lock.is_in_place()
+        if not (self._is_missing(self._segment) and self._lock.is_in_place()):
+            return False
+        time.sleep(_DELETING_S)
+        return self._lock.is_in_place()
 
     def _is_missing(self, segment: int) -> bool:
         """Whether the segment's file is missing or empty, or was replaced or shortened since the first look
