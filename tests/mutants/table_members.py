@@ -111,11 +111,22 @@ MEMBER_MUTANTS = [
         what="a healthy replica is removed although the quorum then needs a full one that leaves out entries",
         module="quoit.cluster.membership",
         function="Membership._can_store",
-        old="storing -= self._left_behind(replica)",
+        old="storing -= self._left_behind(operation, replica, after)",
         new="pass",
         checks="test",
         test="tests/unit/node/members/test_membership.py::"
         "test_no_healthy_replica_is_given_up_while_a_full_one_leaves_out_entries",
+    ),
+    Mutant(
+        id="xStuckVoter",
+        what="a healthy replica is removed although the quorum then needs a nearly full one that is stuck",
+        module="quoit.cluster.membership",
+        function="Membership._left_behind",
+        old="else operation.committed",
+        new="else 0",
+        checks="test",
+        test="tests/unit/node/members/test_membership.py::"
+        "test_no_healthy_replica_is_given_up_while_a_nearly_full_one_leaves_out_a_large_write",
     ),
     Mutant(
         id="xN8c",

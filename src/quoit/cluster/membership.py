@@ -86,6 +86,8 @@ class Operation(msgspec.Struct):
     next: int = 0
     since_us: int = 0
     """When the current step began, or when its node could last take part."""
+    committed: int = 0
+    """The commit index when the current step began."""
     unhindered_us: int = 0
     """When the operation last did not have to wait for a split or a change of members to be committed."""
     copying_us: int = 0
@@ -342,6 +344,7 @@ class Membership(Service):
         )
         before = frozenset((*plan.members.voters, *plan.members.learners))
         operation.staying = before - {_leaving(request)}
+        operation.committed = replica.core.commit_index
         self.operations[request.shard] = operation
         self.trace("operation_begins", shard=request.shard, kind=request.kind)
         if plan.against:
@@ -385,6 +388,7 @@ class Membership(Service):
                 break
             operation.step += 1
             operation.since_us = operation.unhindered_us = now_us
+            operation.committed = replica.core.commit_index
             operation.waits_for = ""
             operation.holds = None
             operation.is_blocked = False
@@ -528,10 +532,13 @@ class Membership(Service):
         if is_heard and self._can_store(operation, replica, after):
             return True
         hanging = [voter for voter in after.voters if operation.hanging.get(voter)]
+        behind = self._left_behind(operation, replica, after)
         if is_heard and hanging:
             operation.waits_for = f"node {hanging[0]}, whose disk hangs"
-        elif full := self._left_behind(replica).intersection(after.voters):
+        elif full := behind.intersection(self.room.full):
             operation.waits_for = f"node {min(full)}, whose disk is full"
+        elif is_heard and behind:
+            operation.waits_for = f"node {min(behind)} to catch up"
         else:
             operation.waits_for = "replies of most of the remaining replicas"
         if now_us - operation.since_us > _AWAY_US:
@@ -546,16 +553,23 @@ class Membership(Service):
         if operation.steps[operation.step][0] != "leave":
             return True  # The new voter keeps up, so the quorum needs no more of the others than before.
         storing = {node for node, hangs in operation.hanging.items() if not hangs}
-        storing -= self._left_behind(replica)
+        storing -= self._left_behind(operation, replica, after)
         storing -= self.cluster.peers.gone
         storing = storing & self.links.connected.keys() | {self.config.node_id}
         need = quorums(self.config.quorum, len(after.voters)).write
         return len(storing.intersection(after.voters)) >= need
 
-    def _left_behind(self, replica: Replica) -> set[int]:
-        """The nodes with a full disk that lack committed entries. They leave out what does not fit."""
+    def _left_behind(self, operation: Operation, replica: Replica, after: Members) -> set[int]:
+        """The voters in `after` that lack committed entries, and may never store them. A node leaves out what
+        does not fit, even before its disk counts as full. One with room needs only the entries from before
+        the step, because a slower node seldom has the newest ones while clients write."""
         core = replica.core
-        return {node for node in self.room.full if core.reached(node) < core.commit_index}
+
+        def needed(node: int) -> int:
+            return core.commit_index if node in self.room.full else operation.committed
+
+        others = set(after.voters) - {self.config.node_id}
+        return {node for node in others if core.reached(node) < needed(node)}
 
     def _hand_over(self, operation: Operation, replica: Replica, node: int, now_us: int) -> None:
         operation.waits_for = f"node {node} to take over"

@@ -238,6 +238,25 @@ def test_no_healthy_replica_is_given_up_while_a_full_one_leaves_out_entries():
 
 
 @pytest.mark.slow
+def test_no_healthy_replica_is_given_up_while_a_nearly_full_one_leaves_out_a_large_write():
+    cluster = Cluster()
+    client = Client(cluster, cluster.leader())
+    tight, healthy = cluster.followers()
+    cluster.disks[tight].free_bytes = lambda: limits.DISK_RESERVE_BYTES + (1 << 20)
+    cluster.pass_ms(50)
+    assert client.ask("SET", "large", "v" * (3 << 20)) == OK
+    cluster.pass_s(2)
+    assert cluster.nodes[tight].disk.space.has_room
+    operation = begin(cluster, "remove-replica", healthy)
+    cluster.pass_s(3)
+    assert client.ask("SET", "k", "v") == OK
+    assert operation.waits_for == f"node {tight} to catch up"
+    del cluster.disks[tight].free_bytes
+    cluster.pass_s(3)
+    finish(cluster, operation)
+
+
+@pytest.mark.slow
 def test_no_replica_becomes_a_voter_that_would_cost_the_majority(cluster):
     """Node 4 dies after it has caught up, and so does one of the three voters."""
     dead = next(one for one in (1, 2, 3) if one != cluster.leader())
