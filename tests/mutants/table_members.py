@@ -129,15 +129,26 @@ MEMBER_MUTANTS = [
         "test_no_healthy_replica_is_given_up_while_a_nearly_full_one_leaves_out_a_large_write",
     ),
     Mutant(
+        id="xStuckLearner",
+        what="a learner becomes a voter although it leaves out a committed entry",
+        module="quoit.cluster.membership",
+        function="Membership._begin_step",
+        old=" and core.reached(node) >= operation.committed",
+        new="",
+        checks="test",
+        test="tests/unit/node/members/test_membership.py::"
+        "test_a_nearly_full_learner_gets_no_vote_while_it_leaves_out_a_large_write",
+    ),
+    Mutant(
         id="xN8c",
-        what="a learner becomes a voter although it has said that its disk hangs",
+        what="a learner becomes a voter although it has said that it can store nothing",
         module="quoit.cluster.membership",
         function="Membership._begin_step",
         old="ready and not operation.is_blocked",
         new="ready",
         checks="test",
         test="tests/unit/node/members/test_membership.py::"
-        "test_a_learner_whose_disk_hangs_gets_no_vote_although_it_has_caught_up",
+        "test_a_learner_whose_disk_is_full_gets_no_vote_although_it_lacks_no_entry",
     ),
     Mutant(
         id="xOpenRemoval",

@@ -87,7 +87,8 @@ class Operation(msgspec.Struct):
     since_us: int = 0
     """When the current step began, or when its node could last take part."""
     committed: int = 0
-    """The commit index when the current step began."""
+    """The commit index when the current step began, or when its learner was last not known to have the
+    data."""
     unhindered_us: int = 0
     """When the operation last did not have to wait for a split or a change of members to be committed."""
     copying_us: int = 0
@@ -470,12 +471,14 @@ class Membership(Service):
             if operation.holds == -1 and not operation.is_blocked:
                 core.change(members.with_learner(node), now_us)
         elif what == "vote":
-            operation.copying_us = operation.copying_us if ready else now_us
+            if not ready:
+                operation.copying_us, operation.committed = now_us, core.commit_index
             lags = now_us - operation.copying_us > _AWAY_US
             operation.waits_for = KEEPING_UP if lags else f"node {node} to catch up"
             after = members.with_voter(node)
             # In a quiet shard, even a node that stores nothing seems to keep up.
-            is_able = ready and not operation.is_blocked and core.keeps_up(node)
+            keeps_up = core.keeps_up(node) and core.reached(node) >= operation.committed
+            is_able = ready and not operation.is_blocked and keeps_up
             if is_able and self._keeps_quorum(operation, replica, after, now_us):
                 core.change(after, now_us)
         elif what == "leave":

@@ -291,6 +291,39 @@ def test_a_learner_whose_disk_hangs_gets_no_vote_although_it_has_caught_up():
     finish(cluster, operation)
 
 
+def test_a_learner_whose_disk_is_full_gets_no_vote_although_it_lacks_no_entry():
+    cluster = Cluster(2, founders=(1,))
+    operation = begin(cluster, "add-replica", 2)
+    core = cluster.nodes[1].replicas[0].core
+    while not core.reached(2):
+        cluster.pass_ms(10)
+    cluster.disks[2].free_bytes = lambda: limits.DISK_RESERVE_BYTES - 1
+    operation.queried_us += 200_000
+    cluster.pass_ms(600)
+    assert core.reached(2) == core.commit_index
+    assert operation.waits_for == "node 2, whose disk is full or hangs"
+
+
+@pytest.mark.slow
+def test_a_nearly_full_learner_gets_no_vote_while_it_leaves_out_a_large_write():
+    """In a quiet shard it lacks so few entries that it seems to keep up."""
+    cluster = Cluster(2, founders=(1,))
+    client = Client(cluster, 1)
+    cluster.disks[2].free_bytes = lambda: limits.DISK_RESERVE_BYTES + (1 << 20)
+    cluster.still = {2}
+    operation = begin(cluster, "add-replica", 2)
+    cluster.pass_ms(500)
+    assert client.ask("SET", "large", "v" * (3 << 20)) == OK
+    cluster.still = set()
+    cluster.pass_s(3)
+    assert cluster.nodes[2].disk.space.has_room
+    assert client.ask("SET", "k", "v") == OK
+    assert operation.waits_for == "node 2 to catch up"
+    del cluster.disks[2].free_bytes
+    cluster.pass_s(3)
+    finish(cluster, operation)
+
+
 def test_a_silent_replica_is_removed(cluster):
     dead = next(one for one in (1, 2, 3) if one != cluster.leader())
     silence(cluster, dead)
