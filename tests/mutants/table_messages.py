@@ -509,6 +509,17 @@ MESSAGE_MUTANTS = [
         "test_a_subscription_is_not_confirmed_while_its_name_waits_for_a_connection",
     ),
     Mutant(
+        id="xWcoming",
+        what="a subscription does not wait for a peer whose own names are still coming",
+        module=_CHANNELS,
+        function="Channels._is_heard",
+        old="peer.answers",
+        new="peer.names is not None",
+        checks="test",
+        test="tests/unit/node/messages/test_channels.py::"
+        "test_a_subscription_waits_for_a_peer_whose_own_names_are_still_coming",
+    ),
+    Mutant(
         id="xWrelay",
         what="only the node that got CONFIG SET tells the others which notifications to send",
         module="quoit.node.services.notices",

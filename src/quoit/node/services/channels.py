@@ -119,6 +119,11 @@ class _Peer:
         self.got = -1
         self.lacks = False
 
+    @property
+    def answers(self) -> bool:
+        """Whether it has begun to say what it wants. All its names may take many seconds."""
+        return self.names is not None or self.coming is not None
+
 
 class Channels(Service):
     """clients  name -> its subscribers on this node, in the order in which they came -> the number of the
@@ -347,7 +352,7 @@ class Channels(Service):
             peer.heard >= change or (peer.heard < self._overdue and number in self.links.observers)
             for number, peer in self._peers.items()
             if number in self.links.connected
-            and (peer.names is not None or now_us - self.links.connected[number] < CONFIRM_US)
+            and (peer.answers or now_us - self.links.connected[number] < CONFIRM_US)
         )
 
     def connection(self, peer: int, connected: bool, now_us: int) -> None:
@@ -359,7 +364,7 @@ class Channels(Service):
             mark = self.links.guard.known.get(peer)
             if mark is not None and mark.life != known.life:
                 # Another process runs there now. If its release is an older one, it will never say anything.
-                known.names = None
+                known.names = known.coming = None
             known.untold = dict.fromkeys(self._own.all(), 0)
             self._send_names(peer, self.links.guard.own.life)
         elif peer in self._peers:

@@ -736,3 +736,26 @@ def test_names_that_come_and_go_do_not_pile_up_for_a_slow_peer(cluster, many_nam
         client = Subscriber(cluster, 1, name)
         client.channels.unsubscribe(client, [name])
     assert len(cluster.members[1].channels._peers[2].untold) <= 1
+
+
+def _deliver_first_names(cluster):
+    """Let node 2 get only the first part of node 1's names on their new connection, which is slow."""
+    cluster.run()
+    while cluster.members[2].channels._peers[1].coming is None:
+        _, _, payload = cluster.waiting.pop(0)
+        cluster.nodes[2].on_frame(1, payload)
+
+
+def test_a_subscription_waits_for_a_peer_whose_own_names_are_still_coming(cluster, many_names):
+    Subscriber(cluster, 1, *many_names)
+    cluster.stop(2)
+    cluster.slow = {(1, 2)}
+    cluster.start(2)
+    _deliver_first_names(cluster)
+    cluster.pass_ms(1100, tick_ms=100)
+    client = Subscriber(cluster, 2, b"cnews")
+    cluster.run()
+    assert not client.confirmed
+    cluster.release()
+    cluster.run()
+    assert client.confirmed
