@@ -520,6 +520,17 @@ MESSAGE_MUTANTS = [
         "test_a_subscription_waits_for_a_peer_whose_own_names_are_still_coming",
     ),
     Mutant(
+        id="xWoldnames",
+        what="a peer gets only the messages for its old names while the new ones are coming",
+        module=_CHANNELS,
+        function="Channels._send",
+        old=" or peer.coming is not None",
+        new="",
+        checks="test",
+        test="tests/unit/node/messages/test_channels.py::"
+        "test_a_subscription_misses_nothing_unnoticed_while_its_nodes_names_are_coming",
+    ),
+    Mutant(
         id="xWrelay",
         what="only the node that got CONFIG SET tells the others which notifications to send",
         module="quoit.node.services.notices",

@@ -95,7 +95,8 @@ class _Peer:
     """What this node knows of another one.
 
     names  its subscriptions, or None as long as it has not said
-    coming  the first parts of its subscriptions on a new connection. They replace `names` with the last part
+    coming  the first parts of its subscriptions on a new connection. They replace `names` with the last part.
+            Until then it gets all messages, because `names` may lack subscriptions that are confirmed
     sent   how many messages there were for it
     life, got  its process, and how many messages of that have come; -1 if this is unknown
     heard  the newest of this node's numbers that it has confirmed
@@ -206,7 +207,7 @@ class Channels(Service):
                 peer.sent += 1
                 continue
             wanted = peer.names.receivers(name) if peer.names is not None else 0
-            if wanted or peer.names is None:
+            if wanted or peer.names is None or peer.coming is not None:
                 receivers += wanted
                 peer.sent += 1
                 size = len(name) + len(text)
@@ -237,7 +238,7 @@ class Channels(Service):
         names = dict.fromkeys(name for name, _ in messages)
         for number, peer in self._peers.items():
             known = peer.names if number in self.links.connected else None
-            if known is None or any(map(known.receivers, names)):
+            if known is None or peer.coming is not None or any(map(known.receivers, names)):
                 peer.sent += 1
                 peer.lacks = True
         if any(map(self._own.receivers, names)):

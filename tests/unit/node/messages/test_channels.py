@@ -759,3 +759,26 @@ def test_a_subscription_waits_for_a_peer_whose_own_names_are_still_coming(cluste
     cluster.release()
     cluster.run()
     assert client.confirmed
+
+
+@pytest.mark.parametrize("is_dropped", [False, True])
+def test_a_subscription_misses_nothing_unnoticed_while_its_nodes_names_are_coming(
+    cluster, many_names, is_dropped
+):
+    """The names from the last connection lack it, and its deadline has confirmed it."""
+    Subscriber(cluster, 1, *many_names)
+    cluster.pass_ms(100)
+    cluster.disconnect(1, 2)
+    cluster.slow = {(1, 2)}
+    cluster.connect(1, 2)
+    _deliver_first_names(cluster)
+    client = Subscriber(cluster, 1, b"cnews")
+    cluster.pass_ms(1100, tick_ms=100)
+    assert client.confirmed
+    if is_dropped:
+        cluster.members[2].channels.drop([(b"cnews", b"text")])
+    else:
+        publish(cluster, 2, b"cnews")
+    cluster.release()
+    cluster.pass_ms(100)
+    assert (len(client.got), client.missed) == ((0, 1) if is_dropped else (1, 0))
