@@ -37,6 +37,7 @@ def reason_after(refusal: str, directory: Path, *, auto_join: bool = True) -> st
         node._end = node.driver.connections = MagicMock()
         node.driver.directory = MagicMock(named=str)
         node.driver.runner = MagicMock(ended=False)
+        node.driver._directory_watch = MagicMock(has_lost_log=lambda: False)
         node.driver.failed = asyncio.Future()
         node.driver.fail(f"refused by node 1: {refusal}")
         node._end_if_failed()
