@@ -298,6 +298,13 @@ class _Planner:
         seen: Observed = observed(self._member)
         self._after(cancel_job(self._state, seen, number, ""))
         yield f"Job {number} begins no further step. The replicas that it has moved stay where they are."
+        job = self._state.job(number)
+        steps = job.steps if job is not None else ()
+        if short := {one.shard for one in steps if one.add and one.remove not in seen.connected}:
+            yield _sentence(
+                f"this job copies the missing replicas of {count(len(short), 'shard')}; "
+                "without it, they can stay missing until you run quoit ring apply"
+            )
 
     def _move(self, request: Request) -> Iterator[str]:
         member = self._member

@@ -395,3 +395,19 @@ def test_the_preview_of_decommissioning_a_dead_node_has_the_steps_of_its_job(
     for shard, voters in enumerate(before):
         named = re.findall(rf"Shard {shard} (?:moves from|loses its replica on) n(\d)", text)
         assert "3" in named and set(map(int, named)) == voters - served.voters(shard)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("is_lost", [True, False])
+def test_the_preview_of_a_cancellation_says_if_replicas_would_stay_missing(
+    served: Served, is_lost: bool
+) -> None:
+    if is_lost:
+        with served.lock:
+            served.cluster.stop(3)
+        served.sleep(2)
+        change(served, SetState(3, "dead"), SetState(3, "removed"))
+    served.cluster.held = {4, 5}
+    assert ask_cluster(served.admins[1], "/v1/ring/apply", {}, as_json=False)["job"] == 1
+    text = previewed(served, action="cancel", job=1)
+    assert ("missing replicas of 2 shards" in text) == ("quoit ring apply" in text) == is_lost
