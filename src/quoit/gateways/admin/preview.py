@@ -29,6 +29,7 @@ from quoit.cluster.splits import growth
 from quoit.cluster.state import DECOMMISSIONING, LIVE, REMOVED, ClusterState, NodeRecord
 from quoit.gateways.admin.answers import Wrong, as_json, asked, error, not_leader
 from quoit.gateways.admin.audit import USER
+from quoit.gateways.admin.browsers import is_console
 from quoit.gateways.admin.guard import Guard, needed_right
 from quoit.gateways.admin.health import leaderless, losses
 from quoit.gateways.admin.nodes import NodeChange, change_for, find_record, settings_change
@@ -118,6 +119,8 @@ def preview_routes(host: Host, trust: Trust, guard: Guard, relay: Relay) -> list
                     f"only the node at {problem['admin']} can do this, and this one cannot reach that port; "
                     "use the console or the command there"
                 )
+        if is_console(request) and not found.refused and _would_be_rounded(found.request):
+            found.refused = "a browser would round such a large number; use the command"
         right = needed_right(found.request.method, found.request.path)
         if not guard.may(request.get(USER), right):
             found.refused = f"this needs a user with the rule +{right}"
@@ -346,6 +349,11 @@ def _splits(after: ClusterState, seen: Observed) -> Iterator[str]:
 
 def _preview(words: list[str], path: str, body: dict[str, Any]) -> Preview:
     return Preview(shlex.join(["quoit", *words]), Call("POST", path, body))
+
+
+def _would_be_rounded(call: Call) -> bool:
+    """Whether the body has a number that JavaScript cannot hold exactly."""
+    return any(isinstance(value, int) and value > 2**53 for value in call.body.values())
 
 
 def _typed(value: object) -> object:

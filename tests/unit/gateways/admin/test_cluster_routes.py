@@ -20,6 +20,7 @@ from quoit.cluster.messages import OperationRequest
 from quoit.gateways.admin.routes import add_routes
 from quoit.gateways.admin.server import all_routes
 from quoit.node.rollback_guard import Standing
+from tests.real.console import Browser
 from tests.unit.cli.served import Driver, Served
 from tests.unit.cli.test_shard import join_request, post
 
@@ -255,6 +256,16 @@ def test_a_preview_says_why_a_value_does_not_fit(
 ) -> None:
     action = {"action": "set", "name": name, "value": value}
     assert words in ask(served.admins[1], "/v1/preview", action)["refused"]
+
+
+@pytest.mark.slow
+def test_the_console_is_not_offered_a_number_that_it_would_round(served: Served) -> None:
+    def refusal(value: int) -> str:
+        action = {"action": "set", "name": "split_bytes", "value": str(value)}
+        return Browser(served.admins[1]).sure("POST", "/v1/preview", action)["refused"]
+
+    assert "use the command" in refusal(2**53 + 1) and not refusal(2**53)
+    assert previewed(served, action="set", name="split_bytes", value=2**63 - 1)
 
 
 @pytest.mark.slow
