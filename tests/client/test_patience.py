@@ -1,5 +1,6 @@
 """How long a client lets a blocking command wait."""
 
+import enum
 import math
 
 import pytest
@@ -32,6 +33,12 @@ from quoit.client.patience import seconds, seconds_of_pipeline
 )
 def test_the_time_of_a_command(words: tuple[object, ...], found: float) -> None:
     assert seconds(words) == found
+
+
+def test_an_option_counts_as_the_text_that_is_sent() -> None:
+    option = enum.Enum("option", {"WAIT": "block"}, type=str)
+    for word in (option.WAIT, bytearray(b"BLOCK"), memoryview(b"BLOCK")):
+        assert seconds(("XREAD", word, 500, "STREAMS", "s", "$")) == 0.5
 
 
 @pytest.mark.parametrize(

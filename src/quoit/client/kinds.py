@@ -15,6 +15,7 @@ __all__ = [
     "depth_of",
     "effective_name",
     "ends_watch",
+    "in_capitals",
     "is_transaction",
     "is_word",
     "kind_of",
@@ -70,14 +71,14 @@ HARMLESS = (Sent.READS, Sent.STATE)
 @functools.lru_cache(1024)
 def name_of(name: Any) -> str:
     """The first word of `name` in capitals. Compare only this, because programs spell names in many ways."""
-    return next(iter(_upper(name).split(maxsplit=1)), "")
+    return next(iter(in_capitals(name).split(maxsplit=1)), "")
 
 
 @functools.lru_cache(1024)
 def state_words(name: Any) -> tuple[str, ...]:
     """The words of `name` in capitals, if the command begins or ends something that lasts as long as the
     connection; otherwise (). redis-py accepts "SELECT 1" as one name."""
-    return tuple(_upper(name).split()) if name_of(name) in _STATE_NAMES else ()
+    return tuple(in_capitals(name).split()) if name_of(name) in _STATE_NAMES else ()
 
 
 @functools.lru_cache(1024)
@@ -93,13 +94,16 @@ def effective_name(words: Iterable[Any]) -> Any:
     """The name that decides the kind of a command. This is its first word, or ACL for a CONFIG SET that
     changes users, which must not be sent again like a read."""
     name = next(iter(words))
-    if name_of(name) == "CONFIG" and " ".join(map(_upper, words)).split()[1:3] in _USER_SETTINGS:
+    if (
+        name_of(name) == "CONFIG"
+        and " ".join(map(in_capitals, words)).split()[1:3] in _USER_SETTINGS
+    ):
         return "ACL"
     return name
 
 
-def _upper(name: Any) -> str:
-    """The name of a command as text, in capitals."""
+def in_capitals(name: Any) -> str:
+    """The name of a command or an option as text, in capitals."""
     if isinstance(name, (bytes, bytearray, memoryview)):
         name = bytes(name).decode(errors="replace")
     # For a member of an enum, `str` would not return the text that is sent.

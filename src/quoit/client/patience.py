@@ -3,7 +3,7 @@
 import math
 from typing import Any
 
-from quoit.client.kinds import is_transaction, name_of
+from quoit.client.kinds import in_capitals, is_transaction, name_of
 
 __all__ = ["TIMEOUT_S", "seconds", "seconds_of_pipeline"]
 
@@ -32,7 +32,7 @@ def seconds(words: tuple[Any, ...]) -> float:
             return min(max(0, int(words[5])) / 1000, _FOREVER_S)
         if name in _STREAMS:
             at = 1
-            while (option := _text(words[at])) != "BLOCK":
+            while (option := in_capitals(words[at])) != "BLOCK":
                 if option == "STREAMS":
                     return 0.0
                 # A group may have the name of an option.
@@ -53,7 +53,3 @@ def seconds_of_pipeline(names: list[Any], commands: list[Any]) -> float:
         return 0.0
     total_s = sum(seconds(tuple(command)) for command in commands)
     return math.inf if total_s > _FOREVER_S else total_s
-
-
-def _text(word: Any) -> str:
-    return (word.decode("latin-1") if isinstance(word, bytes) else str(word)).upper()
