@@ -18,13 +18,13 @@ __all__ = ["cluster", "db", "losses"]
 
 
 def attempts(db: Any, *steps: str) -> list[Any]:
-    """Send the steps in each attempt of a retry policy. Commas separate the commands of a pipeline."""
+    """Send the steps in each attempt of a retry policy. A step with a comma is a pipeline."""
     (connection,) = db.connection_pool._available_connections
 
     def attempt() -> list[Any]:
         for step in steps:
-            commands = [line.split() for line in step.split(",")]
-            if len(commands) == 1:
+            commands = [line.split() for line in step.split(",") if line]
+            if "," not in step:
                 connection.send_command(*commands[0])
             else:
                 connection.send_packed_command(connection.pack_commands(commands))
@@ -33,8 +33,8 @@ def attempts(db: Any, *steps: str) -> list[Any]:
 
     async def attempt_async() -> list[Any]:
         for step in steps:
-            commands = [line.split() for line in step.split(",")]
-            if len(commands) == 1:
+            commands = [line.split() for line in step.split(",") if line]
+            if "," not in step:
                 await connection.send_command(*commands[0])
             else:
                 await connection.send_packed_command(connection.pack_commands(commands))
@@ -112,6 +112,41 @@ def test_a_pipeline_can_end_the_watch(db: Any, losses: Losses, ending: str) -> N
     attempts(db, "WATCH n", ending)
     losses.left = 2
     assert attempts(db, "INCR n") == [1]
+
+
+@pytest.mark.parametrize(
+    "steps",
+    [
+        ["MULTI", "INCR m, EXEC, GET m"],
+        ["MULTI", "INCR m, DISCARD"],
+        ["MULTI", "INCR m", "EXEC,"],
+        ["WATCH n", "MULTI, INCR m", "EXEC,"],
+        ["WATCH n", "UNWATCH,"],
+    ],
+)
+def test_writes_are_repeated_again_after_any_pipeline_that_ends_a_transaction(
+    db: Any, losses: Losses, steps: list[str]
+) -> None:
+    attempts(db, *steps)
+    losses.left = 1
+    assert attempts(db, "INCR n") == [1]
+
+
+@pytest.mark.parametrize("step", ["GET n, GET m", "GET n, DISCARD", "MULTI, INCR n, EXEC"])
+def test_no_pipeline_hides_that_the_multi_is_lost(
+    db: Any, monkeypatch: pytest.MonkeyPatch, step: str
+) -> None:
+    attempts(db, "MULTI", "INCR m")
+    fail_next_send(db, monkeypatch)
+    with pytest.raises(redis.WatchError):
+        attempts(db, step)
+
+
+def test_a_pipeline_of_reads_leaves_a_multi_open(db: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+    attempts(db, "MULTI", "GET n, GET m")
+    fail_next_send(db, monkeypatch)
+    with pytest.raises(redis.WatchError):
+        attempts(db, "INCR n")
 
 
 @pytest.mark.parametrize("kind", KINDS)

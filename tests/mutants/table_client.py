@@ -1468,11 +1468,22 @@ CLIENT_MUTANTS = [
         id="xUNWATCHED2",
         what="a pipeline between WATCH and MULTI silently moves to a new connection",
         module=_RULE,
-        function="Rule._begin",
-        old="ends_watch(packed.names)",
+        function="Rule._ends_transaction",
+        old="ends_watch(names)",
         new="True",
         checks="test",
         test="tests/client/test_watch_and_pipelines.py"
         "::test_no_pipeline_hides_that_the_watch_is_lost",
+    ),
+    Mutant(
+        id="xUNWATCHED3",
+        what="a pipeline after MULTI silently moves to a new connection",
+        module=_RULE,
+        function="Rule._ends_transaction",
+        old="not leaves_multi_open(names, was_open=True)",
+        new="True",
+        checks="test",
+        test="tests/client/test_watch_and_pipelines.py"
+        "::test_a_pipeline_of_reads_leaves_a_multi_open",
     ),
 ]

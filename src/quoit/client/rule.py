@@ -147,7 +147,7 @@ class Rule(_Connection):
     _bound     whether WATCH or MULTI was sent. The connection cannot be opened again while this is true.
     _multi     whether MULTI was sent as a single command
     _queues    whether a pipeline has left a MULTI open
-    _unbinds   whether what was sent last is a pipeline that follows a WATCH and ends it
+    _unbinds   whether what was sent last is a pipeline that follows a WATCH or MULTI and ends it
     _name      the name of what was sent last, if that is a single command
     _before    `_bound`, `_multi` and `db` before the last command that changed them
     _pooled    whether that was a command of a pooled client, whose next commands belong to the transaction
@@ -340,18 +340,18 @@ class Rule(_Connection):
         if sending is Sent.PIPELINE and not packed.is_counted:
             self.numbers.lose_count()
         depth, watched, follows_watch = 1, False, False
-        keeps_watch = replies > 1 and self._bound and not (self._multi or ends_watch(packed.names))
+        self._unbinds = self._bound and not is_single and self._ends_transaction(packed.names)
         if self._multi or self._queues or sending is Sent.STATE:
             # The server only queues the commands, also the one that announces a pipeline.
             depth = 0
-        elif replies > 1 and not keeps_watch:
-            self._unbinds = watched = self._bound
+        elif replies > 1 and (self._unbinds or not self._bound):
+            watched = self._unbinds
             depth = depth_of(packed.names) if sending is Sent.PIPELINE else 1
         elif self._bound or self._unread < 0:
             # A node also refuses a subscriber's CLIENT ONCE.
             depth, follows_watch = 0, self._unread >= 0
-        if replies > 1 and not keeps_watch:
-            self._bound = self._multi = self._multi and name_of(packed.names[-1]) != "EXEC"
+        if self._unbinds:
+            self._bound = self._multi = False
         if not is_single:
             self._queues = leaves_multi_open(packed.names, was_open=self._queues)
         if self._unread <= replies:
@@ -361,6 +361,10 @@ class Rule(_Connection):
         self._is_alone = is_first and self._unread == replies
         if sending not in HARMLESS:
             self.numbers.note_write(is_alone=self._is_alone)
+
+    def _ends_transaction(self, names: list[Any]) -> bool:
+        """Whether a pipeline with these commands ends the present WATCH or MULTI."""
+        return not leaves_multi_open(names, was_open=True) if self._multi else ends_watch(names)
 
     def _follow_db(self) -> Selection:
         self._selection = selection = self._selection or Selection(self.db)
