@@ -11,7 +11,7 @@ import quoit
 from tests.client.fake import FakeNode
 from tests.client.plain import KINDS, Plain, opened
 from tests.client.test_numbers import Losses, cluster, db, losses
-from tests.known_limits import beyond
+from tests.known_limits import beyond, limit
 from tests.real.nodes import PATIENCE_S
 
 __all__ = ["cluster", "db", "losses"]
@@ -78,6 +78,15 @@ def test_a_transaction_that_could_not_be_sent_does_not_run_without_its_watch(
     with pytest.raises(redis.WatchError):
         attempts(db, "MULTI, INCR n, EXEC")
     assert db.incr("n") == 1
+
+
+@limit("nodes take every EXEC of a repeated pipeline for a watched one")
+def test_a_lost_watch_concerns_only_the_first_transaction_of_a_pipeline(
+    db: Any, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    attempts(db, "WATCH n")
+    fail_next_send(db, monkeypatch)
+    assert attempts(db, "MULTI, INCR n, EXEC, MULTI, INCR m, EXEC")[-1] == [1]
 
 
 def test_an_attempt_that_watches_again_goes_on(db: Any, losses: Losses) -> None:
