@@ -10,6 +10,7 @@ import quoit
 from quoit.client import once_guards
 from quoit.client.simulated import SimulatedCluster
 from quoit.client.testing import MemoryStore
+from tests.known_limits import beyond
 
 
 def test_a_pipeline_of_the_task_writes_in_each_attempt(quoit_memory: MemoryStore, caplog) -> None:
@@ -112,3 +113,29 @@ def test_the_time_to_keep_a_task_may_be_an_enum(quoit_memory: MemoryStore) -> No
             assert await db.get("n") == b"1"
 
     asyncio.run(main())
+
+
+@pytest.mark.parametrize(
+    "member",
+    [
+        enum.StrEnum("Task", {"BONUS": "bonus"}).BONUS,
+        enum.IntEnum("Task", {"BONUS": 17}).BONUS,
+        beyond("the key has its name", enum.Enum("Task", {"BONUS": "bonus"}, type=str).BONUS),
+        beyond("the key has its name", enum.Enum("Task", {"BONUS": 17}, type=int).BONUS),
+    ],
+)
+def test_a_member_of_an_enum_is_the_same_task_as_its_value(
+    quoit_memory: MemoryStore, member: Any
+) -> None:
+    db = quoit_memory.client()
+    assert quoit.once(db, member, lambda tx: tx.incr("n"))
+    assert not quoit.once(db, member.value, lambda tx: tx.incr("n"))
+
+
+def test_a_task_that_a_released_build_has_done_for_a_member_of_an_enum_stays_done(
+    quoit_memory: MemoryStore,
+) -> None:
+    db = quoit_memory.client()
+    db.set("once:Task.BONUS", 1)
+    member = enum.Enum("Task", {"BONUS": "bonus"}, type=str).BONUS
+    assert not quoit.once(db, member, lambda tx: tx.incr("n"))

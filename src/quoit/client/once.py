@@ -67,6 +67,8 @@ def once(
         raise ValueError(f"the id of a task must be a number or a string that is not empty: {id!r}")
     if not isinstance(keep_s, int) or keep_s is True or keep_s < 1:
         raise ValueError("keep_s must be a whole number of seconds, at least 1")
+    # For a member of a (str, Enum), `str` gives the name. With its value instead, the tasks in existing
+    # stores would run again, and members of different enums with equal values would become one task.
     key = b"once:" + (id if isinstance(id, bytes) else str(id).encode())
     commit = commit_if_async if isinstance(db, redis.asyncio.Redis) else commit_if
     # redis-py would send the repr of an IntEnum, so the task's writes would commit without the key.
