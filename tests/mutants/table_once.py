@@ -601,6 +601,17 @@ ONCE_MUTANTS = [
         + "test_a_removal_that_its_client_sends_again_counts_the_parts_of_both_attempts",
     ),
     Mutant(
+        id="xPartsAfterReply",
+        what="a removal goes on after its client's node has given up",
+        module="quoit.shard.batch",
+        function="Runner._batch",
+        old="if item.may_go_on(scripts.now_us()):",
+        new="if True:",
+        checks="test",
+        test="tests/unit/node/load/test_large_removals.py::"
+        + "test_a_slow_removal_spares_members_that_are_added_after_its_reply",
+    ),
+    Mutant(
         id="xST8",
         what="a void receipt replaces that of a newer command in the same batch",
         module="quoit.shard.repeats",

@@ -41,8 +41,9 @@ Where it deviates from Redis 7.2, on purpose:
     If the shard fails in between, the error is `UNKNOWN`. After any error, some members may be gone.
     Send the command again. If the leader changes in between, or a split or merge moves the key to another
     shard, the reply can be too low.
-    If another node leads the shard, such a removal gets `UNKNOWN` after about 5 seconds. It then goes on, as
-    it does after a client's time-out, and also removes members that are added to the range meanwhile.
+    If another node leads the shard, or the client has hung up, such a removal ends with the first step that
+    is done after 3 seconds, and its reply is `UNKNOWN this was applied in part`. Each step also removes
+    members that were added to the range meanwhile.
   - Ranges of names (BYLEX, ZLEXCOUNT) need equal scores. Members above the lowest score count as greater than
     any name, so ZREMRANGEBYLEX up to `+` removes them all. Redis promises nothing for different scores
     either, but finds the right members if the scores rise with the names.

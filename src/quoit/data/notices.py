@@ -11,7 +11,7 @@ from quoit.data.table import Context, Spec, keys_of
 from quoit.data.view import View
 from quoit.wire import resp
 
-__all__ = ["FLAGS", "observed", "parse_flags", "shown_flags", "tell_expiry"]
+__all__ = ["FLAGS", "observed", "parse_flags", "shown_flags", "tell_expiry", "tell_part"]
 
 _ALL = "g$lshzxetd"
 """What the flag A stands for."""
@@ -197,6 +197,11 @@ def tell_expiry(context: Context, view: View, db: int, key: bytes, event: str) -
     """Add messages about an expired key or field (View.listener). Whoever undoes the deletion must take them
     back, and whoever deletes it again will tell of it."""
     _tell(view, context, db, key, event, "h" if event == "hexpired" else "x")
+
+
+def tell_part(view: View, spec: Spec, args: list[bytes], context: Context) -> None:
+    """Add the messages about a removal that ends with a part of its work done (Unfinished)."""
+    _tell(view, context, context.db, args[1], spec.name.lower(), _CLASSES[spec.group])
 
 
 def _tell(view: View, context: Context, db: int, key: bytes, event: str, kind: str) -> None:

@@ -20,6 +20,8 @@ class Item(msgspec.Struct, eq=False):
     has_begun  whether a batch has a part of its changes (Unfinished), so that it cannot be refused any more
     parked_until_us  the deadline with which it last left `Pipeline.waiting`, or 0
     locked_us  when it first had to wait for a lock in its shard, or 0
+    parts_until_us  after this time, a removal in parts goes on only if its client waits for it on this node.
+            0 if it has neither begun nor been forwarded
     """
 
     origin: Any
@@ -33,6 +35,15 @@ class Item(msgspec.Struct, eq=False):
     has_begun: bool = False
     parked_until_us: int = 0
     locked_us: int = 0
+    parts_until_us: int = 0
+
+    def may_go_on(self, now_us: int) -> bool:
+        """Whether a further part of the command may follow. A client that no longer waits for it may write
+        something newer, which that part would remove."""
+        if not self.parts_until_us or now_us < self.parts_until_us:
+            return True
+        origin = self.origin
+        return bool(origin.direct) and not (origin.ended or origin.closed or origin.given_up)
 
     def becomes(self, spec: Spec, args: Any) -> "Item":
         """The same command in another form."""

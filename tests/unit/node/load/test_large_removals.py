@@ -5,12 +5,12 @@ import pytest
 from quoit.base import limits
 from quoit.node.numbering import Claim, Counted
 from quoit.node.services.participant import End, Granted, Prepare
-from tests.known_limits import beyond
 from tests.unit.node.harness import Client, Cluster
 from tests.unit.node.held_letters import HeldLetters, another_leaders_shard, key_in
 
 MEMBERS = 3000
 GONE = 1200
+IN_PART = b"-UNKNOWN this was applied in part"
 
 
 @pytest.fixture
@@ -173,25 +173,88 @@ def test_a_removal_that_its_client_sends_again_counts_the_parts_of_both_attempts
     assert second.ask("ZCARD", "z") == b":%d\r\n" % (MEMBERS - GONE)
 
 
+def wait_slowly(cluster, is_done):
+    """Let each message between nodes take 150 ms until `is_done()`."""
+    while not is_done():
+        cluster.clock.us += 150_000
+        for node in cluster.nodes.values():
+            node.tick()
+        cluster.step()
+
+
 @pytest.mark.slow
-@pytest.mark.parametrize(
-    "is_forwarded", [False, beyond("the leader goes on after the other node has given up", True)]
-)
+@pytest.mark.parametrize("is_counted", [False, True])
+@pytest.mark.parametrize("is_forwarded", [False, True])
 def test_a_slow_removal_spares_members_that_are_added_after_its_reply(
-    make_cluster, monkeypatch, is_forwarded
+    make_cluster, monkeypatch, is_forwarded, is_counted
 ):
     cluster = make_cluster()
     monkeypatch.setattr(limits, "BATCH_BYTES_MAX", 8_000)
     client = Client(cluster, cluster.follower() if is_forwarded else cluster.leader())
     other = Client(cluster, cluster.leader())
+    if is_counted:
+        client.session.numbering = Counted(Claim(b"client-1", 1), 1)
     ticket = client.send("ZREMRANGEBYSCORE", "z", "-inf", f"({GONE}")
-    while ticket not in client.replies:
-        cluster.clock.us += 150_000
-        for node in cluster.nodes.values():
-            node.tick()
+    added = client.send("ZADD", "z", "1199", "next")
+    wait_slowly(cluster, lambda: ticket in client.replies)
+    other.ask("ZADD", "z", "1199", "new")
+    assert other.ask("ZMSCORE", "z", "new", "next") == b"*2\r\n" + b"$4\r\n1199\r\n" * 2
+    assert client.replies[ticket].startswith(IN_PART if is_forwarded else b":%d\r\n" % GONE)
+    assert client.replies[added] == b":1\r\n"
+    left = other.ask("ZCOUNT", "z", "-inf", f"({GONE}")
+    assert client.ask("ZREMRANGEBYSCORE", "z", "-inf", f"({GONE}") == left
+
+
+@pytest.mark.slow
+def test_a_slow_removal_that_is_repeated_at_a_new_leader_ends_in_time(make_cluster, monkeypatch):
+    cluster = make_cluster()
+    monkeypatch.setattr(limits, "BATCH_BYTES_MAX", 4_000)
+    old, (near, far) = cluster.leader(), cluster.followers()
+    client, other = Client(cluster, near), Client(cluster, far)
+    ticket = client.send("ZREMRANGEBYSCORE", "z", "-inf", f"({GONE}")
+    until_us = cluster.clock.us + 2_400_000
+    wait_slowly(cluster, lambda: cluster.clock.us >= until_us)
+    cluster.nodes[old].replicas[0].core.transfer(far, cluster.clock.us)
+    while not cluster.nodes[far].serving:
         cluster.step()
+    wait_slowly(cluster, lambda: ticket in client.replies)
+    assert cluster.leader() == far
     other.ask("ZADD", "z", "1199", "new")
     assert other.ask("ZSCORE", "z", "new") == b"$4\r\n1199\r\n"
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("is_half_closed", [False, True])
+def test_a_slow_removal_ends_with_its_next_part_if_its_client_has_hung_up(
+    make_cluster, monkeypatch, is_half_closed
+):
+    cluster = make_cluster()
+    monkeypatch.setattr(limits, "BATCH_BYTES_MAX", 4_000)
+    client, other = (Client(cluster, cluster.leader()) for _ in range(2))
+    remove_a_part(cluster, client)
+    until_us = cluster.clock.us + 3_000_000
+    wait_slowly(cluster, lambda: cluster.clock.us >= until_us)
+    if is_half_closed:
+        client.session.ended = True
+    else:
+        client.node.commands.close_session(client.session)
+    other.ask("ZADD", "z", "1199", "new")
+    assert other.ask("ZSCORE", "z", "new") == b"$4\r\n1199\r\n"
+    assert cluster.idle()
+
+
+@pytest.mark.slow
+def test_a_removal_that_ends_early_sends_its_keyspace_event(make_cluster, monkeypatch):
+    cluster = make_cluster()
+    monkeypatch.setattr(limits, "BATCH_BYTES_MAX", 8_000)
+    client, leader = Client(cluster, cluster.follower()), cluster.nodes[cluster.leader()]
+    messages = []
+    leader.commands.publish = messages.extend
+    leader.replicas[0].runner.notify("Kz")
+    ticket = client.send("ZREMRANGEBYSCORE", "z", "-inf", f"({GONE}")
+    wait_slowly(cluster, lambda: ticket in client.replies)
+    assert client.replies[ticket].startswith(IN_PART)
+    assert messages == [(b"c__keyspace@0__:z", b"zremrangebyscore")]
 
 
 def test_a_removal_that_is_refused_midway_is_not_repeated_after_a_later_command(make_cluster):
@@ -202,7 +265,7 @@ def test_a_removal_that_is_refused_midway_is_not_repeated_after_a_later_command(
     replica.refuse_queue()
     added = client.send("ZADD", "z", "1199", "member01199")
     cluster.pass_ms(100)
-    assert client.replies[ticket].startswith(b"-UNKNOWN this was applied in part")
+    assert client.replies[ticket].startswith(IN_PART)
     assert client.replies[added] == b":0\r\n"
     assert client.ask("ZSCORE", "z", "member01199") == b"$4\r\n1199\r\n"
 
