@@ -3,7 +3,6 @@
 from contextlib import suppress
 
 import pytest
-from tests.known_limits import beyond
 from tests.unit.data.conftest import Shard
 
 from quoit.base import limits
@@ -63,11 +62,7 @@ def test_short_members_are_removed_in_parts_if_long_ones_stay(
 
 @pytest.mark.parametrize(
     "command",
-    [
-        "ZREMRANGEBYSCORE z 0 0",
-        "ZREMRANGEBYRANK z 0 -601",
-        beyond("these ranks cannot be removed in parts", "ZREMRANGEBYRANK z 0 499"),
-    ],
+    ["ZREMRANGEBYSCORE z 0 0", "ZREMRANGEBYRANK z 0 -601"],
 )
 def test_many_members_are_removed_in_parts_although_the_changes_fit_into_a_batch(
     shard: Shard, monkeypatch: pytest.MonkeyPatch, command: str

@@ -51,6 +51,15 @@ def test_a_command_that_takes_too_long_changes_nothing(client, command, repeated
     assert client.ask("SINTERCARD", "1", "set") == b":300\r\n"
 
 
+def test_a_removal_of_ranks_that_cannot_work_in_parts_has_the_same_bound():
+    cluster = Cluster(size=1)
+    client = Client(cluster, 1)
+    client.ask("ZADD", "z", *[str(number // 2) for number in range(4000)])
+    slow(cluster, 6_000_000)
+    assert client.ask("ZREMRANGEBYRANK", "z", "0", "899").startswith(OVERDUE)
+    assert client.ask("ZREMRANGEBYRANK", "z", "0", "-1101") == b":900\r\n"
+
+
 def test_a_transaction_ends_within_its_long_command(client):
     reply = client.transact("SET to new", "SUNIONSTORE union" + " set" * 100)
     assert reply.startswith(b"-EXECABORT the commands of this transaction ran for too long")

@@ -25,7 +25,7 @@ from quoit.data.table import Context, Handler, command, numbered_keys
 from quoit.data.view import View
 from quoit.wire import resp
 
-__all__ = ["pop_first_set", "take_members"]
+__all__ = ["pop_first_set", "ranks_allow_parts", "take_members"]
 
 _RANGE = "O(log N + M) with N the number of members and M the number in the range"
 Ranks = Callable[[SortedSet], tuple[int, int]]
@@ -197,6 +197,12 @@ def _counter(parse: Callable[[bytes, bytes], Ranks]) -> Handler:
     return zcount
 
 
+def ranks_allow_parts(args: list[bytes]) -> bool:
+    """Whether this ZREMRANGEBYRANK can work in parts. After the first part, other members would have its
+    ranks, unless the range ends at a distance from the last member."""
+    return args[2][:1] != b"-" and args[3][:1] == b"-"
+
+
 def _remover(parse: Callable[[bytes, bytes], Ranks]) -> Handler:
     def zremrange(view: View, args: list[bytes], context: Context) -> bytes:
         """ZREMRANGEBYRANK key first last: the number of removed members.
@@ -206,8 +212,7 @@ def _remover(parse: Callable[[bytes, bytes], Ranks]) -> Handler:
         members = SortedSet(view, context.db, args[1])
         first, end = ranks(members)
         count = max(end - first, 0)
-        # Others would have these ranks afterwards, unless the range ends at a distance from the last member.
-        may_stop = parse is not _by_rank or (args[2][:1] != b"-" and args[3][:1] == b"-")
+        may_stop = parse is not _by_rank or ranks_allow_parts(args)
         now = members.droppable(first, count, view.bytes_max) if may_stop else count
         members.discard(first, first + now)
         members.save()
