@@ -3,6 +3,7 @@
 import pytest
 
 from quoit.data.collections import Stream, sorted_set
+from quoit.data.collections.buckets import LinearHash
 from quoit.data.commands import geo
 from quoit.data.commands.streams import ids
 from quoit.data.deadline import Deadline
@@ -97,3 +98,18 @@ def test_the_deadline_ends_a_command_that_returns_many_members(
     assert shard.handle(command.encode().split()).startswith(OVERDUE)
     assert len(calls) < 600
     assert shard.view.finish() is None
+
+
+@pytest.mark.parametrize(
+    ("command", "owner", "name"),
+    [
+        ("ZUNIONSTORE to 1 z", sorted_set, "pack_score"),
+        ("ZUNIONSTORE to 1 z", LinearHash, "_cover"),
+    ],
+)
+def test_the_deadline_ends_the_building_of_a_large_result(shard, monkeypatch, command, owner, name):
+    shard.run("ZADD", "z", *[word for number in range(1_000) for word in (number, number)])
+    shard.view.begin_batch(shard.now_ms, shard.seq, shard.counts)
+    calls = pass_deadline_in(shard, monkeypatch, owner, name)
+    assert shard.handle(command.encode().split()).startswith(OVERDUE)
+    assert len(calls) < 600

@@ -12,6 +12,7 @@ from zlib import crc32
 import msgspec
 
 from quoit.data.collections.pages import PAGE_BYTES, PAGE_HEAD_BYTES, Pages
+from quoit.data.deadline import counted
 
 __all__ = ["PLACES", "Buckets", "LinearHash"]
 
@@ -215,7 +216,7 @@ class LinearHash(Generic[_Value]):
             while self._is_full(self.width, len(items), size):
                 self.width += 1
         pages: dict[int, dict[bytes, _Value]] = {}
-        for name, value in items.items():
+        for name, value in counted(items.items(), self.pages.view.spend):
             pages.setdefault(self._cover(crc32(name))[0], {})[name] = value
         for number, added in pages.items():
             page = self._load(number)

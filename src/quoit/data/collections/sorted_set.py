@@ -19,7 +19,7 @@ from quoit.base import limits
 from quoit.data.collections.buckets import Buckets
 from quoit.data.collections.pages import INLINE_BYTES, PAGE_BYTES, Collection
 from quoit.data.collections.tree import Inner, Leaf, Tree
-from quoit.data.deadline import WALK_WORK, counted
+from quoit.data.deadline import WALK_WORK, counted, sorted_in_runs
 from quoit.data.errors import BatchFull
 from quoit.data.record import SORTED_SET
 from quoit.data.view import View
@@ -224,7 +224,7 @@ class SortedSet(Collection):
         return [(entry[SCORE_BYTES:], unpack_score(entry)) for entry in entries]
 
     def discard(self, first: int, end: int) -> None:
-        """Like `drop`, for commands without a deadline. If nearly all members go, it does not read them.
+        """Like `drop`, but returns nothing. If nearly all members go, it does not read them.
         Raises BatchFull at once if it would do so after much work."""
         scores, length, count = self._scores, len(self), end - first
         if scores is not None:
@@ -295,7 +295,8 @@ class SortedSet(Collection):
 
     def replace(self, scores: dict[bytes, float]) -> None:
         """Replace all members."""
-        self._start_over({member: pack_score(score) for member, score in scores.items()})
+        pairs = counted(scores.items(), self.view.spend)
+        self._start_over({member: pack_score(score) for member, score in pairs})
 
     def _start_over(self, small: dict[bytes, bytes]) -> None:
         self.changed = True
@@ -317,10 +318,11 @@ class SortedSet(Collection):
             if len(payload) <= INLINE_BYTES:
                 self._put(payload)
                 return
-            entries = self._entries()
+            entries = (score + member for member, score in self._small.items())
+            ordered = sorted_in_runs(entries, self.view.spend)
             self._scores = Buckets(self.pages, 0)
             self._scores.update(self._small)
-            self._order.splice(0, 0, list(entries))
+            self._order.splice(0, 0, ordered)
         scores, order = self._scores, self._order
         root = order.pack(PAGE_BYTES)
         scores.pack()
