@@ -139,12 +139,23 @@ MESSAGE_MUTANTS = [
         what="the command that came last is served first",
         module=_WAITING,
         function="Waiting._wake",
-        old="islice(line.waits,",
-        new="islice(reversed(line.waits),",
+        old="line.lookers",
+        new="list(reversed(line.waits))[: len(line.lookers)]",
         checks="WAIT",
         options=_WAITERS,
     ),
     # Nobody sleeps beside an element.
+    Mutant(
+        id="xWturns",
+        what="the same lines get the room in the queue to the leader each time, and the others never ask",
+        module=_WAITING,
+        function="Waiting._choose",
+        old="sorted(lines, key=lambda line: line.since_us)",
+        new="lines",
+        checks="test",
+        test="tests/unit/node/blocking/test_limits_of_waiting.py::"
+        "test_each_line_gets_its_turn_although_the_node_has_to_ask_again_and_again",
+    ),
     Mutant(
         id="xW20",
         what="only RPUSH and transactions wake clients, and scripts do not",

@@ -29,7 +29,7 @@ A first attempt probes, too, if later commands of its pipeline wait for it (left
 """
 
 import heapq
-from collections import deque
+from collections import Counter, deque
 from collections.abc import Callable
 from functools import cache
 from itertools import islice, takewhile
@@ -50,7 +50,9 @@ from quoit.node.services.wanted_keys import (
     Ready,
     Want,
     WantedKeys,
+    burst_bytes_max,
     in_frames,
+    key_bytes,
 )
 from quoit.node.session import FIRST_WAITING, NO_LIMIT, Pipeline, Session
 from quoit.node.shards import Shards
@@ -81,6 +83,8 @@ _RECEIPTS_MAX = 20
 """How many commands do so at once, unless they would then fall behind."""
 _ENDED_MAX = 100
 """How many waits that have ended may be in the heap, besides as many as there are."""
+_UNASKED = -1
+"""Stands for the leader in the place of a line that has to ask again."""
 _REFUSALS = (b"-BUSY ", b"-CLUSTERDOWN")
 """What nodes answer if they have not run a command, but could later."""
 _NULLS = (resp.NULL2, resp.NULL3, resp.NULL_ARRAY2)
@@ -101,6 +105,7 @@ class Waiting(Service):
     _awake  the lines whose next commands have to look
     _gone   the sessions that are not closed yet, but whose clients will read no more replies
     _repeated  the waits that may need probes, in the order in which their latest attempts have ended
+    _asked     leader -> the bytes of keys that `_look_at_lines` has sent since the connection last drained
     _look_us   when to look at the lines and to probe again; _looked_us: when that was last done
     """
 
@@ -120,6 +125,7 @@ class Waiting(Service):
         self._awake: deque[Line] = deque()
         self._gone: dict[Session, None] = {}
         self._repeated: dict[Wait, None] = {}
+        self._asked: Counter[int] = Counter()
         self._count = 0
         self._next_pipeline = FIRST_WAITING
         self._idle: list[Pipeline] = []
@@ -532,7 +538,7 @@ class Waiting(Service):
             line = self._awake[0]
             if line.kind == ALL:
                 line.version, line.look_us = None, 0
-            for wait in list(islice(line.waits, None if line.kind == ALL else 1)):
+            for wait in line.lookers:
                 wait.woken = True
                 if not wait.trying:
                     self._try(wait)
@@ -581,6 +587,10 @@ class Waiting(Service):
         self._ask_again(peer)
         if connected:
             self.links.send(peer, self.number, Ready([]))
+
+    def drained(self, peer: int) -> None:
+        """The next look at the lines may send further keys."""
+        self._asked.pop(peer, None)
 
     def _ask_again(self, peer: int) -> None:
         for lines in self.lines.values():
@@ -689,6 +699,7 @@ class Waiting(Service):
                 if line.place != (shard, leader_of(shard)) or 0 < line.look_us <= now_us:
                     # Some commands of the line may have looked earlier than others.
                     line.version = NO_VERSION
+                    line.place = (shard, _UNASKED)
                     if leader_of(shard) or not any(map(self._spans, line.waits)):
                         again.append(line)
                     else:
@@ -699,9 +710,44 @@ class Waiting(Service):
                     repeat_us = REPEAT_US if line.version != NO_VERSION else _GUESS_US
                     if now_us - line.since_us >= repeat_us:
                         again.append(line)
+        again = self._choose(again)
         self._ask(again + later)
         for line in again:
             if line.version == NO_VERSION:
                 self._wake(line)
         for line in held_up:
             self._wake(line)
+
+    def _choose(self, lines: list[Line]) -> list[Line]:
+        """Those of the lines whose keys and attempts fit into the queues to their leaders now, in the same
+        order. The others stay due. They cannot starve, because those that asked longest ago get the room."""
+        for peer in [peer for peer in self._asked if peer not in self.links.busy]:
+            self.drained(peer)
+        if not lines:
+            return lines
+        bytes_max = burst_bytes_max()
+        # An attempt counts until it has its reply, because it may wait for a leader or be sent again.
+        counted = {wait: None for wait in self.of.values() if wait.trying and wait.has_waited}
+        under_way: Counter[int] = Counter()
+        for wait in counted:
+            under_way[self._leader_for(wait)] += wait.size
+        chosen = set()
+        for line in sorted(lines, key=lambda line: line.since_us):
+            leader = self.commands.leader_of(line.place[0])
+            if self._asked[leader] >= bytes_max:
+                continue
+            lookers = line.lookers if line.version == NO_VERSION else []
+            attempts = {wait: self._leader_for(wait) for wait in lookers if wait not in counted}
+            if any(under_way[target] >= bytes_max for target in attempts.values()):
+                continue
+            for wait, target in attempts.items():
+                counted[wait] = None
+                under_way[target] += wait.size
+            self._asked[leader] += key_bytes(line.key[1])
+            chosen.add(line)
+        return [line for line in lines if line in chosen]
+
+    def _leader_for(self, wait: Wait) -> int:
+        """A node to which the command's attempt goes, or 0 if it has to wait for a leader."""
+        shards, leaders = self._shards_of(wait), self.commands.leaders
+        return leaders.of(min(shards)) if leaders.first_unreachable(shards) is None else 0

@@ -2,13 +2,14 @@
 
 from collections.abc import Callable
 from contextlib import suppress
+from itertools import islice
 from typing import TYPE_CHECKING
 
 from quoit.data.commands.streams.ids import MAX_ID, parse_id
 from quoit.data.commands.streams.reading import parse_reading
 from quoit.data.errors import CommandError
 from quoit.data.table import Spec, keys_of
-from quoit.node.services.wanted_keys import Key
+from quoit.node.services.wanted_keys import Key, key_bytes
 from quoit.node.session import Pipeline
 from quoit.shard.batch import MOVING
 from quoit.shard.items import Item, Origin
@@ -90,6 +91,11 @@ class Wait(Origin):
         return keys[:1] if self.spec.name in MOVING else keys
 
     @property
+    def size(self) -> int:
+        """Roughly how many bytes an attempt takes in a frame."""
+        return sum(map(key_bytes, self.args))
+
+    @property
     def has_waited(self) -> bool:
         """Whether it has been in line. Behind other commands, that is so before its first attempt."""
         return bool(self.lines)
@@ -128,7 +134,8 @@ class Line:
     waits    them, in order
     version  the leader says when the key has no longer this version; None if it was not asked since the last
              change
-    place    (shard, leader) that was asked; since_us: when
+    place    (shard, leader) that was asked; since_us: when. The leader is negative while the line waits for
+             its turn to ask again
     routed   what `Router.changes` was when the shard of `place` was last found to be right
     look_us  when all of them have to look again, because they take nothing away and may have seen different
              versions; 0 if they need not
@@ -144,6 +151,11 @@ class Line:
         self.place = (0, 0)
         self.routed = -1
         self.since_us = self.look_us = 0
+
+    @property
+    def lookers(self) -> list[Wait]:
+        """The commands that look when the key changes: the first one, or all if they take nothing away."""
+        return list(islice(self.waits, None if self.kind == ALL else 1))
 
     def is_moving(self, now_us: int) -> bool:
         """Whether the first command is looking, or will after its probe, and has not waited too long for a

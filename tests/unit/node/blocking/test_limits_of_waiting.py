@@ -1,10 +1,11 @@
 """Documented limits of blocking commands and repeated reads: what still holds, and that the remedies work."""
 
+from collections import Counter
+
 import pytest
 
 from quoit.base import limits
 from quoit.node.services.participant import End, Lock
-from tests.known_limits import beyond
 from tests.unit.node.blocking.test_waiting import pair
 from tests.unit.node.harness import Client, Cluster
 from tests.unit.node.held_letters import HeldLetters, another_leaders_shard, key_in
@@ -121,16 +122,76 @@ def test_a_pop_behind_another_times_out_before_its_node_hears_of_a_push():
     assert second.ask("BLPOP", "q", "0") == pair("q", "y")
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("count", [25, beyond("a node sends all waiting keys at once, twice", 40)])
-def test_the_keys_of_waiting_clients_fit_into_the_queue_of_a_new_connection(monkeypatch, count):
+@pytest.fixture
+def crowded(monkeypatch):
+    """A cluster, and clients of a follower that wait for more keys than the queue to a peer can take."""
     monkeypatch.setattr(limits, "PEER_QUEUE_BYTES_MAX", 64_000)
     cluster = Cluster()
-    leader, follower = cluster.leader(), cluster.follower()
-    for number in range(count):
-        Client(cluster, follower).ask("BLPOP", str(number).ljust(1_000), "0")
-    cluster.disconnect(follower, leader)
-    cluster.connect(follower, leader)
+    follower = cluster.followers()[-1]
+    clients = {str(number).ljust(2_000): Client(cluster, follower) for number in range(40)}
+    for key, client in clients.items():
+        client.ask("BLPOP", key, "0")
+    return cluster, follower, clients
+
+
+def push_to_all(cluster, node, keys):
+    for key in keys:
+        assert Client(cluster, node).ask("RPUSH", key, "x") == b":1\r\n"
+
+
+def count_served(clients):
+    return sum(client.replies == {1: pair(key, "x")} for key, client in clients.items())
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("event", ["reconnection", "outage", "handover", "repetition"])
+def test_the_keys_of_waiting_clients_never_fill_the_queue_to_a_peer(crowded, monkeypatch, event):
+    cluster, follower, clients = crowded
+    leader, deliver, sent = cluster.leader(), cluster.deliver, Counter()
+
+    def count(source, target, payload):
+        sent[source, target, cluster.clock.us] += len(payload)
+        deliver(source, target, payload)
+
+    monkeypatch.setattr(cluster, "deliver", count)
+    if event == "handover":
+        assert cluster.move_leader() != follower
+    elif event != "repetition":
+        cluster.disconnect(follower, leader)
+        cluster.pass_s(8 if event == "outage" else 0)
+        cluster.connect(follower, leader)
+    cluster.pass_s(6)
+    assert max(sent.values()) < limits.PEER_QUEUE_BYTES_MAX // 2
+    push_to_all(cluster, cluster.leader(), clients)
+    assert count_served(clients) == len(clients)
+
+
+@pytest.mark.slow
+def test_a_full_connection_gets_further_keys_only_when_it_has_drained(crowded):
+    cluster, follower, _ = crowded
+    leader = cluster.leader()
     cluster.slow = {(follower, leader)}
-    cluster.pass_ms(10)
-    assert sum(len(payload) for _, _, payload in cluster.waiting) < limits.PEER_QUEUE_BYTES_MAX
+    cluster.nodes[follower].on_busy(leader, True)
+
+    def queued():
+        return sum(len(payload) for _, _, payload in cluster.waiting)
+
+    cluster.pass_s(12)
+    before = queued()
+    assert before < limits.PEER_QUEUE_BYTES_MAX // 4
+    cluster.nodes[follower].on_drained(leader)
+    cluster.pass_ms(250)
+    assert queued() > before + 4_000
+
+
+@pytest.mark.slow
+def test_each_line_gets_its_turn_although_the_node_has_to_ask_again_and_again(crowded):
+    cluster, follower, clients = crowded
+    leader = cluster.leader()
+    cluster.disconnect(follower, leader)
+    last = list(clients)[-1]
+    push_to_all(cluster, leader, [last])
+    for _ in clients:
+        cluster.connect(follower, leader)
+        cluster.pass_ms(100)
+    assert count_served(clients) == 1
