@@ -1,10 +1,11 @@
 """Consumers of changes and backups at a node whose link needs seconds for the parts that they ask for."""
 
-from collections import deque
+from collections import Counter, deque
 
 import pytest
 
-from quoit.node.services.history import BASE, LOG, Question
+from quoit.base import limits
+from quoit.node.services.history import BASE, LOG, History, Question
 from tests.unit.node.agreement.test_old_reads import isolate
 from tests.unit.node.backups.test_feed import Consumer
 from tests.unit.node.harness import Client, Cluster
@@ -109,3 +110,53 @@ def test_one_read_fetches_several_parts_even_beyond_its_time_out(count, is_answe
     assert bool(consumer.client.replies) == is_answered
     site.wait(6, consumer.client.replies)
     assert consumer.take(0)
+
+
+@pytest.fixture
+def large_parts(monkeypatch):
+    """A cluster whose shards have parts of which only a few fit into the queue to the node FAR."""
+    cluster = Cluster(4, shards=12, founders=(1, 2, 3))
+    for number in range(KEYS):
+        assert Client(cluster, 1).ask("SET", f"k{number}", VALUE) == b"+OK\r\n"
+    cluster.pass_ms(200)
+    monkeypatch.setattr(limits, "PEER_QUEUE_BYTES_MAX", 100_000)
+    return cluster
+
+
+@pytest.mark.slow
+def test_the_parts_of_many_shards_never_fill_the_queue_to_a_consumers_node(large_parts):
+    cluster, deliver, sent = large_parts, large_parts.deliver, Counter()
+
+    def count(source, target, payload):
+        sent[source, target, cluster.clock.us] += len(payload)
+        deliver(source, target, payload)
+
+    cluster.deliver = count
+    consumer = Consumer(cluster, FAR)
+    consumer.send()
+    cluster.pass_ms(500)
+    assert consumer.take(0)
+    assert [key for key, _ in consumer.seen] == [f"k{number}" for number in range(KEYS)]
+    assert max(sent.values()) < limits.PEER_QUEUE_BYTES_MAX
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("seconds", "parts"), [(1, 2), (16, 1)])
+def test_a_part_waits_for_a_full_connection_as_long_as_its_node_may_wait(
+    large_parts, seconds, parts
+):
+    cluster, sizes = large_parts, []
+    leader = cluster.leader()
+
+    def note(source, target, frame):
+        sizes.extend(len(letter) for number, letter in frame.services if number == History.number)
+        return frame
+
+    cluster.edit = note
+    cluster.nodes[leader].on_busy(FAR, True)
+    for _ in range(3):
+        cluster.members[FAR].history.ask(Question(LOG, 0), lambda reply: None)
+    cluster.pass_s(seconds)
+    cluster.nodes[leader].on_drained(FAR)
+    cluster.run()
+    assert sum(size > len(VALUE) for size in sizes) == parts
