@@ -1744,4 +1744,15 @@ DISK_MUTANTS = [
         test="tests/unit/runtime/test_outdated_spares.py"
         "::test_a_running_engine_keeps_the_copy_of_a_manifest_that_was_deleted",
     ),
+    Mutant(
+        id="xGONE5",
+        what="a file that is no table turns off the check for a manifest that was cut between two records",
+        module="quoit.runtime.spares",
+        function="has_all_tables",
+        old="[0-9]*",
+        new="*",
+        checks="test",
+        test="tests/unit/runtime/test_salvage.py"
+        "::test_a_cut_manifest_is_found_in_a_store_from_a_macos_archive",
+    ),
 ]

@@ -260,7 +260,8 @@ def has_copy(data: Path, name: str) -> bool:
 def has_all_tables(data: Path) -> bool:
     """Whether the newest table of which there is a copy exists, and none of them is incomplete. Older ones
     may be missing, because a merged table is deleted before its copy."""
-    tables = [data / copy.name for copy in (data / _DIRECTORY).glob(f"*{_TABLE}")]
+    # Archives from macOS have files such as `._000012.sst`, which are no tables.
+    tables = [data / copy.name for copy in (data / _DIRECTORY).glob(f"[0-9]*{_TABLE}")]
     newest = max(tables, key=lambda one: (len(one.name), one.name), default=None)
     try:
         return patiently(

@@ -664,6 +664,19 @@ def test_a_manifest_that_is_cut_between_two_records_costs_no_table(tmp_path: Pat
     assert salvaged(data) == model
 
 
+def test_a_cut_manifest_is_found_in_a_store_from_a_macos_archive(tmp_path: Path) -> None:
+    with closing(SparedEngine(str(tmp_path))) as engine:
+        flush_records(engine, 0)
+        (manifest,) = tmp_path.glob("MANIFEST-*")
+        size = manifest.stat().st_size
+        flush_records(engine, 1)
+    for table in list(tmp_path.rglob("*.sst")):
+        table.with_name(f"._{table.name}").write_bytes(b"attributes")
+    os.truncate(manifest, size)
+    with pytest.raises(EngineDamaged):
+        check_manifest(tmp_path)
+
+
 @pytest.mark.parametrize("begun", [False, True])
 def test_a_copy_of_a_running_engine_may_have_a_newer_spare_manifest(
     tmp_path: Path, begun: bool
