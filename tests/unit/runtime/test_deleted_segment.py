@@ -53,6 +53,27 @@ def test_a_crash_loses_nothing_after_the_present_segment_was_taken(tmp_path, mon
     run(main)
 
 
+@pytest.mark.slow
+def test_a_node_whose_directory_cannot_have_a_socket_leaves_a_taken_segment(tmp_path, monkeypatch):
+    monkeypatch.setattr(directory_watch, "_WATCH_S", 0.01)
+    home = tmp_path / "n1"
+    (home / "sock").mkdir(parents=True)
+
+    async def main():
+        driver = Driver(options(tmp_path, engine="rocks"))
+        await driver.start()
+        try:
+            with pytest.raises(IsADirectoryError):
+                await driver.serve_directory(RespGateway(RespSettings()))
+            assert await Client(driver).ask("SET", "a", "1") == OK
+            max(home.glob("log/*.log")).unlink()
+            await asyncio.wait_for(until(lambda: is_flushed(home)), 20)
+        finally:
+            await driver.stop()
+
+    run(main)
+
+
 def replace(segment):
     shutil.copy(segment, f"{segment}.tmp")
     os.replace(f"{segment}.tmp", segment)
