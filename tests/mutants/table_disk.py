@@ -1755,4 +1755,15 @@ DISK_MUTANTS = [
         test="tests/unit/runtime/test_salvage.py"
         "::test_a_cut_manifest_is_found_in_a_store_from_a_macos_archive",
     ),
+    Mutant(
+        id="xGONE6",
+        what="a deleted segment keeps the room that the last flush needs",
+        module="quoit.runtime.driver",
+        function="Driver._close",
+        old="self.directory.log.close()",
+        new="pass",
+        checks="test",
+        test="tests/unit/runtime/test_deleted_log.py"
+        "::test_the_last_flush_on_a_full_disk_gets_the_room_of_a_deleted_segment",
+    ),
 ]
