@@ -63,11 +63,22 @@ REPLICA_MUTANTS = [
         what="a node that has lost its engine and its log repeats a split, and votes by an empty log",
         module=_SHARDS,
         function="Shards._begin_child",
-        old=" or child.may_have_run",
+        old=" or is_doubted",
         new="",
         checks="test",
         test="tests/unit/node/damage/test_forgotten_halves.py::"
         "test_a_repeated_split_does_not_let_a_node_vote_as_if_it_had_acknowledged_nothing",
+    ),
+    Mutant(
+        id="xV5Kept",
+        what="a node repeats a split from its damaged log on an older engine, and takes the child for new",
+        module=_SHARDS,
+        function="Shards.open",
+        old="if known is not None and replica.damaged:",
+        new="if False:",
+        checks="test",
+        test="tests/unit/node/damage/test_forgotten_halves.py::"
+        "test_an_older_engine_beside_a_log_that_has_lost_only_the_half_loses_no_write",
     ),
     Mutant(
         id="xV5b",

@@ -131,6 +131,10 @@ class Disk:
             self.updates.append(ShardUpdate(update.shard, None, [], None, last))
         self.updates.append(update)
 
+    def has_records(self, shard: int) -> bool:
+        """Whether the log knows the shard, or will with the next write."""
+        return shard in self.log.last_indexes() or any(one.shard == shard for one in self.updates)
+
     def take(self, replica: Replica, ready: Ready) -> None:
         """Make durable what `ready` asks for, and then send the messages that have to wait for it."""
         shard = replica.id

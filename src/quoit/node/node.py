@@ -483,9 +483,11 @@ class Node:
             if learners and peer in learners:
                 self.shards.count_learner_bytes(shard, peer, message)
         self.disk.take(replica, ready)
-        if replica.damaged and not replica.core.damaged:
-            replica.damaged = False
-            self.disk.append(ShardUpdate(shard, None, [], None, None, healed=True))
+        if replica.damaged:
+            self.shards.doubt_splits(replica, ready.entries)
+            if not replica.core.damaged:
+                replica.damaged = False
+                self.disk.append(ShardUpdate(shard, None, [], None, None, healed=True))
         replica.apply_ready(ready, groups)
         replica.needs_snapshot += ready.snapshot_wanted
 

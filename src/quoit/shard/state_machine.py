@@ -56,13 +56,11 @@ class Child(msgspec.Struct):
 
     epoch      since when it has them. The parent's epoch may have risen again before the node looks
     deletions  what the parent knew about deleted keys, so that a WATCH survives the split
-    may_have_run  whether the node may have had a replica of it, which both its engine and its log have lost
     """
 
     place: ShardRange
     epoch: int
     deletions: Deletions
-    may_have_run: bool = False
 
 
 class StateMachine:

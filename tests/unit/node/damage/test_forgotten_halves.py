@@ -22,16 +22,27 @@ def only_parent(source, target, frame):
     return frame
 
 
-def ruin(cluster, node, engine=None):
+def ruin(cluster, node, engine=None, kept=()):
     """Peers accept the node, because the garbage may have been as many records as they remember."""
     sequence = cluster.nodes[node].disk.log.sequence
     cluster.power_off(node)
     disk = cluster.disks[node]
     for name, page in disk.written_pages("log") + disk.written_pages("mark"):
-        disk.lose(name, page)
+        if (name, page) not in kept:
+            disk.lose(name, page)
     cluster.engines[node] = engine or type(cluster.engines[node])(crashable=True)
     cluster.start(node)
     assert cluster.nodes[node].links.guard.own.began >= sequence
+
+
+def outlive_leader(cluster, leader, lagging):
+    """What the half has under `a` after its other two voters were alone for a while."""
+    cluster.stop(leader)
+    cluster.edit, cluster.cut = None, set()
+    cluster.pass_s(2)
+    cluster.start(leader)
+    cluster.pass_s(2)
+    return Client(cluster, lagging).ask("GET", "a")
 
 
 @pytest.mark.slow
@@ -46,12 +57,7 @@ def test_a_repeated_split_does_not_let_a_node_vote_as_if_it_had_acknowledged_not
     cluster.edit = only_parent
     cluster.pass_ms(100)
     assert HALF in cluster.nodes[ruined].replicas
-    cluster.stop(leader)
-    cluster.edit, cluster.cut = None, set()
-    cluster.pass_s(2)
-    cluster.start(leader)
-    cluster.pass_s(2)
-    assert Client(cluster, lagging).ask("GET", "a") == NEW
+    assert outlive_leader(cluster, leader, lagging) == NEW
 
 
 @pytest.mark.slow
@@ -94,3 +100,59 @@ def test_a_split_after_the_repair_of_such_a_node_needs_no_snapshot():
     split(cluster)
     assert not cluster.nodes[ruined].replicas[HALF].core.damaged
     assert cluster.nodes[ruined].counters["snapshots_installed"] == 0
+
+
+@pytest.mark.slow
+def test_a_node_that_heals_and_restarts_before_it_repeats_a_split_loses_no_write():
+    cluster = Cluster()
+    leader = cluster.leader()
+    ruined, lagging = cluster.followers()
+    split(cluster)
+    cluster.disconnect(leader, lagging)
+    assert Client(cluster, leader).ask("SET", "a", "new") == OK
+    ruin(cluster, ruined)
+    cluster.edit, cluster.still = only_parent, {ruined}
+    cluster.pass_ms(100)
+    assert cluster.nodes[ruined].replicas[0].core.is_sound
+    cluster.power_off(ruined)
+    cluster.still = set()
+    cluster.start(ruined)
+    cluster.pass_ms(100)
+    assert HALF in cluster.nodes[ruined].replicas
+    assert outlive_leader(cluster, leader, lagging) == NEW
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("keeps_split", [False, True])
+def test_an_older_engine_beside_a_log_that_has_lost_only_the_half_loses_no_write(keeps_split):
+    cluster = Cluster()
+    leader = cluster.leader()
+    ruined, lagging = cluster.followers()
+    disk, client = cluster.disks[ruined], Client(cluster, leader)
+    assert client.ask("SET", "b", "x" * 5000) == OK
+    cluster.pass_ms(100)
+    cluster.nodes[ruined].disk.compaction.want_flush()
+    cluster.pass_ms(50)
+    older = deepcopy(cluster.engines[ruined]).crash(0)
+    if keeps_split:
+        cluster.still = {ruined}
+        split(cluster)
+        cluster.flush(ruined)  # The split waits for this flush, and the half for the next one.
+        cluster.pass_ms(100)
+        assert client.ask("SET", "b", "y" * 5000) == OK
+        cluster.still = set()
+    kept = set(disk.written_pages("log")[:-1])
+    if keeps_split:
+        cluster.pass_ms(500)
+    else:
+        split(cluster)
+    cluster.disconnect(leader, lagging)
+    assert client.ask("SET", "a", "new") == OK
+    ruin(cluster, ruined, older, kept)
+    assert not cluster.nodes[ruined].disk.log.remembered(HALF).must_reach
+    assert cluster.nodes[ruined].replicas[0].core.last_index == 2 + keeps_split
+    cluster.edit = only_parent
+    cluster.connect(leader, lagging)
+    cluster.pass_ms(1000)
+    assert HALF in cluster.nodes[ruined].replicas
+    assert outlive_leader(cluster, leader, lagging) == NEW
