@@ -81,6 +81,17 @@ REPLICA_MUTANTS = [
         "test_an_older_engine_beside_a_log_that_has_lost_only_the_half_loses_no_write",
     ),
     Mutant(
+        id="xV5Reach",
+        what="a node that has lost its log and its mark is whole again after the first append",
+        module="quoit.quorum.core",
+        function="SharedCore.assume_reach",
+        old=" or commit",
+        new="",
+        checks="test",
+        test="tests/unit/node/damage/test_forgotten_reach.py::"
+        "test_a_node_without_log_and_mark_does_not_vote_after_the_first_append",
+    ),
+    Mutant(
         id="xV5b",
         what="a node that had a replica before votes by an empty log, as if it had missed the split",
         module=_SHARDS,

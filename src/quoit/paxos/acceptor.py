@@ -51,6 +51,8 @@ def on_accept(core: Core, sender: NodeId, message: Accept, now_us: int) -> None:
         reply = Accepted(core.term, 0, False, 0, 0, 0, not core.damaged)
         core.send_after_persist(sender, reply)
         return
+    if core.damaged:
+        core.assume_reach(message.commit)
     if core.incomplete:
         _ask_for_snapshot(core, sender, message.round)
         return

@@ -40,6 +40,8 @@ def on_append(core: Core, sender: NodeId, message: AppendEntries, now_us: int) -
         reply = AppendEntriesReply(core.term, 0, False, 0, 0, 0, not core.damaged)
         core.send_after_persist(sender, reply)
         return
+    if core.damaged:
+        core.assume_reach(message.commit)
     if core.incomplete:
         _ask_for_snapshot(core, sender, message.round)
         return

@@ -1,0 +1,26 @@
+"""A node loses its log and its mark, so nothing says how far it has acknowledged a shard's entries."""
+
+import pytest
+
+from quoit.base import limits
+from tests.unit.node.damage.test_forgotten_halves import NEW, OK, outlive_leader, ruin
+from tests.unit.node.harness import Client, Cluster
+
+
+@pytest.mark.slow
+def test_a_node_without_log_and_mark_does_not_vote_after_the_first_append(monkeypatch):
+    monkeypatch.setattr(limits, "APPEND_BYTES_MAX", 1500)
+    cluster = Cluster()
+    leader = cluster.leader()
+    ruined, lagging = cluster.followers()
+    client = Client(cluster, leader)
+    cluster.disconnect(leader, lagging)
+    for key in "bc":
+        assert client.ask("SET", key, "x" * 1000) == OK
+    assert client.ask("SET", "a", "new") == OK
+    ruin(cluster, ruined, cluster.engines[ruined].crash(0))
+    core = cluster.nodes[ruined].replicas[0].core
+    cluster.edit = lambda source, target, frame: None if core.last_index else frame
+    cluster.pass_ms(100)
+    assert 0 < core.last_index < cluster.nodes[leader].replicas[0].core.last_index
+    assert outlive_leader(cluster, leader, lagging) == NEW
