@@ -182,6 +182,17 @@ ROOM_MUTANTS = [
         test=_TEST_SPLITS + "test_a_split_waits_for_a_full_node_that_was_away_when_it_began",
     ),
     Mutant(
+        id="xStuckSplit",
+        what="a split counts on a voter that leaves out entries",
+        module="quoit.node.services.splitting",
+        function="Splitting._lacks_room",
+        old=">= split.committed",
+        new=">= 0",
+        checks="test",
+        test="tests/unit/node/splits/test_stuck_voters.py::"
+        "test_a_split_does_not_count_on_a_stuck_voter_in_place_of_a_full_one",
+    ),
+    Mutant(
         id="xGm1",
         what="a merge gets no more room than a command",
         module=_SPACE,

@@ -89,8 +89,9 @@ class Running(msgspec.Struct):
     epoch     that of the shard's slots before the split (shard/state.py)
     term      the term in which this node leads the shard
     since_us  when the phase began, or flushes were last requested; counting does not end before this time
+    committed  the commit index when the flushes were first requested
     unflushed voters that have not reported a flush, including those that are away
-    lacks_room  whether the split waits without a time limit, because too many voters are full or away
+    lacks_room  whether the split waits without a time limit, because too many voters are full, behind or away
     lock      the request for the shard's lock
     is_locked  whether that request was granted, and everything that ran before it is applied
     lock_us   how long the current or next attempt to lock the shard may take
@@ -104,6 +105,7 @@ class Running(msgspec.Struct):
     kind: int = SPLIT
     take: Take | None = None
     phase: int = COUNTING
+    committed: int = 0
     unflushed: set[int] = msgspec.field(default_factory=set)
     lacks_room: bool = False
     lock: Id = (0, 0, 0)
@@ -338,6 +340,7 @@ class Splitting(Service):
             return
         if now_us >= split.since_us and not replica.core.members.learners:
             split.phase = FLUSHING
+            split.committed = replica.core.commit_index
             own = self.links.own
             split.unflushed = {own, *replica.core.members.voters}
             self.disk.when_flushed(lambda now_us: split.unflushed.discard(own))
@@ -369,9 +372,12 @@ class Splitting(Service):
     def _lacks_room(self, replica: Replica, split: Running, now_us: int) -> bool:
         """Whether the child would need a voter whose disk is full, and whose flush has not ended. Nobody
         could then read or delete the child's keys, perhaps until an operator frees some space. A voter that
-        is away may be such a one."""
+        is away may be such a one. One that leaves out entries can flush, but would miss the split."""
         own, voters = self.links.own, replica.core.members.voters
-        there = [one for one in voters if one == own or one in self.links.connected]
+        peers = [
+            one for one in self.links.connected if replica.core.reached(one) >= split.committed
+        ]
+        there = [one for one in voters if one == own or one in peers]
         stuck = sum(self._may_be_full(one, now_us) for one in there if one in split.unflushed)
         needed = quorums(self.shards.config.quorum, len(voters)).write
         return len(there) - stuck < needed
