@@ -193,6 +193,28 @@ ROOM_MUTANTS = [
         "test_a_split_does_not_count_on_a_stuck_voter_in_place_of_a_full_one",
     ),
     Mutant(
+        id="xStuckGiver",
+        what="a shard gives its slots to a leader that will not hear of that",
+        module="quoit.node.services.splitting",
+        function="Splitting._knows_of",
+        old="node in self.announcements.behind_in(giver.id)",
+        new="False",
+        checks="test",
+        test="tests/unit/node/splits/test_stuck_voters.py::"
+        "test_no_slots_are_given_to_a_leader_whose_replica_of_the_giver_is_stuck",
+    ),
+    Mutant(
+        id="xStuckTaker",
+        what="a shard gives its slots to one that can commit nothing",
+        module="quoit.node.services.splitting",
+        function="Splitting._could_take",
+        old="self.announcements.behind_in(taker)",
+        new="()",
+        checks="test",
+        test="tests/unit/node/splits/test_stuck_voters.py::"
+        "test_no_slots_are_given_to_a_shard_whose_quorum_is_stuck",
+    ),
+    Mutant(
         id="xGm1",
         what="a merge gets no more room than a command",
         module=_SPACE,

@@ -32,16 +32,27 @@ def merge(site):
 
 def test_merged_keys_come_back_when_the_shard_below_can_write():
     site = apart({1, 4, 5}, consensus="paxos", quorum="all")
-    site.cluster.stop(4)
-    merge(site)
+    site.wait(2)
+    site.cluster.members[1].cluster.propose(BeginMerge(1), lambda outcome: None)
+    site.cluster.held.add(4)
+    site.wait(3)
     client = Client(site.cluster, 1)
     ticket = client.send("INCR", "a")
     site.wait(6)
     assert client.replies[ticket].startswith(b"-CLUSTERDOWN")
-    site.cluster.start(4)
+    site.cluster.held.clear()
     site.until(lambda: len(site.state.shards) == 1, 20)
     assert client.ask("INCR", "a") == b":2\r\n"
     site.check_whole()
+
+
+def test_keys_stay_available_while_write_all_lacks_a_voter_of_the_shard_below():
+    site = apart({1, 4, 5}, consensus="paxos", quorum="all")
+    site.cluster.stop(4)
+    merge(site)
+    assert Client(site.cluster, 1).ask("INCR", "a") == b":2\r\n"
+    site.cluster.start(4)
+    site.until(lambda: len(site.state.shards) == 1, 20)
 
 
 def test_keys_stay_available_while_the_shard_below_has_no_leader():

@@ -21,6 +21,7 @@ from quoit.node.disk import Disk
 from quoit.node.dispatcher import Dispatcher
 from quoit.node.links import Links
 from quoit.node.service import Service, reader
+from quoit.node.services.announcements import Announcements
 from quoit.node.services.participant import run_step
 from quoit.node.shards import Shards
 from quoit.quorum.agreement import GIVE, SPLIT, TAKE
@@ -130,6 +131,7 @@ class Splitting(Service):
         disk: Disk,
         shards: Shards,
         commands: Dispatcher,
+        announcements: Announcements,
         trace: Trace,
     ) -> None:
         self.clock = clock
@@ -137,6 +139,7 @@ class Splitting(Service):
         self.disk = disk
         self.shards = shards
         self.commands = commands
+        self.announcements = announcements
         self.trace = trace
         self.splits: dict[int, Running] = {}
         # Numbers of transactions are smaller.
@@ -181,9 +184,7 @@ class Splitting(Service):
             if replica.core.takes_proposals() and not self._forgets_receipts(replica):
                 self.trace("merge_refused", shard=shard)
                 replica.core.propose(b"%d" % shard, self.clock.now_us(), GIVE)
-        elif self._reaches_leader(taker) and self._knows_of(
-            replica, self.commands.leader_of(taker)
-        ):
+        elif self._could_take(taker, replica):
             self.splits[shard] = Running(0, taker, epoch, replica.core.term, 0, GIVE)
             self.trace("merge_begins", shard=shard, taker=taker)
         return ""
@@ -234,12 +235,24 @@ class Splitting(Service):
         leader = self.commands.leader_of(shard)
         return leader == self.links.own or leader in self.links.connected
 
+    def _could_take(self, taker: int, giver: Replica) -> bool:
+        """Whether the taker could store the giver's slots soon. Nobody would serve them until then."""
+        if not self._reaches_leader(taker):
+            return False
+        voters = set(self.announcements.members_of(taker).voters)
+        able = voters.difference(self.announcements.behind_in(taker))
+        if not voters or len(able) < quorums(self.shards.config.quorum, len(voters)).write:
+            return False
+        return self._knows_of(giver, self.commands.leader_of(taker))
+
     def _knows_of(self, giver: Replica, node: int) -> bool:
         """Whether the node will soon have applied what the giver's log has now. If it leads the taker, it can
         take the slots only when its own replica of the giver has lost them."""
         core = giver.core
         if node == self.links.own or node not in core.members.everyone:
             return True
+        if node in self.announcements.behind_in(giver.id):
+            return False  # In a quiet shard, even a node that stores nothing seems to keep up.
         return core.keeps_up(node) and core.reached(node) >= core.first_index - 1
 
     def _take(self, offer: Offer) -> None:
@@ -393,7 +406,7 @@ class Splitting(Service):
     def _may_merge(self, replica: Replica, split: Running) -> bool:
         take = split.take
         if take is None:
-            return not replica.core.members.learners
+            return not replica.core.members.learners and self._could_take(split.child, replica)
         # Nobody serves these slots now, so they do not wait for a learner's copy. But while another replica
         # here still has them, this node could not apply the entry, and the shard's own slots would wait, too.
         slots = (take.slot_low, take.slot_high)
