@@ -349,10 +349,11 @@ def _return_if_recommissioned(config: ServeConfig, view: ClusterView) -> None:
     node = record.node(own) if record is not None else None
     entries = _ask_about(own, config.join, view)
     if node is not None and node.state == REMOVED:
-        # The recorded address cannot have changed since the removal. Any other one belongs to a node of
-        # another cluster, which `--join` may name.
-        place = (node.host, node.peer_port)
-        entries = (one for one in entries if (one["host"], one["peer_port"]) == place)
+        # The cluster has the address from the removal, or that of a later start which ended when it found the
+        # removal in the log. Any other one belongs to a node of another cluster, which `--join` may name.
+        places = [(one.host, one.peer_port) for one in view.nodes if one.id == own]
+        places.append((node.host, node.peer_port))
+        entries = (one for one in entries if (one["host"], one["peer_port"]) in places)
     known = None
     for known in entries:
         if known["state"] == REMOVED:

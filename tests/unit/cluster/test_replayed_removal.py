@@ -1,14 +1,20 @@
 """A node that catches up finds old versions of the record in the log, such as its own removal."""
 
 import pytest
+from msgspec import to_builtins
 from msgspec.structs import replace
 
 from quoit.base import limits
 from quoit.base.slots import META_SHARD
-from quoit.cluster.changes import ChangeUser, DeleteUsers, SetNode, SetSettings, SetState
+from quoit.cli import join
+from quoit.cli.config import ServeConfig
+from quoit.cluster.changes import ChangeUser, DeleteUsers, NodeSeen, SetNode, SetSettings, SetState
 from quoit.cluster.command import RECORD_KEY, record_in
 from quoit.cluster.state import DEAD, DECOMMISSIONING, LIVE, REMOVED, decode_cluster
 from quoit.data.users import User
+from quoit.runtime.disk import RealDisk
+from quoit.runtime.nodes_file import view_of, write_view
+from quoit.runtime.record_file import write_record
 from quoit.wire.handshake import PROTOCOL
 from tests.known_limits import beyond, limit
 from tests.unit.node.damage.test_wrong_record import Remembering
@@ -245,3 +251,22 @@ def test_a_node_that_is_taken_back_is_accepted_by_the_only_survivor_of_a_power_c
     cluster.start(leader)
     cluster.pass_s(3)
     assert not cluster.members[leader].cluster.refuses(node)
+
+
+def test_a_node_that_stops_at_its_old_removal_starts_again_at_its_new_address(
+    tmp_path, monkeypatch
+):
+    cluster, leader, node = take_back("raft")
+    moved = replace(cluster.members[leader].cluster.state.node(node), peer_port=9, moves=1)
+    apply(cluster, SetState(node, DECOMMISSIONING), NodeSeen(moved))
+    entry = {"record": to_builtins(cluster.members[leader].cluster.state.node(node))}
+    stopped = next(one.state for one in catch_up(cluster, leader, node) if one.removed)
+    assert stopped.node(node).peer_port != moved.peer_port
+
+    disk, config = RealDisk(str(tmp_path)), cluster.members[node].config
+    nodes = [replace(one, peer_port=9) if one.id == node else one for one in config.nodes]
+    write_view(disk, view_of(config, nodes))
+    write_record(disk, stopped)
+    monkeypatch.setattr(join, "ask", lambda admin, path: entry)
+    join.joined(ServeConfig(data_dir=str(tmp_path), join="there:1"))
+    assert not join.is_shut_out(str(tmp_path), [])
