@@ -475,6 +475,8 @@ def _predecessor(config: ServeConfig, view: ClusterView) -> int:
 def _register(config: ServeConfig, cluster_id: str, replaces: int) -> dict[str, Any]:
     """Register with the cluster and return the number and name that it assigns. Waits while the cluster's
     record has no leader."""
+    disk = RealDisk(config.data_dir)
+    has_asked = bool(read_file(disk, _NONCE))
     body = {
         "id": config.node_id, "name": config.name, "host": config.host, "version": VERSION,
         "peer_port": config.peer_port, "resp_port": config.resp_port,
@@ -503,9 +505,14 @@ def _register(config: ServeConfig, cluster_id: str, replaces: int) -> dict[str, 
                     f"an observer needs level {OBSERVERS_LEVEL}, but the node at {config.join} runs an older "
                     "release; upgrade the cluster first"
                 ) from None
-            if error.status != 503 or time.monotonic() > deadline:
-                raise
-            time.sleep(_RETRY_S)
+            if error.status == 503 and time.monotonic() <= deadline:
+                time.sleep(_RETRY_S)
+                continue
+            if not has_asked and (error.status < 500 or error.status == 503):
+                # The cluster has not recorded it. Copies of this machine would share it, and get one number.
+                disk.remove(_NONCE)
+                disk.sync_directory()
+            raise
 
 
 def _check_number(number: int, status: dict[str, Any]) -> None:

@@ -187,3 +187,26 @@ def test_a_node_is_told_to_give_an_authority_only_if_it_would_use_it(
     monkeypatch.setattr("quoit.cli.admin_client._Connection.connect", Mock(side_effect=refusal))
     with pytest.raises(BadRequest, match="another cluster" if has_authority else "give --ca"):
         join.joined(ServeConfig(data_dir=str(tmp_path), join="https://there:7400"))
+
+
+def _nonces(statuses, tmp_path, monkeypatch):
+    """The nonces of attempts to join from one directory, which fail with these statuses."""
+    nonces = []
+    monkeypatch.setattr(join, "_PATIENCE_S", -1)
+    for status in statuses:
+        monkeypatch.setattr(join, "ask", ask := Mock(side_effect=AdminError(status, {})))
+        with pytest.raises(AdminError):
+            join._register(ServeConfig(data_dir=str(tmp_path), secret="s" * 32), "c", 0)
+        nonces.append(ask.call_args.args[2]["nonce"])
+    return nonces
+
+
+@pytest.mark.parametrize("status", [403, 409, 503])
+def test_a_refused_join_leaves_no_nonce_that_copies_of_the_machine_would_share(
+    status, tmp_path, monkeypatch
+):
+    assert len(set(_nonces([status, status], tmp_path, monkeypatch))) == 2
+
+
+def test_a_refusal_keeps_the_nonce_of_an_attempt_whose_outcome_is_unknown(tmp_path, monkeypatch):
+    assert len(set(_nonces([504, 403, 503, 504], tmp_path, monkeypatch))) == 1
