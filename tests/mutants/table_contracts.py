@@ -83,7 +83,7 @@ CONTRACT_MUTANTS = [
     ),
     _mutant(
         13, "matching ends a removal of which parts may be kept", "shard.batch:Runner._run_with_contracts",
-        "spec.name in _IN_PARTS", "False",
+        "spec.name in IN_PARTS", "False",
         "test_batches.py::test_the_deadline_does_not_end_the_matching_for_a_removal_that_may_work_in_parts",
     ),
     _mutant(
