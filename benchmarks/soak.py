@@ -8,7 +8,8 @@ middle of a command. Each minute it prints what every node uses.
 
 The exit status is 1 if a command failed, or if a node used more in the last third of the time than in the
 third before. The log is counted apart from the other files, because it grows and shrinks by whole segments.
-It must stay below a fixed size.
+It must stay below a fixed size. So must the log entries in memory, which are left out of the memory's growth:
+each replica keeps some megabytes of them, so their sum depends on how many shards have the busy keys.
 
 With --faults, every 30 seconds a node is killed, joins or is removed, or a shard splits or merges: faults.py.
 All clients then come from `quoit.connect`, and three more of them know what the store must hold: ledger.py.
@@ -38,10 +39,11 @@ from typing import Any
 import redis
 
 import quoit
-from faults import NODES, SHARDS, EventFailed, Faults, Node, events
+from faults import NODES, PATIENCE_S, SHARDS, EventFailed, Faults, Node, events
 from ledger import Ledger
 from quoit.base.errors import BadRequest
-from quoit.base.limits import LOG_SEGMENT_BYTES
+from quoit.base.limits import LOG_CACHE_BYTES_MAX, LOG_SEGMENT_BYTES
+from quoit.cli.admin_client import fetch_status
 from quoit.cli.cluster import LocalCluster
 
 KEYS = 500
@@ -53,6 +55,8 @@ SMALL_DISK_MB = 40
 """Below this, the growth of the disk is that of the chronicle, which has a bound of its own."""
 LOG_MB_MAX = 7 * LOG_SEGMENT_BYTES // 1_000_000
 """Four segments that stay for slow followers, those since the last flush, and a spare one."""
+BOUNDS = {"log MB": LOG_MB_MAX, "entries MB": 2 * LOG_CACHE_BYTES_MAX // 1_000_000}
+"""How much of each a node may use at any time."""
 LEDGERS = 3
 LEDGER_RATE = 6
 """Writes per second of each ledger."""
@@ -128,6 +132,7 @@ STEPS: list[Step] = [
 def _used(node: dict[str, Any]) -> dict[str, int]:
     """What a node's process uses now."""
     process = Path(f"/proc/{node['pid']}")
+    entries = fetch_status(node["admin"], PATIENCE_S)["counters"]["log_cache_bytes"]
     status = dict(line.split(":", 1) for line in (process / "status").read_text().splitlines())
     sizes = Counter[bool]()
     for folder, _, names in os.walk(node["data"]):
@@ -143,6 +148,7 @@ def _used(node: dict[str, Any]) -> dict[str, int]:
         "files": len(os.listdir(process / "fd")),
         "threads": int(status["Threads"]),
         "log MB": sizes[True] // 1_000_000,
+        "entries MB": entries // 1_000_000,
     }
 
 
@@ -155,13 +161,13 @@ def soak(
     samples: list[list[dict[str, int]]] = []
     began = time.monotonic()
     turn = 0
-    print("min     turns  each node: " + ", ".join([*GROWTH, "log MB"]), flush=True)
+    print("min     turns  each node: " + ", ".join([*GROWTH, *BOUNDS]), flush=True)
     while not over():
         now_s = time.monotonic() - began
         if now_s >= 60 * len(samples):
             try:
                 samples.append([_used(node) for node in measured])
-            except (FileNotFoundError, KeyError):
+            except (OSError, KeyError):
                 return [*_listed(errors), "a node has stopped by itself"]
             columns = "   ".join(" ".join(f"{n:4}" for n in one.values()) for one in samples[-1])
             print(f"{now_s / 60:3.0f} {turn:9,}  {columns}", flush=True)
@@ -296,12 +302,14 @@ def _grown(samples: list[list[dict[str, int]]]) -> list[str]:
     third = len(samples) // 3
     found = []
     for number in range(len(samples[0])) if third else ():
-        if (log_mb := max(sample[number]["log MB"] for sample in samples)) > LOG_MB_MAX:
-            found.append(f"node {number + 1}: the log had {log_mb} MB")
+        own = [sample[number] for sample in samples]
+        for what, bound in BOUNDS.items():
+            if (peak := max(one[what] for one in own)) > bound:
+                found.append(f"node {number + 1}: {what} reached {peak}")
+        own = [one | {"memory MB": one["memory MB"] - one["entries MB"]} for one in own]
         for what, most in GROWTH.items():
             before, after = (
-                mean(sample[number][what] for sample in some)
-                for some in (samples[-2 * third : -third], samples[-third:])
+                mean(one[what] for one in some) for some in (own[-2 * third : -third], own[-third:])
             )
             if after > most * before and (what != "disk MB" or after > SMALL_DISK_MB):
                 found.append(f"node {number + 1}: {what} grew from {before:.0f} to {after:.0f}")

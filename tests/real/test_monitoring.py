@@ -1,12 +1,14 @@
 """The alerts and the dashboard in deploy/ use only what a real node exports."""
 
 import json
+import os
 import re
 from pathlib import Path
 
 import pytest
 from prometheus_client.parser import text_string_to_metric_families
 
+import quoit
 from quoit.cli.admin_client import download
 from tests.real.nodes import PATIENCE_S, Cluster
 
@@ -42,3 +44,20 @@ def test_alerts_and_panels_name_only_metrics_and_labels_that_exist(tmp_path):
             labels |= found[0].labels.keys()
         used = re.findall(r"by \(([^)]*)\)|\$labels\.(\w+)|\{\{(\w+)\}\}", query)
         assert {name for one in used for name in "".join(one).split(", ")} <= labels, query
+
+
+@pytest.mark.slow
+def test_a_gauge_shows_the_log_entries_in_memory(tmp_path):
+    def gauge():
+        text = download(node["admin"], "/metrics", timeout_s=PATIENCE_S).decode()
+        return float(re.search(r"^quoit_log_cache_bytes (\S+)", text, re.MULTILINE)[1])
+
+    megabyte = 1024 * 1024
+    with Cluster(tmp_path).started(1) as cluster:
+        (node,) = cluster.nodes
+        with quoit.connect(f"redis://{node['resp']}") as db:
+            db.set("large", os.urandom(megabyte))
+            assert megabyte < gauge() < 2 * megabyte
+            for _ in range(10):
+                db.set("large", os.urandom(megabyte))
+            assert gauge() <= 5 * megabyte

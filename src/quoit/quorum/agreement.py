@@ -377,6 +377,10 @@ class Agreement(Protocol):
         """The approximate size of the log's data."""
         ...
 
+    def cached_bytes(self) -> int:
+        """The size of the data of those entries that are in memory."""
+        ...
+
     def check(self) -> None:
         """Assert every invariant; the simulator calls this all the time."""
         ...

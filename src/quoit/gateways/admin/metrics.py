@@ -23,6 +23,10 @@ from quoit.detector.peer import PeerState
 
 __all__ = ["StatusCollector"]
 
+_CACHES = {
+    "cache_bytes": "Size of the cache",
+    "log_cache_bytes": "Size of the log entries that the node's replicas keep in memory",
+}
 _COUNTERS = {
     "reads_local": ("quoit_reads_local", "Reads that this leader answered alone, under its lease"),
     "reads_indexed": ("quoit_reads_indexed", "Reads for which this leader asked a majority"),
@@ -162,9 +166,8 @@ class StatusCollector(Collector):
             counter = CounterMetricFamily(name, text)
             counter.add_metric([], status.counters.get(key, 0))
             yield counter
-        cache = GaugeMetricFamily("quoit_cache_bytes", "Size of the cache")
-        cache.add_metric([], status.counters.get("cache_bytes", 0))
-        yield cache
+        for key, text in _CACHES.items():
+            yield GaugeMetricFamily(f"quoit_{key}", text, status.counters.get(key, 0))
 
 
 def _nodes(status: NodeStatus) -> Iterator[Metric]:
