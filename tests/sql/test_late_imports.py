@@ -1,11 +1,15 @@
 """A time limit that interrupts an import can leave Python's import lock held, which blocks other threads for
 ever. An import inside a transaction also makes all other writers wait."""
 
+import queue
 import subprocess
 import sys
 from pathlib import Path
 
 import pytest
+
+import quoit.sql
+from tests.sql.conftest import column
 
 _PROGRAM = """
 import sys, quoit.sql
@@ -24,3 +28,19 @@ print(*sorted(set(sys.modules) - before))
 def test_the_first_transaction_with_a_task_imports_nothing(tmp_path: Path) -> None:
     command = [sys.executable, "-c", _PROGRAM, f"file:{tmp_path}?idle_s=1&wait=120"]
     assert subprocess.check_output(command, text=True).split() == []
+
+
+def test_a_writer_waits_on_the_queue_that_gevent_has_put_in_place_after_the_import(
+    url: str, con: quoit.sql.Connection, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Python's own queue would also stop the greenlet for which the writer waits."""
+
+    class Switching(queue.Queue[None]):
+        def get(self, block: bool = True, timeout: float | None = None) -> None:
+            con.commit()
+
+    monkeypatch.setattr(queue, "SimpleQueue", Switching)
+    con.execute("insert into t values (1)")
+    other = quoit.sql.connect(url, "shop", timeout=2, isolation_level=None)
+    other.execute("insert into t values (2)")
+    assert column(other) == [1, 2]

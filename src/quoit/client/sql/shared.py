@@ -13,12 +13,12 @@ An exception of the program can come between any two steps. `leave` cleans up af
 
 import contextlib
 import os
+import queue
 import threading
 import weakref
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
 from functools import partial
-from queue import Empty, SimpleQueue
 
 import redis
 
@@ -91,7 +91,7 @@ class Shared:
         self.process = os.getpid()
         self._turns: list[Writer] = []
         self._pending: list[Writer] = []
-        self._sleepers: list[SimpleQueue[None]] = []
+        self._sleepers: list[queue.SimpleQueue[None]] = []
         self._asked_s = 0.0
 
     def in_child(self) -> "Shared":
@@ -266,8 +266,9 @@ class Shared:
             sleeper.put(None)
 
     def _wait(self, is_ready: Callable[[], bool], until_s: float = float("inf")) -> bool:
-        # An exception in threading.Condition can leave its lock in either state.
-        sleeper: SimpleQueue[None] = SimpleQueue()
+        # An exception in threading.Condition can leave its lock in either state. Look the class up
+        # each time, because gevent may replace it after this module was imported.
+        sleeper: queue.SimpleQueue[None] = queue.SimpleQueue()
         try:
             while True:
                 with self._lock:
@@ -278,7 +279,7 @@ class Shared:
                 left_s = until_s - real_s()
                 if left_s <= 0:
                     return False
-                with contextlib.suppress(Empty):
+                with contextlib.suppress(queue.Empty):
                     sleeper.get(timeout=min(left_s, _LOOK_S))
         finally:
             with self._lock:
