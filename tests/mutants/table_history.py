@@ -197,6 +197,17 @@ HISTORY_MUTANTS = [
         "test_a_source_that_restarts_empty_does_not_clear_the_differences_of_a_check",
     ),
     Mutant(
+        id="xHCT1",
+        what="a copy writes expiry times as they are into a shard that is ahead",
+        module="quoit.copying.times",
+        function="Converter._shift",
+        old="return by_ms",
+        new="return 0",
+        checks="PAST",
+        test="tests/real/test_copy_after_wrong_clocks.py::"
+        "test_each_key_goes_by_the_time_of_its_own_shard",
+    ),
+    Mutant(
         id="xHCE7",
         what="a source with only temporary or expired keys empties the target of a copy",
         module="quoit.copying.move",

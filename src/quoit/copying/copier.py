@@ -19,6 +19,7 @@ from quoit.copying.errors import Denied, Refused, Unreachable
 from quoit.copying.ledger import Ledger
 from quoit.copying.reading import Unread, read_large, read_small
 from quoit.copying.store import Store, facts
+from quoit.copying.times import Converter, Pairs
 from quoit.copying.value import Value, agree, digest, fingerprint
 from quoit.copying.writing import is_scratch, scratch_prefix, write
 from quoit.data.glob import Glob
@@ -28,8 +29,6 @@ __all__ = ["CONFLICT", "Copier", "Options", "Tally", "announcing_waits", "patien
 CONFLICT = "the target has another value"
 
 _T = TypeVar("_T")
-_Pairs = dict[bytes, tuple[Value | None, Value | None]]
-"""name -> (what the source has, what the target has)"""
 
 _LIBRARIES = -1
 """Stands in the place of a database for libraries."""
@@ -37,6 +36,7 @@ _PATIENCE_S = 60.0
 _SILENT_S = 2.0
 _say_wait: ContextVar[Callable[[str], None] | None] = ContextVar("say_wait", default=None)
 _EXAMPLES = 10
+_ATTEMPTS = 5
 _SLACK_MS = 1000
 """How exact an expiry time is that was computed from a time to live."""
 
@@ -135,6 +135,7 @@ class Copier:
         self._source, self._target, self._ledger, self._options = source, target, ledger, options
         self._glob = Glob(b"*" if options.pattern is None else options.pattern)
         self._prefix = scratch_prefix(ledger.token)
+        self._converter = Converter(source, target, self._prefix)
         named = [db for db in (source.db, target.db) if db is not None]
         self._only = (named[0], named[-1]) if named else None
         self.writes = True
@@ -210,6 +211,10 @@ class Copier:
         """Whether the target has restarted or was replaced since the copy began."""
         return patiently(self._target.may_have_lost_data)
 
+    def has_converted_times(self) -> bool:
+        """Whether the two sides had different times for some key."""
+        return self._converter.slack_ms() > 0
+
     def _there(self, db: int) -> int:
         return self._only[1] if self._only else db
 
@@ -230,17 +235,27 @@ class Copier:
         found = patiently(partial(self._source.run, db, [("EXISTS", key) for key in keys]))
         self.keys(db, [key for key, n in zip(keys, found, strict=True) if n != 1], tally)
 
-    def _read_small(self, db: int, keys: list[bytes]) -> _Pairs:
+    def _read_small(self, db: int, keys: list[bytes]) -> Pairs:
         ours = read_small(self._source, db, keys)
         theirs = read_small(self._target, self._there(db), keys)
-        return {
+        pairs = {
             key: (one, other)
             for key, one, other in zip(keys, ours, theirs, strict=True)
             if not isinstance(one, Unread) and not isinstance(other, Unread)
         }
+        return self._converted(db, pairs)[0]
 
     def _read_large(self, db: int, key: bytes) -> tuple[Value | None, Value | None]:
-        return read_large(self._source, db, key), read_large(self._target, self._there(db), key)
+        # If its user may not run scripts, a key that has just been deleted does not tell its shard's time.
+        for _ in range(_ATTEMPTS):
+            pair = read_large(self._source, db, key), read_large(self._target, self._there(db), key)
+            pairs, failures = self._converted(db, {key: pair})
+            if pairs:
+                return pairs[key]
+        raise Refused(failures[key])
+
+    def _converted(self, db: int, pairs: Pairs) -> tuple[Pairs, dict[bytes, str]]:
+        return self._converter.converted(db, self._there(db), pairs, writes=self.writes)
 
     def _small(self, db: int, keys: list[bytes], tally: Tally) -> list[bytes]:
         """Returns the keys that are not small. They are taken one at a time, which bounds the memory."""
@@ -292,11 +307,13 @@ class Copier:
         self._reconcile(_LIBRARIES, pairs, tally)
 
     def _agree(self, one: Value | None, other: Value | None) -> bool:
-        now_ms = max(self._source.now_ms(), self._target.now_ms())
+        times = [value.now_ms for value in (one, other) if value is not None]
+        now_ms = max(self._source.now_ms(), self._target.now_ms(), *times)
+        now_ms += self._converter.slack_ms()
         return agree(one, other, now_ms, self._slack_ms())
 
     def _slack_ms(self) -> int:
-        return 0 if self._source.has_expire_times else _SLACK_MS
+        return self._converter.slack_ms() + (0 if self._source.has_expire_times else _SLACK_MS)
 
     def _is_asked(self, ours: Value | None) -> bool:
         """Whether the user wants this value in the target, whatever is there."""
@@ -307,7 +324,7 @@ class Copier:
             return True
         return self._ledger.owns(db, name, fingerprint(theirs))
 
-    def _reconcile(self, db: int, pairs: _Pairs, tally: Tally) -> None:
+    def _reconcile(self, db: int, pairs: Pairs, tally: Tally) -> None:
         differing = {
             name: pair
             for name, pair in pairs.items()
@@ -320,7 +337,7 @@ class Copier:
         }
         # These are equal except for details such as an inexact expiry time, so they become ours unwritten.
         # With the time 0, values that are about to expire must be equal, too.
-        alike: _Pairs = {
+        alike: Pairs = {
             name: (theirs, theirs)
             for name, (ours, theirs) in pairs.items()
             if name not in allowed and agree(ours, theirs, 0, self._slack_ms())
@@ -348,7 +365,7 @@ class Copier:
             else:
                 tally.complain(db, name, CONFLICT, is_conflict=True)
 
-    def _write(self, db: int, pairs: _Pairs) -> dict[bytes, str]:
+    def _write(self, db: int, pairs: Pairs) -> dict[bytes, str]:
         """Make the target's values those of the source. Returns why for each that was not written."""
         rows = [
             (name, fingerprint(theirs), fingerprint(ours)) for name, (ours, theirs) in pairs.items()

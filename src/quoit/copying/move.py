@@ -89,6 +89,11 @@ def move(
         else:
             work.copy()
             tally = work.compare()
+        if copier.has_converted_times():
+            operator.say(
+                "the time of a shard differs from the other side's, as it does after a wrong clock. Keys "
+                "have kept their times to live, so their absolute expiry times have changed"
+            )
         tally = _with_losses(tally, source, operator)
         is_done = not tally.different
         return tally
