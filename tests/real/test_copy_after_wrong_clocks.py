@@ -79,8 +79,16 @@ def test_a_copy_keeps_keys_with_a_time_to_live(then, ahead_ms, tmp_path):
         assert is_exact == (not ahead_ms)
 
 
-@pytest.mark.parametrize("rules", ["", "-@scripting", "-pttl -hpttl"])
-@pytest.mark.parametrize("is_target", [False, True])
+@pytest.mark.parametrize(
+    ("is_target", "rules"),
+    [
+        (False, ""),
+        (False, "-@scripting"),
+        (False, "-pttl -hpttl"),
+        (True, ""),
+        (True, "-pttl -hpttl"),
+    ],
+)
 def test_keys_and_fields_keep_their_times_to_live(ahead, old, is_target, rules, capsys):
     source, target = (old, ahead) if is_target else (ahead, old)
     fill(source)
@@ -97,13 +105,13 @@ def test_a_check_finds_a_key_that_has_lost_the_difference(ahead, old):
     assert copy(old.url, ahead.url, "--check") == 1
 
 
-def test_a_key_is_left_alone_if_the_time_of_its_shard_is_unknown(ahead, old, capsys):
-    ahead.play("SET text new EX 1800")
-    old.play("SET text old")
-    address = address_with(ahead, "-@scripting -pttl")
-    assert copy(address, old.url, "--keys", "*", "--replace") == 1
-    assert "the time of its shard is unknown" in capsys.readouterr().err
-    assert old.call("GET", "text") == b"old"
+@pytest.mark.parametrize("is_target", [False, True])
+def test_times_stay_as_they_are_if_a_user_may_not_learn_those_of_shards(ahead, old, is_target):
+    source, target = (old, ahead) if is_target else (ahead, old)
+    source.play("SET text 1 EX 7200")
+    address = address_with(ahead, "-eval_ro -pttl")
+    assert copy(*[address if side is ahead else side.url for side in (source, target)]) == 0
+    assert target.call("PEXPIRETIME", "text") == source.call("PEXPIRETIME", "text")
 
 
 @pytest.mark.parametrize("is_target", [False, True])

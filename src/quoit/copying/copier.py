@@ -36,7 +36,6 @@ _PATIENCE_S = 60.0
 _SILENT_S = 2.0
 _say_wait: ContextVar[Callable[[str], None] | None] = ContextVar("say_wait", default=None)
 _EXAMPLES = 10
-_ATTEMPTS = 5
 _SLACK_MS = 1000
 """How exact an expiry time is that was computed from a time to live."""
 
@@ -135,7 +134,7 @@ class Copier:
         self._source, self._target, self._ledger, self._options = source, target, ledger, options
         self._glob = Glob(b"*" if options.pattern is None else options.pattern)
         self._prefix = scratch_prefix(ledger.token)
-        self._converter = Converter(source, target, self._prefix)
+        self._converter = Converter(source, target)
         named = [db for db in (source.db, target.db) if db is not None]
         self._only = (named[0], named[-1]) if named else None
         self.writes = True
@@ -243,19 +242,12 @@ class Copier:
             for key, one, other in zip(keys, ours, theirs, strict=True)
             if not isinstance(one, Unread) and not isinstance(other, Unread)
         }
-        return self._converted(db, pairs)[0]
+        return self._converter.converted(db, self._there(db), pairs)
 
     def _read_large(self, db: int, key: bytes) -> tuple[Value | None, Value | None]:
-        # If its user may not run scripts, a key that has just been deleted does not tell its shard's time.
-        for _ in range(_ATTEMPTS):
-            pair = read_large(self._source, db, key), read_large(self._target, self._there(db), key)
-            pairs, failures = self._converted(db, {key: pair})
-            if pairs:
-                return pairs[key]
-        raise Refused(failures[key])
-
-    def _converted(self, db: int, pairs: Pairs) -> tuple[Pairs, dict[bytes, str]]:
-        return self._converter.converted(db, self._there(db), pairs, writes=self.writes)
+        there = self._there(db)
+        pair = read_large(self._source, db, key), read_large(self._target, there, key)
+        return self._converter.converted(db, there, {key: pair})[key]
 
     def _small(self, db: int, keys: list[bytes], tally: Tally) -> list[bytes]:
         """Returns the keys that are not small. They are taken one at a time, which bounds the memory."""

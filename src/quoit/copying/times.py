@@ -14,7 +14,6 @@ import msgspec
 from quoit.copying.guarding import first_error
 from quoit.copying.store import Command, Store
 from quoit.copying.value import Value
-from quoit.copying.writing import scratch_name
 
 __all__ = ["Converter", "Pairs"]
 
@@ -26,7 +25,6 @@ _SKEW_MS = 1000
 _DRIFT = 0.01
 """How much more slowly a shard's time runs while it is ahead."""
 _LAST_MS = (1 << 63) - 1
-_PROBE_MS = 60_000
 
 
 class _Offset(msgspec.Struct, frozen=True):
@@ -43,8 +41,8 @@ class Converter:
     _error_ms  the greatest error that a conversion can have had
     """
 
-    def __init__(self, source: Store, target: Store, prefix: bytes) -> None:
-        self._source, self._target, self._prefix = source, target, prefix
+    def __init__(self, source: Store, target: Store) -> None:
+        self._source, self._target = source, target
         self._since_ms: int | None = None
         self._error_ms = 0
 
@@ -55,29 +53,20 @@ class Converter:
         drift_ms = int((_monotonic_ms() - self._since_ms) * _DRIFT)
         return self._skew_ms() + 2 * self._error_ms + drift_ms
 
-    def converted(
-        self, db: int, there: int, pairs: Pairs, *, writes: bool
-    ) -> tuple[Pairs, dict[bytes, str]]:
-        """The pairs with all expiry times in the target's time, and why for each key that is left out
-        because a shard's time is unknown. Unless `writes`, nothing is written to the target, and a time
-        stays as it is if the target has none to compare it with."""
+    def converted(self, db: int, there: int, pairs: Pairs) -> Pairs:
+        """The pairs with all expiry times in the target's time. A time stays as it is if the user of a side
+        may not learn the time of the key's shard."""
         if not (self._source.is_quoit or self._target.is_quoit):
-            return pairs, {}
+            return pairs
         ours = {key: one for key, (one, _) in pairs.items() if _expires(one)}
-        theirs = {
-            key: other
-            for key, (_, other) in pairs.items()
-            if _expires(other) or (writes and key in ours)
-        }
-        origins, failures = _offsets(self._source, db, ours, None)
-        goals, more = _offsets(self._target, there, theirs, self._prefix if writes else None)
-        failures |= more
-        found = {key: pair for key, pair in pairs.items() if key not in failures}
-        for key, (one, other) in found.items():
+        theirs = {key: other for key, (_, other) in pairs.items() if key in ours or _expires(other)}
+        origins, goals = _offsets(self._source, db, ours), _offsets(self._target, there, theirs)
+        found = dict(pairs)
+        for key, (one, other) in pairs.items():
             if goal := goals.get(key) or origins.get(key):
                 by_ms, now_ms = self._shift(origins.get(key, goal), goal), _monotonic_ms() + goal.ms
                 found[key] = _moved(one, by_ms, now_ms), _moved(other, 0, now_ms)
-        return found, failures
+        return found
 
     def _skew_ms(self) -> int:
         """The difference that the clocks of the nodes explain. It is left alone, so that times stay exact."""
@@ -115,13 +104,11 @@ def _moved(value: Value | None, by_ms: int, now_ms: int) -> Value | None:
     )
 
 
-def _offsets(
-    store: Store, db: int, values: Mapping[bytes, Value | None], prefix: bytes | None
-) -> tuple[dict[bytes, _Offset], dict[bytes, str]]:
-    """The offset of each key's shard, and why for each key whose shard has not told its time. With a
-    `prefix`, scratch keys may be written."""
+def _offsets(store: Store, db: int, values: Mapping[bytes, Value | None]) -> dict[bytes, _Offset]:
+    """The offset of each key's shard, if that tells its time."""
+    if not store.is_quoit:
+        return dict.fromkeys(values, _Offset(store.now_ms() - _monotonic_ms(), 0))
     found: dict[bytes, _Offset] = {}
-    errors: dict[bytes, Exception] = {}
 
     def ask(question: Callable[[bytes], list[Command]], parse: Callable[[Any], int | None]) -> None:
         blocks = {key: block for key in values if key not in found and (block := question(key))}
@@ -132,27 +119,14 @@ def _offsets(
         error_ms = (_monotonic_ms() - before_ms) // 2 + 1
         for key, block in blocks.items():
             own = [next(replies) for _ in block]
-            if error := first_error(own) or first_error(own[-1]):
-                errors.setdefault(key, error)
-            elif (now_ms := parse(own[-1])) is not None:
+            has_failed = first_error(own) or first_error(own[-1])
+            if not has_failed and (now_ms := parse(own[-1])) is not None:
                 found[key] = _Offset(now_ms - before_ms - error_ms, error_ms)
 
-    if store.is_quoit:
-        # A key may have no time to live, and a user may lack the right to run scripts.
-        ask(lambda key: _both_times(key, values[key]), _difference)
-        ask(lambda key: [("EVAL_RO", "return redis.call('TIME')", 1, key)], _time_ms)
-        if prefix is not None:
-            ask(lambda key: _probe(scratch_name(prefix, key)), lambda all_: all_[1] - _PROBE_MS)
-    elif values:
-        before_ms = _monotonic_ms()
-        now_ms = _time_ms(store.call(db, "TIME"))
-        error_ms = (_monotonic_ms() - before_ms) // 2 + 1
-        found = dict.fromkeys(values, _Offset(now_ms - before_ms - error_ms, error_ms))
-    return found, {
-        key: store.says(f"the time of its shard is unknown: {errors[key]}")
-        for key in values
-        if key not in found
-    }
+    # A key may have no time to live, and a user may lack the right to run scripts.
+    ask(lambda key: _both_times(key, values[key]), _difference)
+    ask(lambda key: [("EVAL_RO", "return redis.call('TIME')", 1, key)], _time_ms)
+    return found
 
 
 def _both_times(key: bytes, value: Value | None) -> list[Command]:
@@ -169,11 +143,6 @@ def _difference(replies: list[Any]) -> int | None:
     """The shard's time from the reply to `_both_times`, or None if the expiry time is gone."""
     expires_ms, left_ms = (one[0] if isinstance(one, list) else one for one in replies)
     return expires_ms - left_ms if left_ms >= 0 else None
-
-
-def _probe(scratch: bytes) -> list[Command]:
-    setting = ("SET", scratch, "", "PX", _PROBE_MS)
-    return [("MULTI",), setting, ("PEXPIRETIME", scratch), ("UNLINK", scratch), ("EXEC",)]
 
 
 def _time_ms(reply: list[bytes]) -> int:

@@ -26,7 +26,7 @@ from quoit.copying.store import Command, Store
 from quoit.copying.value import Stream, Value
 from quoit.wire.requests import ARRAY_ITEMS_MAX
 
-__all__ = ["is_scratch", "scratch_name", "scratch_prefix", "write"]
+__all__ = ["is_scratch", "scratch_prefix", "write"]
 
 _SCRATCH = re.compile(rb"quoit:copy:[0-9a-f]{32}:")
 _SCRATCH_MS = 24 * 3600 * 1000
@@ -64,7 +64,7 @@ def write(
         try:
             commands = _at_once(store, key, value)
             if value is not None and not commands:
-                _write_large(store, db, key, value, scratch_name(prefix, key), expected)
+                _write_large(store, db, key, value, _scratch(prefix, key), expected)
             elif key not in expected:
                 whole = [("MULTI",), *commands, ("EXEC",)] if len(commands) > 1 else commands
                 plain += [(key, command) for command in whole]
@@ -183,7 +183,7 @@ def _rename_if_missing(store: Store, db: int, scratch: bytes, key: bytes, value:
         raise Refused(store.says(error))
 
 
-def scratch_name(prefix: bytes, key: bytes) -> bytes:
+def _scratch(prefix: bytes, key: bytes) -> bytes:
     """A scratch name in the key's slot. Within a slot, quoit renames a key without copying its value."""
     return b"%b{%d}" % (prefix, _tags()[key_slot(key)])
 
