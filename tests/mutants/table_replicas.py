@@ -92,6 +92,17 @@ REPLICA_MUTANTS = [
         "test_a_node_without_log_and_mark_does_not_vote_after_the_first_append",
     ),
     Mutant(
+        id="xV5Alone",
+        what="an only voter that has lost its log and its mark goes on with what its engine has",
+        module=_SHARDS,
+        function="Shards._reopen",
+        old="has_lost and not found.must_reach",
+        new="False",
+        checks="test",
+        test="tests/unit/node/damage/test_only_voter_without_log.py::"
+        "test_the_only_voter_serves_no_old_data_after_it_has_lost_its_log_and_its_mark",
+    ),
+    Mutant(
         id="xV5b",
         what="a node that had a replica before votes by an empty log, as if it had missed the split",
         module=_SHARDS,

@@ -1,0 +1,62 @@
+"""A shard's only voter has peers, and its damaged log does not say how far the shard's entries went."""
+
+import pytest
+
+from quoit.shard.state import state_key
+from tests.unit.node.damage.test_forgotten_halves import HALF, NEW, OK, ruin
+from tests.unit.node.damage.test_limits_of_damage import flip
+from tests.unit.node.harness import Client, Cluster
+
+pytestmark = pytest.mark.slow
+
+
+def flush(cluster, node):
+    cluster.pass_ms(100)
+    cluster.nodes[node].disk.compaction.want_flush()
+    cluster.pass_ms(100)
+
+
+@pytest.mark.parametrize("has_flushed", [False, True])
+def test_the_only_voter_serves_no_old_data_after_it_has_lost_its_log_and_its_mark(has_flushed):
+    cluster = Cluster(replication_factor=1)
+    node = cluster.leader()
+    client = Client(cluster, node)
+    assert client.ask("SET", "a", "old") == OK
+    if has_flushed:
+        flush(cluster, node)
+    assert client.ask("SET", "a", "new") == OK
+    ruin(cluster, node, cluster.engines[node].crash(0))
+    cluster.pass_s(1)
+    assert not cluster.nodes[node].serving
+
+    cluster.power_off(node)
+    cluster.start(node)
+    cluster.pass_s(1)
+    assert not cluster.nodes[node].serving
+
+
+def test_the_only_voter_leads_a_new_half_after_a_power_cut_although_its_log_was_once_damaged():
+    cluster = Cluster(replication_factor=1)
+    node = cluster.leader()
+    for key, value in [("b", "decays"), ("a", "new")]:
+        assert Client(cluster, node).ask("SET", key, value) == OK
+    flush(cluster, node)
+    cluster.power_off(node)
+    flip(cluster.disks[node], "decays")
+    cluster.start(node)
+    cluster.pass_s(1)
+    assert cluster.nodes[node].disk.log.amnesia
+
+    cluster.still = {node}
+    assert cluster.members[node].splitting.begin(0, 8192, HALF, 0) == ""
+    while HALF not in cluster.nodes[node].replicas:
+        cluster.pass_ms(10)
+        if node in cluster.flushes:
+            if cluster.engines[node].get(state_key(HALF)):
+                cluster.held = {node}
+            cluster.flush(node)
+    cluster.power_off(node)
+    cluster.still, cluster.held = set(), set()
+    cluster.start(node)
+    cluster.pass_s(1)
+    assert Client(cluster, node).ask("GET", "a") == NEW
