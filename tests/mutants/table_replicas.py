@@ -85,11 +85,22 @@ REPLICA_MUTANTS = [
         what="a node that has lost its log and its mark is whole again after the first append",
         module="quoit.quorum.core",
         function="SharedCore.assume_reach",
-        old=" or commit",
+        old=" or max(commit, prev)",
         new="",
         checks="test",
         test="tests/unit/node/damage/test_forgotten_reach.py::"
         "test_a_node_without_log_and_mark_does_not_vote_after_the_first_append",
+    ),
+    Mutant(
+        id="xV5Counted",
+        what="a node without log and mark heals before an entry that its old acknowledgement commits",
+        module="quoit.quorum.core",
+        function="SharedCore.assume_reach",
+        old="max(commit, prev)",
+        new="commit",
+        checks="test",
+        test="tests/unit/node/damage/test_forgotten_reach.py::"
+        "test_such_a_node_does_not_vote_without_an_entry_that_its_old_acknowledgement_commits",
     ),
     Mutant(
         id="xV5Alone",

@@ -52,7 +52,7 @@ def on_accept(core: Core, sender: NodeId, message: Accept, now_us: int) -> None:
         core.send_after_persist(sender, reply)
         return
     if core.damaged:
-        core.assume_reach(message.commit)
+        core.assume_reach(message.commit, prev)
     if core.incomplete:
         _ask_for_snapshot(core, sender, message.round)
         return

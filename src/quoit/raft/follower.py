@@ -41,7 +41,7 @@ def on_append(core: Core, sender: NodeId, message: AppendEntries, now_us: int) -
         core.send_after_persist(sender, reply)
         return
     if core.damaged:
-        core.assume_reach(message.commit)
+        core.assume_reach(message.commit, prev)
     if core.incomplete:
         _ask_for_snapshot(core, sender, message.round)
         return

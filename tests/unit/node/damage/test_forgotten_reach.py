@@ -24,3 +24,33 @@ def test_a_node_without_log_and_mark_does_not_vote_after_the_first_append(monkey
     cluster.pass_ms(100)
     assert 0 < core.last_index < cluster.nodes[leader].replicas[0].core.last_index
     assert outlive_leader(cluster, leader, lagging) == NEW
+
+
+@pytest.mark.slow
+def test_such_a_node_does_not_vote_without_an_entry_that_its_old_acknowledgement_commits(
+    monkeypatch,
+):
+    monkeypatch.setattr(limits, "APPEND_BYTES_MAX", 1500)
+    cluster = Cluster(size=5, replication_factor=5)
+    leader = cluster.leader()
+    ruined, slow, *lagging = cluster.followers()
+    for node in lagging:
+        cluster.disconnect(leader, node)
+    cluster.held = {slow}
+    client, value = Client(cluster, leader), "n" * 1000
+    Client(cluster, leader).ask("SET", "b", value)
+    ticket = client.send("SET", "a", value)
+    cluster.run()
+    ruin(cluster, ruined, cluster.engines[ruined].crash(0))
+    core = cluster.nodes[ruined].replicas[0].core
+    cluster.slow = {(ruined, leader)}
+    Client(cluster, leader).ask("SET", "c", "1")
+    cluster.held = set()
+    cluster.run()
+    assert client.replies[ticket] == OK
+
+    cluster.edit = lambda source, target, frame: frame if core.damaged else None
+    cluster.release()
+    cluster.pass_ms(200)
+    cluster.stop(slow)
+    assert value.encode() in outlive_leader(cluster, leader, lagging[0])
