@@ -3,6 +3,8 @@
 import pytest
 
 from quoit.base import limits
+from quoit.storage import log_format as form
+from tests.known_limits import beyond
 from tests.unit.node.damage.test_forgotten_halves import NEW, OK, outlive_leader, ruin
 from tests.unit.node.harness import Client, Cluster
 
@@ -54,3 +56,38 @@ def test_such_a_node_does_not_vote_without_an_entry_that_its_old_acknowledgement
     cluster.pass_ms(200)
     cluster.stop(slow)
     assert value.encode() in outlive_leader(cluster, leader, lagging[0])
+
+
+@pytest.mark.slow
+@pytest.mark.only("raft")
+@pytest.mark.parametrize(
+    "decays", [False, beyond("a second damage takes the short log's end for its reach", True)]
+)
+def test_such_a_node_does_not_vote_early_after_another_restart(monkeypatch, decays):
+    monkeypatch.setattr(limits, "APPEND_BYTES_MAX", 1500)
+    cluster = Cluster()
+    leader = cluster.leader()
+    ruined, lagging = cluster.followers()
+    client, value = Client(cluster, leader), "x" * 1000
+    cluster.disconnect(leader, lagging)
+    for _ in range(60):
+        assert client.ask("SET", "b", value) == OK
+    assert client.ask("SET", "a", "new") == OK
+    ruin(cluster, ruined, cluster.engines[ruined].crash(0))
+    core = cluster.nodes[ruined].replicas[0].core
+    cluster.edit = lambda source, target, frame: None if core.last_index else frame
+    cluster.pass_ms(100)
+    disk, name = cluster.disks[ruined], form.segment_name(cluster.nodes[ruined].disk.log.segment)
+    cluster.power_off(ruined)
+    if decays:
+        disk.flip_at(name, disk.open(name).pread(0, 1 << 20).index(value.encode()))
+    cluster.start(ruined)
+
+    def without_the_newest(source, target, frame):
+        appends = [one for one in frame.core if getattr(one[1], "entries", ())]
+        frame.core[:] = [one for one in frame.core if one not in appends or one[1].prev_index < 50]
+        return frame
+
+    cluster.edit = without_the_newest
+    cluster.pass_ms(100)
+    assert outlive_leader(cluster, leader, lagging) == NEW
