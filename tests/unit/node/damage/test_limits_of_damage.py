@@ -93,6 +93,31 @@ def test_a_new_half_gets_a_leader_after_a_power_cut_although_logs_were_once_dama
 
 
 @pytest.mark.parametrize(
+    "decays", [False, beyond("a damaged replica cannot tell a new split from an old one", True)]
+)
+def test_a_new_half_outlives_its_leader_once_the_parent_is_whole_on_a_node_that_was_away(decays):
+    cluster = Cluster()
+    leader, away = cluster.leader(), cluster.follower()
+    for key, value in [("b", "decays"), ("a", "1")]:
+        assert Client(cluster, leader).ask("SET", key, value) == b"+OK\r\n"
+    cluster.nodes[away].disk.compaction.want_flush()
+    cluster.pass_ms(100)
+    cluster.power_off(away)
+    if decays:
+        flip(cluster.disks[away], "decays")
+    assert cluster.members[leader].splitting.begin(0, HALF, 1, 0) == ""
+    cluster.pass_ms(500)
+    cluster.start(away)
+    cluster.still = {away}
+    cluster.pass_ms(500)
+    cluster.stop(cluster.leader(1))
+    cluster.still = set()
+    cluster.pass_s(3)
+    assert is_served(cluster, 0)
+    assert is_served(cluster, 1)
+
+
+@pytest.mark.parametrize(
     "gap", ["after", beyond("with --stop-at-gap, shards may end at different moments", "before")]
 )
 def test_a_repair_that_stops_at_the_gap_keeps_all_of_a_transaction_or_nothing(gap):
