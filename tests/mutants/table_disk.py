@@ -522,6 +522,17 @@ DISK_MUTANTS = [
         + "test_results_are_read_only_after_the_processor_knows_that_there_are_any",
     ),
     Mutant(
+        id="xE10c",
+        what="the mark of a write that hangs goes into the next file that is opened",
+        module="quoit.runtime.log_writer",
+        function="LogWriter._close_ring",
+        old=" and ring.idle",
+        new="",
+        checks="test",
+        test=_TEST_LOG_WRITER
+        + "test_a_write_that_outlasts_the_stop_puts_its_mark_into_no_other_file",
+    ),
+    Mutant(
         id="xE11",
         what="a snapshot loses index entries whose deletion was buffered",
         module="quoit.storage.buffered",

@@ -38,7 +38,10 @@ logger = structlog.get_logger("quoit")
 
 class LogWriter:
     """Takes one write at a time. `done(write, error)` is called on the loop. After an error there will be no
-    further writes, because a failed sync is never repeated."""
+    further writes, because a failed sync is never repeated.
+
+    _mark  the ring's own descriptor of the mark's file, or None before its first write
+    """
 
     def __init__(
         self,
@@ -54,6 +57,7 @@ class LogWriter:
         self._write: Write
         self._next: Write | None = None
         self._begun_s = 0.0
+        self._mark: int | None = None
         if self._ring is not None:
             loop.add_reader(self._ring.descriptor, self._ended)
 
@@ -80,9 +84,11 @@ class LogWriter:
         if not (isinstance(file, RealFile) and isinstance(mark_file, RealFile)):
             return False
         try:
+            if self._mark is None:
+                self._mark = os.dup(mark_file.descriptor)
             ring.write(
                 FileWrite(file.descriptor, offset, write.data),
-                FileWrite(mark_file.descriptor, mark_offset, write.mark),
+                FileWrite(self._mark, mark_offset, write.mark),
             )
         except OSError as error:
             logger.warning("io_uring_failed", reason=str(error))
@@ -123,9 +129,13 @@ class LogWriter:
         if ring is not None:
             self._loop.remove_reader(ring.descriptor)
             ring.close()
+            # The kernel looks up this descriptor only when the record is durable. If the disk hangs, the
+            # number could belong to a new table by then, and the mark would overwrite a part of that.
+            if self._mark is not None and ring.idle:
+                os.close(self._mark)
 
     def stop(self) -> None:
-        """Finish the write under way."""
+        """Finish the write under way, unless the disk hangs. The log may be closed in both cases."""
         ring = self._ring
         end_s = time.monotonic() + _STOP_S
         while ring is not None and not ring.idle and (left_s := end_s - time.monotonic()) > 0:

@@ -203,6 +203,28 @@ def test_a_process_with_many_open_files_finishes_its_last_write(tmp_path, monkey
         resource.setrlimit(resource.RLIMIT_NOFILE, (soft, hard))
 
 
+def test_a_write_that_outlasts_the_stop_puts_its_mark_into_no_other_file(tmp_path, monkeypatch):
+    """The kernel looks up the mark's descriptor only when the record is durable."""
+    marks = []
+
+    class HangingRing(FakeRing):
+        def write(self, first, second):
+            marks.append(second)
+            self.idle = False
+
+    async def main():
+        monkeypatch.setattr(log_writer, "_STOP_S", 0)
+        monkeypatch.setattr(Ring, "open", lambda: HangingRing(None))
+        writing = Writing(tmp_path / "log", monkeypatch)
+        writing.writer.submit(writing.log.prepare([update_of(1)]))
+        await writing.stop()
+
+    uvloop.run(main())
+    (mark,) = marks
+    assert os.path.samestat(os.fstat(mark.descriptor), os.stat(tmp_path / "log/synced.mark"))
+    os.close(mark.descriptor)
+
+
 def unsynced_pages(descriptor):
     """How many pages of a file are not on the disk yet. Skips the test if the kernel cannot tell."""
     counts = ctypes.create_string_buffer(40)
