@@ -476,7 +476,7 @@ def _register(config: ServeConfig, cluster_id: str, replaces: int) -> dict[str, 
     """Register with the cluster and return the number and name that it assigns. Waits while the cluster's
     record has no leader."""
     disk = RealDisk(config.data_dir)
-    has_asked = bool(read_file(disk, _NONCE))
+    may_be_recorded = bool(read_file(disk, _NONCE))
     body = {
         "id": config.node_id, "name": config.name, "host": config.host, "version": VERSION,
         "peer_port": config.peer_port, "resp_port": config.resp_port,
@@ -497,6 +497,8 @@ def _register(config: ServeConfig, cluster_id: str, replaces: int) -> dict[str, 
             assigned: dict[str, Any] = ask(config.join, "/v1/nodes", body, 10.0)
             return assigned
         except AdminError as error:
+            # An error without a code comes from a proxy, which may have lost the node's answer.
+            may_be_recorded |= not error.code
             if error.code == "WRONG_SECRET" and secret != all_lines:
                 secret = all_lines  # Releases before protocol 8 take them for one secret.
                 continue
@@ -508,7 +510,7 @@ def _register(config: ServeConfig, cluster_id: str, replaces: int) -> dict[str, 
             if error.status == 503 and time.monotonic() <= deadline:
                 time.sleep(_RETRY_S)
                 continue
-            if not has_asked and (error.status < 500 or error.status == 503):
+            if not may_be_recorded and (error.status < 500 or error.status == 503):
                 # The cluster has not recorded it. Copies of this machine would share it, and get one number.
                 disk.remove(_NONCE)
                 disk.sync_directory()

@@ -194,7 +194,8 @@ def _nonces(statuses, tmp_path, monkeypatch):
     nonces = []
     monkeypatch.setattr(join, "_PATIENCE_S", -1)
     for status in statuses:
-        monkeypatch.setattr(join, "ask", ask := Mock(side_effect=AdminError(status, {})))
+        error = AdminError(status, {"code": "ANY"})
+        monkeypatch.setattr(join, "ask", ask := Mock(side_effect=error))
         with pytest.raises(AdminError):
             join._register(ServeConfig(data_dir=str(tmp_path), secret="s" * 32), "c", 0)
         nonces.append(ask.call_args.args[2]["nonce"])
@@ -210,3 +211,13 @@ def test_a_refused_join_leaves_no_nonce_that_copies_of_the_machine_would_share(
 
 def test_a_refusal_keeps_the_nonce_of_an_attempt_whose_outcome_is_unknown(tmp_path, monkeypatch):
     assert len(set(_nonces([504, 403, 503, 504], tmp_path, monkeypatch))) == 1
+
+
+@pytest.mark.parametrize("status", [409, 503])
+def test_a_refusal_keeps_the_nonce_after_an_error_of_a_proxy(status, tmp_path, monkeypatch):
+    errors = [AdminError(503, {}), AdminError(status, {"code": "ANY"}), AdminError(429, {})]
+    monkeypatch.setattr(join, "ask", ask := Mock(side_effect=errors))
+    monkeypatch.setattr(join, "_RETRY_S", 0)
+    with pytest.raises(AdminError):
+        join._register(ServeConfig(data_dir=str(tmp_path), secret="s" * 32), "c", 0)
+    assert join._own_nonce(str(tmp_path)) == ask.call_args.args[2]["nonce"]
