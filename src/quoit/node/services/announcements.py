@@ -295,13 +295,13 @@ class Announcements(Service):
         pace = self.paces.get(replica.id)
         if pace is None or pace.term != replica.core.term:
             pace = _Pace(replica.core.term, self.behind_in(replica.id))
-        if pace.is_calm and replica.core.silent is not None:
-            return pace
-        patience = max(2, _BEHIND_US // self._every_us)
-        if replica.core.is_unconfirmed:
-            # It has waited in vain before, and will step down too soon to name anybody.
-            patience = 0
-        pace.look(replica.core, self.links.connected, patience, now_us)
+        if not pace.is_calm or replica.core.silent is None:
+            patience = max(2, _BEHIND_US // self._every_us)
+            if replica.core.is_unconfirmed:
+                # It has waited in vain before, and will step down too soon to name anybody.
+                patience = 0
+            pace.look(replica.core, self.links.connected, patience, now_us)
+        # Even without news, because a late announcement of an earlier leader may have replaced it.
         self.behind[replica.id] = pace.behind
         return pace
 

@@ -242,3 +242,18 @@ def test_a_voter_of_a_quiet_shard_counts_although_it_restarted_at_the_end_of_its
     cluster.start(rebuilt)
     cluster.pass_s(3)
     assert answers(cluster, leader) == ALL_WELL
+
+
+@pytest.mark.slow
+def test_a_late_announcement_does_not_tell_a_silent_leader_who_is_behind():
+    cluster = Cluster(shared_beat_shards_min=1)
+    former = cluster.leader()
+    leader = cluster.move_leader()
+    cluster.pass_s(2)
+    assert cluster.nodes[leader].replicas[0].core.silent is not None
+    announcements = cluster.members[leader].announcements
+    # A former leader that has left the shard can be cut off for long without counting as behind.
+    late = msgspec.structs.replace(announcements.known[0], behind=tuple(cluster.followers()))
+    announcements.received(former, msgspec.msgpack.encode(late), cluster.clock.us)
+    cluster.pass_s(1)
+    assert answers(cluster, leader) == ALL_WELL
