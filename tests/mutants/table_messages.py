@@ -157,6 +157,17 @@ MESSAGE_MUTANTS = [
         "test_each_line_gets_its_turn_although_the_node_has_to_ask_again_and_again",
     ),
     Mutant(
+        id="xWvain",
+        what="commands that writes wake in vain take the room in the queue to the leader",
+        module=_WAITING,
+        function="Waiting._choose",
+        old="wait.trying and wait.is_paced",
+        new="wait.trying and wait.has_waited",
+        checks="test",
+        test="tests/unit/node/blocking/test_limits_of_waiting.py::"
+        "test_commands_that_writes_wake_in_vain_do_not_keep_another_from_a_new_leader",
+    ),
+    Mutant(
         id="xW20",
         what="only RPUSH and transactions wake clients, and scripts do not",
         module=_REPLICA,

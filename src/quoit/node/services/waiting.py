@@ -266,7 +266,7 @@ class Waiting(Service):
     def tried(self, wait: Wait, reply: bytes) -> None:
         """An attempt has this reply."""
         self._left.tried(wait, reply)
-        wait.trying = False
+        wait.trying = wait.is_paced = False
         wait.owner.client, wait.owner.wait_us = None, NO_LIMIT
         if wait.is_repeated or wait.is_followed:
             self._repeated[wait] = None
@@ -727,7 +727,8 @@ class Waiting(Service):
             return lines
         bytes_max = burst_bytes_max()
         # An attempt counts until it has its reply, because it may wait for a leader or be sent again.
-        counted = {wait: None for wait in self.of.values() if wait.trying and wait.has_waited}
+        # Those that writes have woken do not count, because they could take all the room for ever.
+        counted = {wait: None for wait in self.of.values() if wait.trying and wait.is_paced}
         under_way: Counter[int] = Counter()
         for wait in counted:
             under_way[self._leader_for(wait)] += wait.size
@@ -741,7 +742,7 @@ class Waiting(Service):
             if any(under_way[target] >= bytes_max for target in attempts.values()):
                 continue
             for wait, target in attempts.items():
-                counted[wait] = None
+                counted[wait], wait.is_paced = None, True
                 under_way[target] += wait.size
             self._asked[leader] += key_bytes(line.key[1])
             chosen.add(line)

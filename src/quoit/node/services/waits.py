@@ -37,6 +37,7 @@ class Wait(Origin):
     shards    those of its keys when `Router.changes` was `routed`
     attempts  how many attempts there were
     trying    whether one is under way
+    is_paced  whether that one has waited for its turn in the queue to the leader (`Waiting._choose`)
     once      the number of the latest one, or None; tried_us: when it began
     stuck_us  when it counts as stuck, unless a leader runs it before; 0 if one has run the latest attempt
     over      the reply if the wait has ended during an attempt, and that finds nothing
@@ -52,9 +53,9 @@ class Wait(Origin):
     """
 
     __slots__ = (
-        "_owner", "args", "attempts", "close", "deadline_us", "follows", "item", "kind", "lines",
-        "may_hold", "null", "once", "over", "probes", "reads_pending", "routed", "seals", "shard", "shards",
-        "spans", "spec", "stuck_us", "tried_us", "trying", "unblocked", "waiting", "woken",
+        "_owner", "args", "attempts", "close", "deadline_us", "follows", "is_paced", "item", "kind",
+        "lines", "may_hold", "null", "once", "over", "probes", "reads_pending", "routed", "seals", "shard",
+        "shards", "spans", "spec", "stuck_us", "tried_us", "trying", "unblocked", "waiting", "woken",
     )  # fmt: skip
 
     def __init__(self, waiting: "Waiting", shard: int, item: Item, owner: Pipeline) -> None:
@@ -72,7 +73,7 @@ class Wait(Origin):
         self.attempts = self.tried_us = self.stuck_us = 0
         self.once: Once | None = None
         self.trying = self.spans = self.seals = self.probes = self.follows = self.unblocked = False
-        self.may_hold = self.woken = False
+        self.may_hold = self.woken = self.is_paced = False
         self.over: bytes | None = None
         self.close: Callable[[], None] | None = None
         # If no leader has answered in time, a writer has to ask again as if another one came first.

@@ -195,3 +195,38 @@ def test_each_line_gets_its_turn_although_the_node_has_to_ask_again_and_again(cr
         cluster.connect(follower, leader)
         cluster.pass_ms(100)
     assert count_served(clients) == 1
+
+
+@pytest.mark.slow
+def test_commands_that_writes_wake_in_vain_do_not_keep_another_from_a_new_leader(monkeypatch):
+    monkeypatch.setattr(limits, "PEER_QUEUE_BYTES_MAX", 64_000)
+    cluster, node = Cluster(4, shards=3, founders=(1, 2, 3)), 4
+    old, key = cluster.leader(), key_in(cluster, 0)
+    others = [shard for shard in (1, 2) if cluster.leader(shard) != old]
+    writers = {shard: Client(cluster, cluster.leader(shard)) for shard in others}
+    streams = [{shard: key_in(cluster, shard, name * 4_100) for shard in others} for name in "abcd"]
+    for group in streams:
+        for stream in group.values():
+            Client(cluster, node).ask("XREAD", "BLOCK", "0", "STREAMS", stream, "9" * 15)
+    waiter = Client(cluster, node)
+    waiter.ask("BLPOP", key, "0")
+
+    def write(groups):
+        cluster.clock.us += 50_000
+        for one in cluster.nodes.values():
+            one.tick()
+        for group in groups:
+            for shard, stream in group.items():
+                writers[shard].send("XADD", stream, "MAXLEN", "1", "*", "a", "b")
+        cluster.step()
+
+    # The streams begin one after the other, so that some reader looks at any time.
+    for begun in range(10):
+        write(streams[:begun])
+    cluster.cut = {link for other in cluster.nodes for link in ((old, other), (other, old))}
+    while not (new := [one for one in (1, 2, 3) if one != old and 0 in cluster.nodes[one].serving]):
+        write(streams)
+    Client(cluster, new[0]).send("RPUSH", key, "x")
+    for _ in range(40):
+        write(streams)
+    assert waiter.replies == {1: pair(key, "x")}
