@@ -725,20 +725,20 @@ class Waiting(Service):
             self.drained(peer)
         if not lines:
             return lines
-        bytes_max = burst_bytes_max()
+        bytes_max, leader_for = burst_bytes_max(), cache(self._leader_for)
         # An attempt counts until it has its reply, because it may wait for a leader or be sent again.
         # Those that writes have woken do not count, because they could take all the room for ever.
         counted = {wait: None for wait in self.of.values() if wait.trying and wait.is_paced}
         under_way: Counter[int] = Counter()
         for wait in counted:
-            under_way[self._leader_for(wait)] += wait.size
+            under_way[leader_for(wait)] += wait.size
         chosen = set()
         for line in sorted(lines, key=lambda line: line.since_us):
             leader = self.commands.leader_of(line.place[0])
             if self._asked[leader] >= bytes_max:
                 continue
             lookers = line.lookers if line.version == NO_VERSION else []
-            attempts = {wait: self._leader_for(wait) for wait in lookers if wait not in counted}
+            attempts = {wait: leader_for(wait) for wait in lookers if wait not in counted}
             if any(under_way[target] >= bytes_max for target in attempts.values()):
                 continue
             for wait, target in attempts.items():

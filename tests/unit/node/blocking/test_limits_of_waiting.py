@@ -5,6 +5,7 @@ from collections import Counter
 import pytest
 
 from quoit.base import limits
+from quoit.node.leaders import Leaders
 from quoit.node.services.participant import End, Lock
 from tests.unit.node.blocking.test_waiting import pair
 from tests.unit.node.harness import Client, Cluster
@@ -230,3 +231,20 @@ def test_commands_that_writes_wake_in_vain_do_not_keep_another_from_a_new_leader
     for _ in range(40):
         write(streams)
     assert waiter.replies == {1: pair(key, "x")}
+
+
+@pytest.mark.slow
+def test_a_command_that_waits_for_its_turn_does_not_check_its_shards_once_for_each_key(monkeypatch):
+    cluster, keys = Cluster(shards=3), 50
+    for name in "abcd":
+        Client(cluster, 1).ask("BLPOP", *(f"{name}{number}" for number in range(keys)), "0")
+    monkeypatch.setattr(limits, "PEER_QUEUE_BYTES_MAX", 12_000)
+    for peer in (2, 3):
+        cluster.disconnect(1, peer)
+        cluster.connect(1, peer)
+    checks, check = [], Leaders.first_unreachable
+    monkeypatch.setattr(
+        Leaders, "first_unreachable", lambda *args: checks.append(1) or check(*args)
+    )
+    cluster.members[1].waiting.tick(cluster.clock.us)
+    assert 0 < len(checks) < keys
