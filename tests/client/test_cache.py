@@ -383,6 +383,16 @@ def test_the_cache_follows_a_select_in_a_pipeline(url: str, transaction: bool) -
     until(lambda: db.get("a") and db.get_cache().size, "the cache keeps values again")
 
 
+def test_the_cache_answers_no_read_in_a_multi_that_a_pipeline_has_opened() -> None:
+    db = SimulatedCluster(1).client(protocol=3, cache_config=cache.CacheConfig())
+    db.mset({"a": 1, "b": 2})
+    assert db.get("a") == b"1"
+    db.pipeline(transaction=False).execute_command("MULTI").incr("n").execute()
+    assert [db.get("a"), db.get("b")] == [b"QUEUED", b"QUEUED"]
+    assert db.execute_command("EXEC") == [1, b"1", b"2"]
+    assert db.get("b") == b"2"
+
+
 def test_a_connection_that_another_thread_holds_does_not_keep_old_values(tmp_path: Path) -> None:
     db = quoit.connect(f"memory:{tmp_path.name}", protocol=3, cache_config=cache.CacheConfig())
     db.set("a", 1)

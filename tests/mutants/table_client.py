@@ -1486,4 +1486,15 @@ CLIENT_MUTANTS = [
         test="tests/client/test_watch_and_pipelines.py"
         "::test_a_pipeline_of_reads_leaves_a_multi_open",
     ),
+    Mutant(
+        id="xOPENMULTI3",
+        what="the cache keeps QUEUED as the value of a key",
+        module=_RULE,
+        function="Rule.is_plain",
+        old=" and not self._queues",
+        new="",
+        checks="test",
+        test="tests/client/test_cache.py"
+        "::test_the_cache_answers_no_read_in_a_multi_that_a_pipeline_has_opened",
+    ),
 ]

@@ -212,7 +212,8 @@ class Rule(_Connection):
 
     def is_plain(self, db: Any) -> bool:
         """Whether the next command goes to the database `db`, and belongs to no transaction."""
-        return not self._bound and self._selection is None and is_same_db(self.db, db)
+        is_free = not self._bound and not self._queues
+        return is_free and self._selection is None and is_same_db(self.db, db)
 
     def is_open(self) -> bool:
         """Whether there is no need to connect.
