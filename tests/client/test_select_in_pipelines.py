@@ -65,6 +65,19 @@ def test_a_write_is_repeated_in_the_database_of_its_first_attempt(
     assert _counts(cluster) == {number: 2}
 
 
+@pytest.mark.parametrize(("ending", "number"), [("DISCARD", 0), ("NONSENSE;EXEC", 0), ("EXEC", 1)])
+def test_a_select_that_was_only_queued_does_not_count_for_a_repetition(
+    cluster, db, losses, ending, number
+):
+    _pipelined(db, "MULTI;GET a")
+    _one_by_one(db, f"SELECT 1;{ending}")
+    losses.left = 1
+    db.incr("n")
+    assert _counts(cluster) == {number: 1}
+    losses.left = 1
+    assert db.get("n") == (None if number else b"1"), "only a repeated write needs that database"
+
+
 def test_a_write_counts_once_after_a_reset_in_a_pipeline(cluster, db, losses):
     db.select(1)
     _pipelined(db, "RESET")

@@ -1497,4 +1497,15 @@ CLIENT_MUTANTS = [
         test="tests/client/test_cache.py"
         "::test_the_cache_answers_no_read_in_a_multi_that_a_pipeline_has_opened",
     ),
+    Mutant(
+        id="xOPENMULTI4",
+        what="a new connection opens in the database of a SELECT that was discarded",
+        module=_RULE,
+        function="Rule._note",
+        old="not (self._multi or self._queues)",
+        new="not self._multi",
+        checks="test",
+        test="tests/client/test_select_in_pipelines.py"
+        "::test_a_select_that_was_only_queued_does_not_count_for_a_repetition",
+    ),
 ]

@@ -531,7 +531,8 @@ class Rule(_Connection):
         if not self._bound:
             self._pooled = self._stopped = False
             self._outer = id(sys.exc_info()[1])
-        if self._selection is not None or (self._bound and words[0] == "SELECT"):
+        is_in_transaction = self._bound or self._queues
+        if self._selection is not None or (is_in_transaction and words[0] == "SELECT"):
             self._follow_db().name_last(words)
         if words[0] in ENDINGS:
             self._queues = False
@@ -547,7 +548,7 @@ class Rule(_Connection):
             case "RESET":
                 self._bound = self._multi = False
                 self.db = self.usual_db = 0
-            case "SELECT" if not self._multi and len(words) == 2:
+            case "SELECT" if not (self._multi or self._queues) and len(words) == 2:
                 if self._bound:
                     self._follow_db().chosen = words[1]
                 else:
