@@ -151,6 +151,24 @@ def test_no_pipeline_hides_that_the_multi_is_lost(
         attempts(db, step)
 
 
+def test_an_attempt_is_not_repeated_after_a_pipeline_that_commits_and_begins_again(
+    db: Any, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    (connection,) = db.connection_pool._available_connections
+    send, reads = connection.send_command, []
+
+    def fail_first_read(*words: Any, **options: Any) -> Any:
+        if words[0] == "GET" and not reads:
+            reads.append(words)
+            fail_next_send(db, monkeypatch)
+        return send(*words, **options)
+
+    monkeypatch.setattr(connection, "send_command", fail_first_read)
+    with pytest.raises(quoit.OutcomeUnknown):
+        attempts(db, "MULTI", "INCR n, EXEC, MULTI", "GET m", "EXEC")
+    assert db.get("n") == b"1"
+
+
 def test_a_pipeline_of_reads_leaves_a_multi_open(db: Any, monkeypatch: pytest.MonkeyPatch) -> None:
     attempts(db, "MULTI", "GET n, GET m")
     fail_next_send(db, monkeypatch)

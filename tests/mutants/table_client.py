@@ -1508,4 +1508,15 @@ CLIENT_MUTANTS = [
         test="tests/client/test_select_in_pipelines.py"
         "::test_a_select_that_was_only_queued_does_not_count_for_a_repetition",
     ),
+    Mutant(
+        id="xOPENMULTI5",
+        what="WatchError says that nothing was run, although a pipeline has committed",
+        module=_RULE,
+        function="Rule.note_command",
+        old=" and not self._queues",
+        new="",
+        checks="test",
+        test="tests/client/test_watch_and_pipelines.py"
+        "::test_an_attempt_is_not_repeated_after_a_pipeline_that_commits_and_begins_again",
+    ),
 ]

@@ -303,8 +303,10 @@ class Rule(_Connection):
         """A command begins. Call this before anything can fail, or the retry policy would repeat an earlier
         write of the same attempt."""
         if self.numbers.sends and self._retry.has_written:
-            # After MULTI, the write was only queued. The tasks of a subscriber share one attempt.
-            self.numbers.is_past_write |= not (self._multi or has_subscriber(self))
+            # After MULTI, the write was only queued, unless a pipeline has ended that and begun another one.
+            is_queued = self._multi and not self._queues
+            # The tasks of a subscriber share one attempt.
+            self.numbers.is_past_write |= not (is_queued or has_subscriber(self))
 
     def _describe(self, packed: Any) -> tuple[Any, Sent, int, float]:
         """The chunks to send, their kind, the number of replies to them, and how long they may block if they
