@@ -601,6 +601,17 @@ ONCE_MUTANTS = [
         + "test_a_removal_that_its_client_sends_again_counts_the_parts_of_both_attempts",
     ),
     Mutant(
+        id="xPartsResumedInPipeline",
+        what="a removal that has ended early leaves no receipt although later commands of its pipeline run",
+        module="quoit.shard.items",
+        function="Item.may_be_resumed",
+        old="not once.is_kept and ",
+        new="",
+        checks="test",
+        test="tests/unit/node/load/test_large_removals.py::"
+        + "test_a_pipeline_that_comes_again_learns_that_its_removal_has_ended_early",
+    ),
+    Mutant(
         id="xPartsAfterReply",
         what="a removal goes on after its client's node has given up",
         module="quoit.shard.batch",

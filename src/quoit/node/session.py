@@ -9,7 +9,7 @@ again in order.
 from typing import Protocol
 
 from quoit.base import limits
-from quoit.node.numbering import Numbering
+from quoit.node.numbering import Counted, Numbering
 from quoit.node.rerouting import may_span
 from quoit.node.router import Router
 from quoit.shard.account import Account
@@ -195,6 +195,11 @@ class Session(Pipeline):
         if self.numbering is None:
             return None
         return self.numbering.once(ticket, write=write, blocks=blocks)
+
+    @property
+    def counts_commands(self) -> bool:
+        """Whether the client numbers its commands, and so sends them again if it loses the connection."""
+        return isinstance(self.numbering, Counted)
 
     def is_doubtful(self, router: Router, item: Item) -> bool:
         """Whether this command must not run because of what became of an earlier one of its pipeline."""

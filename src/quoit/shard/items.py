@@ -45,6 +45,12 @@ class Item(msgspec.Struct, eq=False):
         origin = self.origin
         return bool(origin.direct) and not (origin.ended or origin.closed or origin.given_up)
 
+    def may_be_resumed(self) -> bool:
+        """Whether a repetition may finish this removal if it ends early. A client of this node that has hung
+        up may be about to send it again. Later commands of a pipeline would have run in between."""
+        once, origin = self.once, self.origin
+        return once is not None and not once.is_kept and origin.direct and origin.counts_commands
+
     def becomes(self, spec: Spec, args: Any) -> "Item":
         """The same command in another form."""
         return Item(

@@ -10,7 +10,7 @@ from quoit.data.effects import HEAD_BYTES_MAX
 from quoit.data.errors import DISK_FULL
 from quoit.data.table import decode_nothing, is_nothing
 from quoit.shard.account import Account
-from quoit.shard.batch import pops, waits_on
+from quoit.shard.batch import STOPPED, pops, waits_on
 from quoit.shard.holders import HOLDERS_LEVEL
 from quoit.shard.intents import (
     DECIDE,
@@ -202,6 +202,8 @@ def receipts_of(
             continue
         if reply == _DISK_FULL:
             continue  # A refusal from a receipt would look like that of the repetition itself.
+        if reply is STOPPED and item.may_be_resumed():
+            continue
         if not _keeps(replica, item):
             if not is_nothing(reply) and not waits_on(item, reply):
                 replica.receipts.omit(once)

@@ -244,6 +244,48 @@ def test_a_slow_removal_ends_with_its_next_part_if_its_client_has_hung_up(
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("is_half_closed", [False, True])
+@pytest.mark.parametrize("pause_us", [0, 2_000_000])
+def test_a_slow_removal_runs_to_its_end_if_its_client_sends_it_to_the_leader_again(
+    make_cluster, monkeypatch, is_half_closed, pause_us
+):
+    cluster = make_cluster()
+    monkeypatch.setattr(limits, "BATCH_BYTES_MAX", 8_000)
+    first, second = (Client(cluster, cluster.leader()) for _ in range(2))
+    first.session.numbering = Counted(Claim(b"client-1", 1), 1)
+    second.session.numbering = Counted(Claim(b"client-1", 1, again=1), 1)
+    remove_a_part(cluster, first)
+    until_us = cluster.clock.us + 3_000_000
+    wait_slowly(cluster, lambda: cluster.clock.us >= until_us)
+    if is_half_closed:
+        first.session.ended = True
+    else:
+        first.node.commands.close_session(first.session)
+    wait_slowly(cluster, lambda: cluster.clock.us >= until_us + pause_us)
+    assert cluster.idle() == bool(pause_us)
+    assert second.ask("ZREMRANGEBYSCORE", "z", "-inf", f"({GONE}") == b":%d\r\n" % GONE
+    assert second.ask("ZCARD", "z") == b":%d\r\n" % (MEMBERS - GONE)
+
+
+@pytest.mark.slow
+def test_a_pipeline_that_comes_again_learns_that_its_removal_has_ended_early(
+    make_cluster, monkeypatch
+):
+    cluster = make_cluster()
+    monkeypatch.setattr(limits, "BATCH_BYTES_MAX", 8_000)
+    first, second = (Client(cluster, cluster.leader()) for _ in range(2))
+    first.session.numbering = Counted(Claim(b"client-1", 1, depth=2), 1)
+    second.session.numbering = Counted(Claim(b"client-1", 1, depth=2, again=2), 1)
+    remove_a_part(cluster, first)
+    added = first.send("ZADD", "z", "1199", "new")
+    first.session.ended = True
+    wait_slowly(cluster, lambda: added in first.replies)
+    assert second.ask("ZREMRANGEBYSCORE", "z", "-inf", f"({GONE}").startswith(IN_PART)
+    assert second.ask("ZADD", "z", "1199", "new") == b":1\r\n"
+    assert second.ask("ZSCORE", "z", "new") == b"$4\r\n1199\r\n"
+
+
+@pytest.mark.slow
 def test_a_removal_that_ends_early_sends_its_keyspace_event(make_cluster, monkeypatch):
     cluster = make_cluster()
     monkeypatch.setattr(limits, "BATCH_BYTES_MAX", 8_000)
