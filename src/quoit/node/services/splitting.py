@@ -387,10 +387,12 @@ class Splitting(Service):
         could then read or delete the child's keys, perhaps until an operator frees some space. A voter that
         is away may be such a one. One that leaves out entries can flush, but would miss the split."""
         own, voters = self.links.own, replica.core.members.voters
-        peers = [
-            one for one in self.links.connected if replica.core.reached(one) >= split.committed
+        connected, reached = self.links.connected, replica.core.reached
+        there = [
+            one
+            for one in voters
+            if one == own or (one in connected and reached(one) >= split.committed)
         ]
-        there = [one for one in voters if one == own or one in peers]
         stuck = sum(self._may_be_full(one, now_us) for one in there if one in split.unflushed)
         needed = quorums(self.shards.config.quorum, len(voters)).write
         return len(there) - stuck < needed
