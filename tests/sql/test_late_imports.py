@@ -4,6 +4,7 @@ ever. An import inside a transaction also makes all other writers wait."""
 import queue
 import subprocess
 import sys
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
@@ -44,3 +45,19 @@ def test_a_writer_waits_on_the_queue_that_gevent_has_put_in_place_after_the_impo
     other = quoit.sql.connect(url, "shop", timeout=2, isolation_level=None)
     other.execute("insert into t values (2)")
     assert column(other) == [1, 2]
+
+
+def test_a_writer_in_a_real_thread_does_not_wait_on_that_queue(
+    url: str, con: quoit.sql.Connection, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Other threads could not wake it there. `import grequests` patches queues, but not threads."""
+
+    def write() -> None:
+        other = quoit.sql.connect(url, "shop", isolation_level=None)
+        monkeypatch.setattr(queue, "SimpleQueue", None)
+        other.execute("insert into t values (1)")
+
+    with ThreadPoolExecutor(1) as pool:
+        pool.submit(write).result()
+    monkeypatch.undo()
+    assert column(con) == [1]

@@ -14,11 +14,13 @@ An exception of the program can come between any two steps. `leave` cleans up af
 import contextlib
 import os
 import queue
+import sys
 import threading
 import weakref
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
 from functools import partial
+from queue import SimpleQueue
 
 import redis
 
@@ -91,7 +93,7 @@ class Shared:
         self.process = os.getpid()
         self._turns: list[Writer] = []
         self._pending: list[Writer] = []
-        self._sleepers: list[queue.SimpleQueue[None]] = []
+        self._sleepers: list[SimpleQueue[None]] = []
         self._asked_s = 0.0
 
     def in_child(self) -> "Shared":
@@ -266,9 +268,8 @@ class Shared:
             sleeper.put(None)
 
     def _wait(self, is_ready: Callable[[], bool], until_s: float = float("inf")) -> bool:
-        # An exception in threading.Condition can leave its lock in either state. Look the class up
-        # each time, because gevent may replace it after this module was imported.
-        sleeper: queue.SimpleQueue[None] = queue.SimpleQueue()
+        # An exception in threading.Condition can leave its lock in either state.
+        sleeper = _new_sleeper()
         try:
             while True:
                 with self._lock:
@@ -285,6 +286,16 @@ class Shared:
             with self._lock:
                 if sleeper in self._sleepers:
                     self._sleepers.remove(sleeper)
+
+
+def _new_sleeper() -> "SimpleQueue[None]":
+    """A queue on which the caller can wait. gevent may replace the class after this module was imported.
+    Its queue lets other greenlets run, but other threads cannot wake whoever waits on it."""
+    greenlet = sys.modules.get("greenlet")
+    is_spawned = greenlet is not None and greenlet.getcurrent().parent is not None
+    if is_spawned or threading.current_thread() is threading.main_thread():
+        return queue.SimpleQueue()
+    return SimpleQueue()
 
 
 def unknown(reason: str) -> OutcomeUnknown:
