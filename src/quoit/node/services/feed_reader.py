@@ -205,11 +205,7 @@ class FeedReader:
     # Finding the place
 
     def _heads(self, kind: int) -> Asking[list[Head]]:
-        replies = yield [Question(kind, shard) for shard in self.shards()]
-        try:
-            heads = [_decode(reply, Head) for reply in replies]
-        except Gone:
-            raise Stalled from None
+        heads = yield from _ask_heads(kind, self.shards())
         ranges = [(head.position.slot_low, head.position.slot_high + 1) for head in heads]
         if [0, *(end for _, end in ranges)] != [*(low for low, _ in ranges), SLOTS]:
             raise Stalled  # Slots are changing hands.
@@ -328,9 +324,7 @@ class FeedReader:
             if goal <= passed or (has_marked and not self.found):
                 break
             lagging = [shard for shard in self.cursors if self.cursors[shard].at.moment < goal]
-            replies = yield [Question(PASS, shard) for shard in lagging if shard in finished]
-            for reply in replies:
-                _decode(reply, Head)
+            yield from _ask_heads(PASS, [shard for shard in lagging if shard in finished])
             finished.difference_update(lagging)
             has_marked = True
         self.after = max(self.after, (passed, LAST))
@@ -427,6 +421,15 @@ class FeedReader:
         del self.found[: len(taken)]
         self.size -= size
         return taken
+
+
+def _ask_heads(kind: int, shards: list[int]) -> Asking[list[Head]]:
+    """The shards' answers to HEAD or PASS. Raises Stalled."""
+    replies = yield [Question(kind, shard) for shard in shards]
+    try:
+        return [_decode(reply, Head) for reply in replies]
+    except Gone:
+        raise Stalled from None  # A shard has just ended, and its log may well be there.
 
 
 def _first_moment(shard: int, index: int) -> Asking[int]:
