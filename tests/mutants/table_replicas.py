@@ -107,11 +107,22 @@ REPLICA_MUTANTS = [
         what="an only voter that has lost its log and its mark goes on with what its engine has",
         module=_SHARDS,
         function="Shards._reopen",
-        old="has_lost and not found.must_reach",
+        old="has_lost or state.applied_index != 1",
         new="False",
         checks="test",
         test="tests/unit/node/damage/test_only_voter_without_log.py::"
         "test_the_only_voter_serves_no_old_data_after_it_has_lost_its_log_and_its_mark",
+    ),
+    Mutant(
+        id="xV5Died",
+        what="an only voter forgets the loss of its log if the start that found it has died",
+        module=_SHARDS,
+        function="Shards._reopen",
+        old=" or state.applied_index != 1",
+        new="",
+        checks="test",
+        test="tests/unit/node/damage/test_only_voter_without_log.py::"
+        "test_the_only_voter_serves_no_old_data_if_the_start_that_found_the_damage_died",
     ),
     Mutant(
         id="xV5b",

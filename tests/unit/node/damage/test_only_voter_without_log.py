@@ -3,7 +3,8 @@
 import pytest
 
 from quoit.shard.state import state_key
-from tests.unit.node.damage.test_forgotten_halves import HALF, NEW, OK, ruin
+from tests.known_limits import beyond
+from tests.unit.node.damage.test_forgotten_halves import HALF, NEW, OK, ruin, split
 from tests.unit.node.damage.test_limits_of_damage import flip
 from tests.unit.node.harness import Client, Cluster
 
@@ -60,3 +61,35 @@ def test_the_only_voter_leads_a_new_half_after_a_power_cut_although_its_log_was_
     cluster.start(node)
     cluster.pass_s(1)
     assert Client(cluster, node).ask("GET", "a") == NEW
+
+
+@pytest.mark.parametrize("has_flushed", [False, True])
+def test_the_only_voter_serves_no_old_data_if_the_start_that_found_the_damage_died(has_flushed):
+    cluster = Cluster(replication_factor=1)
+    node = cluster.leader()
+    client = Client(cluster, node)
+    assert client.ask("SET", "a", "old") == OK
+    if has_flushed:
+        flush(cluster, node)
+    assert client.ask("SET", "a", "new") == OK
+    ruin(cluster, node, cluster.engines[node].crash(0))
+    cluster.stop(node)
+    cluster.start(node)
+    cluster.pass_s(1)
+    assert not cluster.nodes[node].serving
+
+
+@pytest.mark.parametrize(
+    "dies", [False, beyond("the half looks as if the power had failed during its split", True)]
+)
+def test_the_only_voter_serves_no_old_data_of_a_half_that_was_not_flushed_since_its_split(dies):
+    cluster = Cluster(replication_factor=1)
+    node = cluster.leader()
+    split(cluster)
+    assert Client(cluster, node).ask("SET", "a", "new") == OK
+    ruin(cluster, node, cluster.engines[node].crash(0))
+    if dies:
+        cluster.stop(node)
+        cluster.start(node)
+    cluster.pass_s(1)
+    assert HALF in cluster.nodes[node].replicas and not cluster.nodes[node].serving
