@@ -2,6 +2,7 @@
 
 import pytest
 
+from quoit.base.slots import slot_of
 from quoit.shard.state import state_key
 from tests.known_limits import beyond
 from tests.unit.node.damage.test_forgotten_halves import HALF, NEW, OK, ruin, split
@@ -93,3 +94,23 @@ def test_the_only_voter_serves_no_old_data_of_a_half_that_was_not_flushed_since_
         cluster.start(node)
     cluster.pass_s(1)
     assert HALF in cluster.nodes[node].replicas and not cluster.nodes[node].serving
+
+
+@pytest.mark.parametrize(
+    "keeps_end", [False, beyond("the salvage takes a shard without records for idle", True)]
+)
+def test_the_only_voter_serves_no_old_data_if_the_rest_of_its_log_names_only_another_shard(
+    keeps_end,
+):
+    cluster = Cluster(shards=6, replication_factor=1)
+    node = cluster.leader(5)
+    client, shards = Client(cluster, node), cluster.nodes[node].shards.router.slot_to_shard
+    keys = {shards[slot_of(key)]: key for key in (b"%d" % number for number in range(99))}
+    assert client.ask("SET", keys[4], "old") == OK
+    flush(cluster, node)
+    assert client.ask("SET", keys[4], "n" * 4096) == OK
+    assert client.ask("SET", keys[5], "later") == OK
+    kept = cluster.disks[node].written_pages("log")[1:] if keeps_end else ()
+    ruin(cluster, node, cluster.engines[node].crash(0), kept)
+    cluster.pass_s(1)
+    assert Client(cluster, node).ask("GET", keys[4]) != b"$3\r\nold\r\n"
