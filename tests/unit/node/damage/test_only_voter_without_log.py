@@ -114,3 +114,28 @@ def test_the_only_voter_serves_no_old_data_if_the_rest_of_its_log_names_only_ano
     ruin(cluster, node, cluster.engines[node].crash(0), kept)
     cluster.pass_s(1)
     assert Client(cluster, node).ask("GET", keys[4]) != b"$3\r\nold\r\n"
+
+
+@pytest.mark.parametrize(
+    "decays", [False, beyond("the start does not ask whether the mark knew the half", True)]
+)
+def test_the_only_voter_leads_a_new_half_although_its_parent_has_lost_an_entry(decays):
+    cluster = Cluster(replication_factor=1)
+    node = cluster.leader()
+    assert Client(cluster, node).ask("SET", "a", "new") == OK
+    cluster.still = {node}
+    assert cluster.members[node].splitting.begin(0, 8192, HALF, 0) == ""
+    while HALF not in cluster.nodes[node].replicas:
+        cluster.pass_ms(10)
+        if node in cluster.flushes:
+            if cluster.engines[node].get(state_key(HALF)):
+                assert Client(cluster, node).ask("SET", "b", "decays") == OK
+                cluster.held = {node}
+            cluster.flush(node)
+    cluster.power_off(node)
+    cluster.still, cluster.held = set(), set()
+    if decays:
+        flip(cluster.disks[node], "decays")
+    cluster.start(node)
+    cluster.pass_s(1)
+    assert Client(cluster, node).ask("GET", "a") == NEW
