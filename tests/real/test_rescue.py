@@ -27,7 +27,7 @@ from quoit.shard.state import decode_state, encode_state, state_key
 from quoit.storage.engine import RocksEngine
 from quoit.storage.identity import IDENTITY_FILE, claim
 from quoit.storage.peer_marks import PeerMarks, read_peer_marks, write_peer_marks
-from tests.known_limits import beyond, limit
+from tests.known_limits import beyond
 from tests.real.nodes import Cluster, port_of, sure, until
 from tests.real.test_backup import LIBRARY
 
@@ -116,11 +116,14 @@ def test_a_node_that_has_lost_only_its_identity_file_is_rescued(tmp_path, rescue
     assert rescue(old, renumbered)[0] == 0
 
 
-@limit("a rescue does not look at the refusal, and the log of the refused start is sound")
 def test_data_of_a_node_that_was_refused_as_an_older_copy_count_as_a_loss(tmp_path, rescue):
     old = tmp_path / "old"
     build_store(old, lambda engine: 0, 0, ClusterState())
-    write_peer_marks(RealDisk(str(old)), PeerMarks(refused="restored from an older copy"))
+    refusal = (
+        "node 2's data directory was restored from an older copy: its log ends at record 0, but had "
+        "reached record 52. It may have lost writes that it acknowledged, so the node is refused."
+    )
+    write_peer_marks(RealDisk(str(old)), PeerMarks(refused=refusal))
     assert rescue(old)[0] == 5
 
 

@@ -17,6 +17,7 @@ from quoit.base.slots import META_SHARD
 from quoit.base.words import count
 from quoit.cluster.state import ClusterState
 from quoit.node.first_placement import first_places
+from quoit.node.rollback_guard import HAD_REACHED
 from quoit.runtime.descriptors import raise_limit
 from quoit.runtime.directory import DirectoryLock
 from quoit.runtime.disk import PatientDisk, RealDisk
@@ -167,5 +168,9 @@ def _losses(remains: Remains, *, has_record: bool) -> Iterator[str]:
         kept = matching(Path(replica.node.name), "data.damaged-*")
         if any(may_exist(one / "lost.json") for one in kept):
             yield f"{replica.node.name} has lost keys to earlier damage"
+        # The refused start has left a sound log, so only the refusal shows this.
+        marks = read_peer_marks(RealDisk(replica.node.name))
+        if marks is not None and HAD_REACHED in marks.refused:
+            yield f"{replica.node.name} was refused because it has lost the end of its log"
     if not has_record:
         yield "no directory has record.json, with the users and the settings"

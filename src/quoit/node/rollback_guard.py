@@ -15,13 +15,15 @@ import msgspec
 
 from quoit.storage.peer_marks import PeerMark, PeerMarks
 
-__all__ = ["BEFORE_JOINING", "RollbackGuard", "Standing"]
+__all__ = ["BEFORE_JOINING", "HAD_REACHED", "RollbackGuard", "Standing"]
 
 BEFORE_JOINING = (
     "Without auto_join, first remove node_id and peers from its settings. "
     "If a refused start filled an empty directory, empty it again"
 )
 """Part of each refusal of a node. The longest one only just fits into the handshake."""
+HAD_REACHED = "but had reached record"
+"""Part of the refusal of a node whose log has become shorter. The node keeps that refusal on its disk."""
 
 
 class Standing(msgspec.Struct, array_like=True):
@@ -89,7 +91,7 @@ class RollbackGuard:
 
 
 def _lost(last: int, known: int) -> str:
-    return f"its log ends at record {last}, but had reached record {known}"
+    return f"its log ends at record {last}, {HAD_REACHED} {known}"
 
 
 def _refusal(peer: int, what: str) -> str:
