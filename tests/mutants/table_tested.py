@@ -505,6 +505,17 @@ TESTED_MUTANTS = [
         "::test_a_node_whose_peer_has_left_keeps_the_log_of_the_new_shard",
     ),
     Mutant(
+        id="xNSTidle",
+        what="a salvage without a mark takes a shard whose records are all lost for idle",
+        module="quoit.storage.salvage",
+        function="_Salvage._add_mark",
+        old="elif not tail.proven and not mark.sequence:",
+        new="elif False:",
+        checks="test",
+        test="tests/unit/node/damage/test_only_voter_without_log.py::"
+        "test_the_only_voter_serves_no_old_data_if_the_rest_of_its_log_names_only_another_shard",
+    ),
+    Mutant(
         id="xNST1",
         what="a mended log forgets what bound a replica that had just begun again",
         module="quoit.storage.salvage",

@@ -390,7 +390,7 @@ class _Salvage:
     def _add_mark(self) -> None:
         """Complete what the records say with the mark, and with what recovery knows about the lost bytes."""
         mark, found = self.mark, self.found
-        for shard in {**mark.shards, **found.scans}:
+        for shard in {**self.sole.applied, **mark.shards, **found.scans}:
             tail = self._tail(shard)
             scan = found.scans.get(shard)
             term, vote, last = mark.shards.get(shard, (0, 0, 0))
@@ -401,6 +401,9 @@ class _Salvage:
                 tail.reach = max(tail.reach, last)
             elif not tail.proven and scan is not None:
                 tail.reach = max(tail.reach, scan.must_reach)
+            elif not tail.proven and not mark.sequence:
+                # Neither the mark nor a record names the shard, so the gap may have had its newest entries.
+                tail.reach = max(tail.reach, tail.last + 1)
         for shard in self.sole.removed & self.tails.keys():
             # Nothing of it is needed, but the log remembers how far it went.
             tail = self.tails[shard]

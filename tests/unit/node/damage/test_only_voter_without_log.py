@@ -96,9 +96,7 @@ def test_the_only_voter_serves_no_old_data_of_a_half_that_was_not_flushed_since_
     assert HALF in cluster.nodes[node].replicas and not cluster.nodes[node].serving
 
 
-@pytest.mark.parametrize(
-    "keeps_end", [False, beyond("the salvage takes a shard without records for idle", True)]
-)
+@pytest.mark.parametrize("keeps_end", [False, True])
 def test_the_only_voter_serves_no_old_data_if_the_rest_of_its_log_names_only_another_shard(
     keeps_end,
 ):
