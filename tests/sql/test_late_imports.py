@@ -4,8 +4,8 @@ ever. An import inside a transaction also makes all other writers wait."""
 import queue
 import subprocess
 import sys
-from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
@@ -41,6 +41,7 @@ def test_a_writer_waits_on_the_queue_that_gevent_has_put_in_place_after_the_impo
             con.commit()
 
     monkeypatch.setattr(queue, "SimpleQueue", Switching)
+    monkeypatch.setitem(sys.modules, "gevent.monkey", SimpleNamespace(is_module_patched=bool))
     con.execute("insert into t values (1)")
     other = quoit.sql.connect(url, "shop", timeout=2, isolation_level=None)
     other.execute("insert into t values (2)")
@@ -52,12 +53,8 @@ def test_a_writer_in_a_real_thread_does_not_wait_on_that_queue(
 ) -> None:
     """Other threads could not wake it there. `import grequests` patches queues, but not threads."""
 
-    def write() -> None:
-        other = quoit.sql.connect(url, "shop", isolation_level=None)
-        monkeypatch.setattr(queue, "SimpleQueue", None)
-        other.execute("insert into t values (1)")
-
-    with ThreadPoolExecutor(1) as pool:
-        pool.submit(write).result()
+    other = quoit.sql.connect(url, "shop", isolation_level=None)
+    monkeypatch.setattr(queue, "SimpleQueue", None)
+    other.execute("insert into t values (1)")
     monkeypatch.undo()
     assert column(con) == [1]

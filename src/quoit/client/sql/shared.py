@@ -291,9 +291,9 @@ class Shared:
 def _new_sleeper() -> "SimpleQueue[None]":
     """A queue on which the caller can wait. gevent may replace the class after this module was imported.
     Its queue lets other greenlets run, but other threads cannot wake whoever waits on it."""
-    greenlet = sys.modules.get("greenlet")
+    greenlet, monkey = sys.modules.get("greenlet"), sys.modules.get("gevent.monkey")
     is_spawned = greenlet is not None and greenlet.getcurrent().parent is not None
-    if is_spawned or threading.current_thread() is threading.main_thread():
+    if is_spawned or (monkey is not None and monkey.is_module_patched("threading")):
         return queue.SimpleQueue()
     return SimpleQueue()
 
