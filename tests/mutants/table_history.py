@@ -198,14 +198,14 @@ HISTORY_MUTANTS = [
     ),
     Mutant(
         id="xHCT1",
-        what="a copy writes expiry times as they are into a shard that is ahead",
-        module="quoit.copying.times",
-        function="Converter._shift",
-        old="return by_ms",
-        new="return 0",
+        what="a copy writes expiry times into a shard that is ahead",
+        module="quoit.copying.copier",
+        function="Copier._too_early",
+        old="self._lead_ms > SKEW_MS",
+        new="False",
         checks="PAST",
         test="tests/real/test_copy_after_wrong_clocks.py::"
-        "test_each_key_goes_by_the_time_of_its_own_shard",
+        "test_keys_that_would_expire_early_are_named_and_left_alone",
     ),
     Mutant(
         id="xHCE7",

@@ -8,7 +8,7 @@ value.py          what a key holds, and when two values count as the same
 reading.py        reads values, each as of one moment
 writing.py        writes values, each at one moment
 guarding.py       leaves keys alone that a client writes just before the copy does
-times.py          converts expiry times if the time of a shard differs from the other side's
+times.py          notices shards whose time is ahead of their node's clock
 ledger.py         the state file, which says which keys of the target are ours
 copier.py         brings keys and libraries of the target up to date, or compares them
 changes.py        the interface of a source of changed keys, and the thread that collects them

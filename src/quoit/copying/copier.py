@@ -8,7 +8,7 @@ import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
-from functools import partial
+from functools import cached_property, partial
 from typing import TypeVar
 
 import msgspec
@@ -19,7 +19,7 @@ from quoit.copying.errors import Denied, Refused, Unreachable
 from quoit.copying.ledger import Ledger
 from quoit.copying.reading import Unread, read_large, read_small
 from quoit.copying.store import Store, facts
-from quoit.copying.times import Converter, Pairs
+from quoit.copying.times import SKEW_MS, lead_ms
 from quoit.copying.value import Value, agree, digest, fingerprint
 from quoit.copying.writing import is_scratch, scratch_prefix, write
 from quoit.data.glob import Glob
@@ -29,6 +29,8 @@ __all__ = ["CONFLICT", "Copier", "Options", "Tally", "announcing_waits", "patien
 CONFLICT = "the target has another value"
 
 _T = TypeVar("_T")
+_Pairs = dict[bytes, tuple[Value | None, Value | None]]
+"""name -> (what the source has, what the target has)"""
 
 _LIBRARIES = -1
 """Stands in the place of a database for libraries."""
@@ -134,7 +136,6 @@ class Copier:
         self._source, self._target, self._ledger, self._options = source, target, ledger, options
         self._glob = Glob(b"*" if options.pattern is None else options.pattern)
         self._prefix = scratch_prefix(ledger.token)
-        self._converter = Converter(source, target)
         named = [db for db in (source.db, target.db) if db is not None]
         self._only = (named[0], named[-1]) if named else None
         self.writes = True
@@ -210,10 +211,6 @@ class Copier:
         """Whether the target has restarted or was replaced since the copy began."""
         return patiently(self._target.may_have_lost_data)
 
-    def has_converted_times(self) -> bool:
-        """Whether the two sides had different times for some key."""
-        return self._converter.slack_ms() > 0
-
     def _there(self, db: int) -> int:
         return self._only[1] if self._only else db
 
@@ -234,20 +231,17 @@ class Copier:
         found = patiently(partial(self._source.run, db, [("EXISTS", key) for key in keys]))
         self.keys(db, [key for key, n in zip(keys, found, strict=True) if n != 1], tally)
 
-    def _read_small(self, db: int, keys: list[bytes]) -> Pairs:
+    def _read_small(self, db: int, keys: list[bytes]) -> _Pairs:
         ours = read_small(self._source, db, keys)
         theirs = read_small(self._target, self._there(db), keys)
-        pairs = {
+        return {
             key: (one, other)
             for key, one, other in zip(keys, ours, theirs, strict=True)
             if not isinstance(one, Unread) and not isinstance(other, Unread)
         }
-        return self._converter.converted(db, self._there(db), pairs)
 
     def _read_large(self, db: int, key: bytes) -> tuple[Value | None, Value | None]:
-        there = self._there(db)
-        pair = read_large(self._source, db, key), read_large(self._target, there, key)
-        return self._converter.converted(db, there, {key: pair})[key]
+        return read_large(self._source, db, key), read_large(self._target, self._there(db), key)
 
     def _small(self, db: int, keys: list[bytes], tally: Tally) -> list[bytes]:
         """Returns the keys that are not small. They are taken one at a time, which bounds the memory."""
@@ -299,13 +293,11 @@ class Copier:
         self._reconcile(_LIBRARIES, pairs, tally)
 
     def _agree(self, one: Value | None, other: Value | None) -> bool:
-        times = [value.now_ms for value in (one, other) if value is not None]
-        now_ms = max(self._source.now_ms(), self._target.now_ms(), *times)
-        now_ms += self._converter.slack_ms()
+        now_ms = max(self._source.now_ms(), self._target.now_ms())
         return agree(one, other, now_ms, self._slack_ms())
 
     def _slack_ms(self) -> int:
-        return self._converter.slack_ms() + (0 if self._source.has_expire_times else _SLACK_MS)
+        return 0 if self._source.has_expire_times else _SLACK_MS
 
     def _is_asked(self, ours: Value | None) -> bool:
         """Whether the user wants this value in the target, whatever is there."""
@@ -316,7 +308,7 @@ class Copier:
             return True
         return self._ledger.owns(db, name, fingerprint(theirs))
 
-    def _reconcile(self, db: int, pairs: Pairs, tally: Tally) -> None:
+    def _reconcile(self, db: int, pairs: _Pairs, tally: Tally) -> None:
         differing = {
             name: pair
             for name, pair in pairs.items()
@@ -329,12 +321,16 @@ class Copier:
         }
         # These are equal except for details such as an inexact expiry time, so they become ours unwritten.
         # With the time 0, values that are about to expire must be equal, too.
-        alike: Pairs = {
+        alike: _Pairs = {
             name: (theirs, theirs)
             for name, (ours, theirs) in pairs.items()
             if name not in allowed and agree(ours, theirs, 0, self._slack_ms())
         }
-        failures = self._write(db, allowed | alike) if self.writes else {}
+        failures = {}
+        if self.writes:
+            failures = self._too_early(allowed)
+            sound = {name: pair for name, pair in allowed.items() if name not in failures}
+            failures |= self._write(db, sound | alike)
         # Everything that can raise Unreachable comes before the counting, or a repetition would count twice.
         if self.verifies or not self.writes:
             for name in differing:
@@ -357,7 +353,25 @@ class Copier:
             else:
                 tally.complain(db, name, CONFLICT, is_conflict=True)
 
-    def _write(self, db: int, pairs: Pairs) -> dict[bytes, str]:
+    def _too_early(self, pairs: _Pairs) -> dict[bytes, str]:
+        """Why for each value that must not be written, because it would expire early in the target."""
+        return {
+            name: f"the target's time is {self._lead_ms // 1000} s ahead after a wrong clock, so the key "
+            "would expire early; copy to a new store instead"
+            for name, (ours, theirs) in pairs.items()
+            if ours is not None
+            and (ours.expires_ms or ours.fields_ms)
+            and ours != theirs
+            and self._lead_ms > SKEW_MS
+        }
+
+    @cached_property
+    def _lead_ms(self) -> int:
+        """How much further the target's shards are ahead than the source's."""
+        lead = lead_ms(self._target)
+        return lead and lead - lead_ms(self._source)
+
+    def _write(self, db: int, pairs: _Pairs) -> dict[bytes, str]:
         """Make the target's values those of the source. Returns why for each that was not written."""
         rows = [
             (name, fingerprint(theirs), fingerprint(ours)) for name, (ours, theirs) in pairs.items()

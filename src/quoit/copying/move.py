@@ -16,12 +16,12 @@ from quoit.copying.ledger import Ledger
 from quoit.copying.notifications import SETTING, Notifications, restore_setting
 from quoit.copying.replication import Replication
 from quoit.copying.store import Store
+from quoit.copying.times import SKEW_MS
 from quoit.copying.writing import is_scratch, scratch_prefix
 from quoit.data.glob import Glob
 
 __all__ = ["Operator", "move"]
 
-_SKEW_MS = 10_000
 _ROUND_S = 0.05
 _LIBRARIES_S = 1.0
 _GLOB_TOKEN = re.compile(rb"\[\^?(?:\\.|[^]]-.|[^]])*]?|\\?.", re.DOTALL)
@@ -89,11 +89,6 @@ def move(
         else:
             work.copy()
             tally = work.compare()
-        if copier.has_converted_times():
-            operator.say(
-                "the time of a shard differs from the other side's, as it does after a wrong clock. Keys "
-                "have kept their times to live, so their absolute expiry times have changed"
-            )
         tally = _with_losses(tally, source, operator)
         is_done = not tally.different
         return tally
@@ -150,7 +145,7 @@ def _check(source: Store, target: Store) -> None:
         raise _itself(source, target)
     if not target.has_expire_times:
         raise Unsuitable(f"{target.name} is older than Redis 7, so it can only be a source")
-    if (skew_ms := abs(source.ahead_ms - target.ahead_ms)) > _SKEW_MS:
+    if (skew_ms := abs(source.ahead_ms - target.ahead_ms)) > SKEW_MS:
         raise Unsuitable(
             f"the clocks of the two stores differ by {skew_ms // 1000} s, so keys would expire at the "
             "wrong time; set the clocks first"

@@ -49,16 +49,14 @@ class Value(msgspec.Struct):
     type        as TYPE names it
     data        string: bytes; list: a list; set: a sorted list; hash: sorted (field, value);
                 zset: sorted (member, score); stream: a Stream
-    expires_ms  the time at which the key expires, or 0
+    expires_ms  the Unix time at which the key expires, or 0
     fields_ms   the same for those fields of a hash that expire
-    now_ms      the present on the clock that these times go by, or 0 if nobody has asked (times.py)
     """
 
     type: bytes
     data: Any
     expires_ms: int = 0
     fields_ms: dict[bytes, int] = {}
-    now_ms: int = 0
 
     def size(self) -> int:
         """About how many bytes it has."""
@@ -137,30 +135,16 @@ def _differ_in_cached_count(one: Value, other: Value) -> bool:
     )
 
 
-def _fields_agree(one: Value, other: Value, horizon_ms: int, slack_ms: int) -> bool:
-    """Whether each field that expires after the horizon on one side is alike on the other."""
-    for first, second in ((one, other), (other, one)):
-        if fields := _expiring_fields(first, horizon_ms):
-            texts, times = dict(second.data), second.fields_ms
-            if not all(
-                name in times and texts[name] == text and abs(times[name] - ms) <= slack_ms
-                for name, text, ms in fields
-            ):
-                return False
-    return True
-
-
 def agree(one: Value | None, other: Value | None, now_ms: int, slack_ms: int) -> bool:
     """Whether two values are the same, and expire within `slack_ms` of each other. What expires about
     `now_ms` does not count, because the two were read at different times."""
     horizon_ms = now_ms + _SOON_MS
-    if _lasting(one, horizon_ms) is None and _lasting(other, horizon_ms) is None:
-        return True
+    one, other = _lasting(one, horizon_ms), _lasting(other, horizon_ms)
     if one is None or other is None:
-        return False
+        return one is other
     return (
         one.type == other.type
         and abs(one.expires_ms - other.expires_ms) <= slack_ms
         and (_content(one) == _content(other) or _differ_in_cached_count(one, other))
-        and _fields_agree(one, other, horizon_ms, slack_ms)
+        and _expiring_fields(one, horizon_ms) == _expiring_fields(other, horizon_ms)
     )
