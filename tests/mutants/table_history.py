@@ -208,6 +208,17 @@ HISTORY_MUTANTS = [
         "test_keys_that_would_expire_early_are_named_and_left_alone",
     ),
     Mutant(
+        id="xHCT2",
+        what="a copy compares only the shards that are furthest ahead",
+        module="quoit.copying.times",
+        function="lead_ms",
+        old="max(there - here for there, here in zip(theirs, _leads_ms(source), strict=True))",
+        new="max(theirs) - max(_leads_ms(source))",
+        checks="PAST",
+        test="tests/real/test_copy_after_wrong_clocks.py::"
+        "test_one_shard_of_the_source_that_is_ahead_does_not_excuse_the_keys_of_another",
+    ),
+    Mutant(
         id="xHCE7",
         what="a source with only temporary or expired keys empties the target of a copy",
         module="quoit.copying.move",

@@ -8,6 +8,7 @@ import pytest
 from quoit.node.config import NodeConfig, PeerAddress
 from quoit.runtime.driver import Driver
 from quoit.runtime.options import NodeOptions
+from tests.real.test_command import Serving
 from tests.real.test_copy import Side, copy, state, then  # noqa: F401  (fixtures)
 from tests.unit.runtime.test_driver import OK, Client
 
@@ -18,8 +19,8 @@ pytestmark = pytest.mark.slow
 HOUR_MS = 3_600_000
 
 
-async def write_once(directory, ahead_ms):
-    config = NodeConfig(node_id=1, cluster_id="local", nodes=(PeerAddress(1, "n1"),))
+async def write_once(directory, ahead_ms, shards=1):
+    config = NodeConfig(node_id=1, cluster_id="local", nodes=(PeerAddress(1, "n1"),), shards=shards)
     driver = Driver(NodeOptions(node=config, secret=b"", data_dir=str(directory), peer_port=0))
     right_ms = driver.clock.wall_ms
     await driver.start()
@@ -57,3 +58,16 @@ def test_keys_that_would_expire_early_are_named_and_left_alone(then, tmp_path, c
     said = "".join(capsys.readouterr())
     assert "'session' in database 0: the target's time is" in said
     assert "'cart' in database 0: the target's time is" in said
+
+
+def test_one_shard_of_the_source_that_is_ahead_does_not_excuse_the_keys_of_another(tmp_path):
+    asyncio.run(write_once(tmp_path / "data", HOUR_MS, shards=2))
+    with (
+        Serving(tmp_path, "--shards", "2") as serving,
+        closing(Side(f"redis://127.0.0.1:{serving.resp}")) as source,
+        store(tmp_path / "target", HOUR_MS) as target,
+    ):
+        source.play("SET a old EX 1800 | SET b old EX 1800")
+        target.play("SET a new EX 1800 | SET b new EX 1800")
+        code = copy(source.url, target.url, "--replace")
+        assert (code, target.call("MGET", "a", "b")) == (1, [b"new", b"new"])

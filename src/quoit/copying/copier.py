@@ -367,9 +367,7 @@ class Copier:
 
     @cached_property
     def _lead_ms(self) -> int:
-        """How much further the target's shards are ahead than the source's."""
-        lead = lead_ms(self._target)
-        return lead and lead - lead_ms(self._source)
+        return lead_ms(self._source, self._target)
 
     def _write(self, db: int, pairs: _Pairs) -> dict[bytes, str]:
         """Make the target's values those of the source. Returns why for each that was not written."""

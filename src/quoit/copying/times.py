@@ -13,18 +13,28 @@ SKEW_MS = 10_000
 _SAMPLES = 64
 
 
-def lead_ms(store: Store) -> int:
-    """How far the foremost shard in a sample of slots is ahead of the node's clock. It is 0 if the user may
-    not ask. Raises Unreachable."""
-    if not store.is_quoit:
+def lead_ms(source: Store, target: Store) -> int:
+    """How much earlier a key expires in the target at worst, in a sample of slots. Raises Unreachable."""
+    theirs = _leads_ms(target)
+    if not any(theirs):
         return 0
+    return max(there - here for there, here in zip(theirs, _leads_ms(source), strict=True))
+
+
+def _leads_ms(store: Store) -> list[int]:
+    """How far the shard of each sample is ahead of the node's clock. It is 0 if the user may not ask."""
+    if not store.is_quoit:
+        return [0] * _SAMPLES
     script = "return redis.call('TIME')"
-    # The clock is read last, so that a slow reply does not look like a lead.
-    *shards, clock = store.ask(
-        0, [*(("EVAL_RO", script, 1, tag) for tag in range(_SAMPLES)), ("TIME",)]
-    )
-    times = [_ms(reply) for reply in shards if isinstance(reply, list)]
-    return max(0, max(times) - _ms(clock)) if times and isinstance(clock, list) else 0
+    shards = store.ask(0, [("EVAL_RO", script, 1, tag) for tag in range(_SAMPLES)])
+    # A slow reply must not look like a lead. In the same pipeline, TIME would not wait for the scripts.
+    (clock,) = store.ask(0, [("TIME",)])
+    return [
+        max(0, _ms(reply) - _ms(clock))
+        if isinstance(reply, list) and isinstance(clock, list)
+        else 0
+        for reply in shards
+    ]
 
 
 def _ms(reply: list[bytes]) -> int:
