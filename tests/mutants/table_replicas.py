@@ -107,7 +107,7 @@ REPLICA_MUTANTS = [
         what="an only voter that has lost its log and its mark goes on with what its engine has",
         module=_SHARDS,
         function="Shards._reopen",
-        old="has_lost or state.applied_index != 1",
+        old="has_lost or not is_new",
         new="False",
         checks="test",
         test="tests/unit/node/damage/test_only_voter_without_log.py::"
@@ -118,11 +118,22 @@ REPLICA_MUTANTS = [
         what="an only voter forgets the loss of its log if the start that found it has died",
         module=_SHARDS,
         function="Shards._reopen",
-        old=" or state.applied_index != 1",
+        old=" or not is_new",
         new="",
         checks="test",
         test="tests/unit/node/damage/test_only_voter_without_log.py::"
         "test_the_only_voter_serves_no_old_data_if_the_start_that_found_the_damage_died",
+    ),
+    Mutant(
+        id="xV5First",
+        what="an only voter takes a first shard without writes in its engine for a new half",
+        module=_SHARDS,
+        function="Shards._reopen",
+        old=" and all(one.id != shard.id for one in self.first)",
+        new="",
+        checks="test",
+        test="tests/unit/node/damage/test_only_voter_without_log.py::"
+        "test_a_first_shard_that_was_flushed_before_its_first_write_is_not_taken_for_a_new_half",
     ),
     Mutant(
         id="xV5b",

@@ -80,6 +80,19 @@ def test_the_only_voter_serves_no_old_data_if_the_start_that_found_the_damage_di
     assert not cluster.nodes[node].serving
 
 
+def test_a_first_shard_that_was_flushed_before_its_first_write_is_not_taken_for_a_new_half():
+    cluster = Cluster(replication_factor=1)
+    node = cluster.leader()
+    flush(cluster, node)
+    assert cluster.nodes[node].replicas[0].state.applied_index == 1
+    assert Client(cluster, node).ask("SET", "a", "new") == OK
+    ruin(cluster, node, cluster.engines[node].crash(0))
+    cluster.stop(node)
+    cluster.start(node)
+    cluster.pass_s(1)
+    assert not cluster.nodes[node].serving
+
+
 @pytest.mark.parametrize(
     "dies", [False, beyond("the half looks as if the power had failed during its split", True)]
 )
