@@ -239,8 +239,8 @@ class Splitting(Service):
         """Whether the taker could store the giver's slots soon. Nobody would serve them until then."""
         if not self._reaches_leader(taker):
             return False
-        voters = set(self.announcements.members_of(taker).voters)
-        able = voters.difference(self.announcements.behind_in(taker))
+        voters = self.announcements.members_of(taker).voters
+        able = set(voters).difference(self.announcements.behind_in(taker))
         if not voters or len(able) < quorums(self.shards.config.quorum, len(voters)).write:
             return False
         return self._knows_of(giver, self.commands.leader_of(taker))
