@@ -43,25 +43,37 @@ def test_a_split_copies_receipts_for_which_the_disk_has_no_room():
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("is_behind", [False, True])
 @pytest.mark.parametrize("fault", ["hangs", "leaves out entries"])
-def test_a_split_counts_on_a_voter_that_answers_but_stores_nothing(fault):
+def test_a_split_counts_on_a_voter_that_stores_nothing_unless_it_is_behind_already(
+    fault, is_behind
+):
     cluster = Cluster(segment_bytes=SEGMENT_BYTES)
-    client = Client(cluster, 1)
+    leader = cluster.leader(0)
+    full, stuck = sorted({1, 2, 3} - {leader})
+    client = Client(cluster, leader)
     assert client.ask("SET", "a", "1") == OK
+    cluster.pass_ms(100)
     if fault == "hangs":
-        cluster.held.add(3)
-        cluster.still.add(3)
+        cluster.held.add(stuck)
+        cluster.still.add(stuck)
     else:
-        leave_little_room(cluster, 3)
-    assert client.ask("SET", "b", "v" * 3 * SEGMENT_BYTES) == OK
-    cluster.still.add(2)
-    leave_little_room(cluster, 2)
-    assert cluster.members[1].splitting.begin(0, HALF, 1, 0) == ""
+        leave_little_room(cluster, stuck)
+    large = ("SET", "b", "v" * 3 * SEGMENT_BYTES)
+    cluster.still.add(full)
+    if is_behind:
+        assert client.ask(*large) == OK
+        leave_little_room(cluster, full)
+    assert cluster.members[leader].splitting.begin(0, HALF, 1, 0) == ""
+    if not is_behind:
+        cluster.pass_ms(200)
+        assert client.ask(*large) == OK
+        leave_little_room(cluster, full)
     cluster.pass_s(4)
-    assert is_down(client)
+    assert is_down(client) != is_behind
 
-    del cluster.disks[2].free_bytes
-    cluster.still.remove(2)
+    del cluster.disks[full].free_bytes
+    cluster.still.remove(full)
     cluster.pass_s(2)
     assert client.ask("GET", "a") == ONE
 
