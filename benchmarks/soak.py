@@ -56,7 +56,7 @@ SMALL_DISK_MB = 40
 LOG_MB_MAX = 7 * LOG_SEGMENT_BYTES // 1_000_000
 """Four segments that stay for slow followers, those since the last flush, and a spare one."""
 BOUNDS = {"log MB": LOG_MB_MAX, "entries MB": 2 * LOG_CACHE_BYTES_MAX // 1_000_000}
-"""How much of each a node may use at any time."""
+"""Limits that a node must keep in every sample."""
 LEDGERS = 3
 LEDGER_RATE = 6
 """Writes per second of each ledger."""

@@ -354,7 +354,7 @@ class Copier:
                 tally.complain(db, name, CONFLICT, is_conflict=True)
 
     def _too_early(self, pairs: _Pairs) -> dict[bytes, str]:
-        """Why for each value that must not be written, because it would expire early in the target."""
+        """The keys that would expire early in the target, each with a message for the user."""
         return {
             name: f"the target's time is {self._lead_ms // 1000} s ahead after a wrong clock, so the key "
             "would expire early; copy to a new store instead"

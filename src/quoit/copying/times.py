@@ -1,7 +1,7 @@
 """Finds out whether the keys of a store expire earlier than its clock says.
 
 A key of quoit expires by the time of its shard, which stays ahead for long after a wrong clock
-(shard/clock.py). Only in a script does TIME show that.
+(shard/clock.py). TIME returns the node's clock, but in a script it returns the shard's time.
 """
 
 from quoit.copying.store import Store
