@@ -164,7 +164,11 @@ def _read_hash(view: View, db: int, key: bytes) -> str:
 def _read_sorted_set(view: View, db: int, key: bytes) -> str:
     members = SortedSet(view, db, key)
     ordered = list(members.walk())
-    if dict(ordered) != members.scan(0, len(members) + 1)[1]:
+    place, scores = members.scan(0, len(members) + 1)
+    while place:
+        place, more = members.scan(place, len(members) + 1)
+        scores |= more
+    if dict(ordered) != scores:
         return "the order of members does not match their scores"
     return _differs("members", len(ordered), len(members))
 
