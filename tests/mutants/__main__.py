@@ -16,8 +16,7 @@ import redis
 
 from quoit.base.errors import BadRequest
 from quoit.sim.command import shrink_first
-from quoit.sim.options import changed, draw
-from tests.mutants.hunt import MUTANTS, find, hunt
+from tests.mutants.hunt import MUTANTS, drawn, find, hunt
 from tests.mutants.patch import Mutant, applied
 
 __all__ = ["main"]
@@ -83,7 +82,7 @@ def shrink_mutant(mutant: Mutant, seed: int | None, out: str) -> int:
             return SURVIVED
         seed = hunted.runs
     with applied(mutant):
-        return shrink_first([changed(draw(seed, nodes=mutant.nodes), mutant.options)], out)
+        return shrink_first([drawn(mutant, seed)], out)
 
 
 if __name__ == "__main__":

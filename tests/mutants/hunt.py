@@ -11,7 +11,8 @@ from quoit.base.check import invariant
 from quoit.base.errors import BadRequest
 from quoit.sim import scenario as scenarios
 from quoit.sim.failure import CORRECTNESS, INCONCLUSIVE, Failure
-from quoit.sim.options import changed, draw
+from quoit.sim.focus import focused
+from quoit.sim.options import Options, changed, draw
 from quoit.sim.run import run
 from tests.mutants.patch import Mutant, applied
 from tests.mutants.table import MUTANTS as GENERAL_MUTANTS
@@ -125,8 +126,15 @@ def _run_once(mutant: Mutant, seed: int) -> Failure | None:
         options = changed(scenario.runs(seed)[0], mutant.options)
         failure = scenarios.run_scenario(scenario, options).failure
     else:
-        failure = run(changed(draw(seed, nodes=mutant.nodes), mutant.options)).failure
+        failure = run(drawn(mutant, seed)).failure
     return failure if failure is not None and failure.kind != INCONCLUSIVE else None
+
+
+def drawn(mutant: Mutant, seed: int) -> Options:
+    """The options of a run for a mutant that has neither a scenario nor a test."""
+    if mutant.focus:
+        return changed(focused(seed, mutant.focus, nodes=mutant.nodes), mutant.options)
+    return changed(draw(seed, nodes=mutant.nodes), mutant.options)
 
 
 class _Failures:

@@ -32,6 +32,7 @@ class Mutant(msgspec.Struct, frozen=True, kw_only=True):
     scenario  the scenario to run. If it is empty, runs are drawn from seeds instead
     test      the test that must fail, if the order of events is too rare for the simulator. It runs instead
     nodes     the size of the cluster in runs that are drawn
+    focus     their focus, if they have one
     options   options that replace the drawn ones, or those of the scenario: a fault that never happens cannot
               expose anything
     redis_py_before  the first release of redis-py with which the mutant does no harm, if there is one
@@ -47,6 +48,7 @@ class Mutant(msgspec.Struct, frozen=True, kw_only=True):
     scenario: str = ""
     test: str = ""
     nodes: int = 3
+    focus: str = ""
     options: dict[str, Any] = {}
     redis_py_before: tuple[int, ...] = ()
 

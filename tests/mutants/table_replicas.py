@@ -6,6 +6,12 @@ from tests.mutants.patch import Mutant
 __all__ = ["REPLICA_MUTANTS"]
 
 _SHARDS = "quoit.node.shards"
+_CATCHING_UP = {
+    "faults": ["ruin", "flip"], "weights": [1, 1], "fault_gap_us": 100_000, "fault_length_us": 100_000,
+    "shards": 1, "think_us": 30_000, "safety_us": 4_000_000, "latency_us": 3_000,
+    "flush_log_bytes": 1 << 26, "log_tail_entries": 10_000,
+}  # fmt: skip
+"""A node is damaged again and again, and gets a long log of one leader instead of a snapshot."""
 
 REPLICA_MUTANTS = [
     Mutant(
@@ -85,19 +91,30 @@ REPLICA_MUTANTS = [
         what="a node that has lost its log and its mark is whole again after the first append",
         module="quoit.quorum.core",
         function="SharedCore.assume_reach",
-        old=" or max(commit, prev)",
-        new="",
-        checks="test",
-        test="tests/unit/node/damage/test_forgotten_reach.py::"
-        "test_a_node_without_log_and_mark_does_not_vote_after_the_first_append",
+        old="commit, prev)",
+        new="0)",
+        checks="SOUND",
+        focus="ruin",
+        options=_CATCHING_UP,
+    ),
+    Mutant(
+        id="xV5Twice",
+        what="after a second damage, a node takes the end of its short log for all that it has acknowledged",
+        module="quoit.quorum.core",
+        function="SharedCore.assume_reach",
+        old="max(self.must_reach, commit, prev)",
+        new="self.must_reach or max(commit, prev)",
+        checks="SOUND",
+        focus="ruin",
+        options=_CATCHING_UP,
     ),
     Mutant(
         id="xV5Counted",
         what="a node without log and mark heals before an entry that its old acknowledgement commits",
         module="quoit.quorum.core",
         function="SharedCore.assume_reach",
-        old="max(commit, prev)",
-        new="commit",
+        old="commit, prev)",
+        new="commit)",
         checks="test",
         test="tests/unit/node/damage/test_forgotten_reach.py::"
         "test_such_a_node_does_not_vote_without_an_entry_that_its_old_acknowledgement_commits",

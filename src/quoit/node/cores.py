@@ -61,14 +61,14 @@ def build_core(
         "damaged": found.damaged,
         "must_reach": found.must_reach,
         "must_term": found.must_term,
+        "keeps_promises": found.keeps_promises,
     }
     core: Agreement
     if config.consensus == "paxos":
         # Few clusters use Paxos, so programs that use `memory:` should not wait for this import.
         from quoit.paxos.paxos import Paxos
 
-        core = paxos = Paxos(settings, chosen=found.chosen, **remembered)
-        paxos.keeps_promises = found.keeps_promises
+        core = Paxos(settings, chosen=found.chosen, **remembered)
     else:
         core = Raft(settings, **remembered)
     core.incomplete = state.incomplete or state.applied_index < found.compacted[0]

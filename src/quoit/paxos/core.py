@@ -24,7 +24,6 @@ class Core(SharedCore):
     now_us          the time of the newest input
     promised_us     when the replica promised `term`
     round_seen      the greatest known round; this replica's next ballot is above it
-    keeps_promises  while `damaged`: the replica lacks entries, but has forgotten no promise
     backlogs        candidate -> (its commit index, last index here, that entry's term), and whether the
                     entries in between fit into a promise. Only the pre-phase relies on it
 
@@ -57,7 +56,7 @@ class Core(SharedCore):
 
     __slots__ = (
         "after_removal", "asked", "asked_us", "backlogs", "config_pending", "contact", "cut_off_at",
-        "electors", "groups", "harmless", "keeps_promises", "leaving", "looked_at", "members_promise",
+        "electors", "groups", "harmless", "leaving", "looked_at", "members_promise",
         "now_us", "prepare", "promised_us", "refused", "removal_us", "round_seen", "votes", "willing",
     )  # fmt: skip
 
@@ -68,7 +67,6 @@ class Core(SharedCore):
         self.members_promise = 0
         self.looked_at: tuple[Index, Index, Term] = (0, 0, 0)
         self.harmless = True
-        self.keeps_promises = False
         self.backlogs: dict[NodeId, tuple[tuple[Index, Index, Term], bool]] = {}
         self.asked_us = 0
         self.refused = False

@@ -66,8 +66,8 @@ def main(argv: list[str]) -> int:
         parser.error("--focus is for seeds; a scenario has its own faults")
     if options.focus == "life" and (options.nodes or options.quorum == "all"):
         parser.error("--focus life works with neither --nodes nor --quorum all")
-    if options.focus == "damage" and options.nodes in (1, 2):
-        parser.error("--focus damage needs three nodes or more")
+    if options.focus in ("damage", "ruin") and options.nodes in (1, 2):
+        parser.error(f"--focus {options.focus} needs three nodes or more")
     seeds = options.seeds or ([options.seed] if options.seed is not None else [])
     try:
         if options.what[:1] == ["run"]:

@@ -10,7 +10,7 @@ __all__ = ["FOCUSES", "focused"]
 
 _SIZES = {
     "shards": (1, 2, 3, 3, 3), "moves": (4, 5), "life": (3,), "damage": (3, 3, 4, 5), "clocks": (3, 4),
-    "copies": (2, 3, 4),
+    "copies": (2, 3, 4), "ruin": (3, 3, 5),
 }  # fmt: skip
 """Focus -> the numbers of nodes. docs/reference/simulator.md describes the focuses."""
 FOCUSES = tuple(_SIZES)
@@ -45,6 +45,10 @@ def focused(
     elif focus == "damage":
         faults |= dict.fromkeys(rng.sample(_DAMAGE, 2), 3)
         options = changed(options, {"fragile_node": rng.randint(1, options.nodes)})
+    elif focus == "ruin":
+        faults |= {"ruin": 10, "flip": 4}
+        fragile = {"fragile_node": rng.randint(1, options.nodes), "append_bytes": 200}
+        options = changed(options, fragile)
     elif focus == "copies":
         faults["ring"] = 3
         options = changed(options, {"replication_factor": rng.choice((1, 1, 2))})

@@ -53,6 +53,7 @@ KINDS: dict[str, Callable[[Context, random.Random], None]] = {
     "hang_disk": disks.hang_disk,
     "flip": damage.flip,
     "misdirect": damage.misdirect,
+    "ruin": damage.ruin,
     "stale": damage.stale,
     "flip_data": damage.flip_data,
     "rollback": damage.rollback,

@@ -83,6 +83,7 @@ FAULTS: dict[str, str] = {
     "set_factor": "each shard gets another number of replicas",
     "doze": "a leader stands still with writes in flight, and goes on before it hears of its successor",
     "late_replies": "a node hears of the next leader before it gets the last replies of the old one",
+    "ruin": "a stopped node's mark and much of its log become unreadable, and perhaps its engine is lost",
 }
 """Fault kind -> description. nemesis.py has the functions. The options of a seed depend on this
 table's order. Add new kinds to _OWN_STREAM, too, so that old seeds keep their options."""
@@ -92,7 +93,7 @@ _WEIGHTS = {"crash_point": 4, "full": 2, "hold": 2, "drop_reply": 2}
 
 CAN_CHANGE_MEMBERS = ("raft", "paxos")
 """The agreement protocols that can change the members of a shard."""
-_DAMAGING = ("flip", "flip_data", "misdirect", "stale", "rollback", "wipe")
+_DAMAGING = ("flip", "flip_data", "misdirect", "stale", "rollback", "wipe", "ruin")
 """The kinds that change or remove synced data."""
 _OWN_STREAM = (
     "leftover", "end", "split_shard", "merge_shard", "slow_flush", "straggler", "wrong_clock",
@@ -100,8 +101,8 @@ _OWN_STREAM = (
 )  # fmt: skip
 """Kinds that were added later. Each has its own random stream, so that the other options of old seeds stay
 the same."""
-BY_SCENARIO = ("ring",)
-"""Kinds that happen only in scenarios."""
+BY_SCENARIO = ("ring", "ruin")
+"""Kinds that happen only in scenarios and with a focus."""
 _CONTENTION = ("doze", "late_replies")
 """Kinds that happen only in runs in which most writes change nothing (`_with_contenders`)."""
 _CONTENTION_SHARE = 0.12
@@ -210,6 +211,8 @@ class Options(msgspec.Struct, kw_only=True):
     """The share of the written values that have 100 kB to 2 MB."""
     limits_divisor: int = 1
     """The limits for entries, frames and queues are divided by this (see scaled_limits.py)."""
+    append_bytes: int = 0
+    """If not 0, the limit for the entries in one message, so that a replica catches up in many steps."""
     key_bytes: int = 0
     """How many bytes are added to the names of half of the keys."""
     safety_us: int = 8_000_000

@@ -19,7 +19,7 @@ __all__ = ["compare_now_and_then", "run"]
 
 def run(options: Options, trace: Callable[[str], None] | None = None) -> Result:
     """Run a simulation with random faults to its end."""
-    with scaled_limits(options.limits_divisor, options.commands_divisor):
+    with scaled_limits(options.limits_divisor, options.commands_divisor, options.append_bytes):
         return _run(options, trace)
 
 

@@ -26,9 +26,9 @@ size, and forwarded reads, which no other limit bounds."""
 
 
 @contextmanager
-def scaled_limits(divisor: int, commands_divisor: int = 1) -> Iterator[None]:
+def scaled_limits(divisor: int, commands_divisor: int = 1, append_bytes: int = 0) -> Iterator[None]:
     """Divide the limits for bytes by `divisor`, and those for commands by `commands_divisor`, while the
-    context is active."""
+    context is active. `append_bytes` replaces APPEND_BYTES_MAX unless it is 0."""
     names = (*_SCALED, *_COMMANDS, "PEER_QUEUE_BYTES_MAX")
     normal = {name: getattr(limits, name) for name in names}
     for name, value in normal.items():
@@ -38,6 +38,7 @@ def scaled_limits(divisor: int, commands_divisor: int = 1) -> Iterator[None]:
     for name, value in _FOR_COLLECTIONS.items():
         normal[name] = getattr(limits, name)
         setattr(limits, name, value)
+    limits.APPEND_BYTES_MAX = append_bytes or limits.APPEND_BYTES_MAX
     try:
         yield
     finally:

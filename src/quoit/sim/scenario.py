@@ -120,7 +120,7 @@ def run_scenario(
     scenario: Scenario, options: Options, trace: Callable[[str], None] | None = None
 ) -> Result:
     """Run one variant of a scenario to its end."""
-    with scaled_limits(options.limits_divisor, options.commands_divisor):
+    with scaled_limits(options.limits_divisor, options.commands_divisor, options.append_bytes):
         return _run(scenario, options, trace)
 
 

@@ -191,7 +191,7 @@ def tell(shrunk: Shrunk) -> Iterator[str]:
 
 _IMPORTANT = {
     "fault", "cut", "links", "start", "start_failed", "stop", "pause", "resume", "flip",
-    "flip_data", "misdirect", "stale", "crash_point", "candidate", "leader", "transfer", "FAILURE",
+    "flip_data", "misdirect", "stale", "ruin", "crash_point", "candidate", "leader", "transfer", "FAILURE",
 }  # fmt: skip
 """The events of the trace that the description contains."""
 _LINES_MAX = 60

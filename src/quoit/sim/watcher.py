@@ -253,6 +253,9 @@ class Watcher(Observer):
         for shard, replica in node.replicas.items():
             known = self.commits.get(shard, 0)
             self.commits[shard] = max(known, replica.core.commit_index)
+            if not (replica.core.damaged or machine.restored or machine.lied):
+                last = replica.core.last_index
+                self._fail_if("SOUND", self.promises.is_sound(machine.id, shard, last))
             if replica.core.is_leader:
                 self._check_leader(machine, replica, known, now_us)
 

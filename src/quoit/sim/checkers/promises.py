@@ -5,7 +5,9 @@ after a power cut. It checks:
 
  * votes, and the terms of replies: the sender's disk has that term and that vote;
  * acknowledged entries: the sender's disk has an entry at that index;
- * committed entries: when an entry is first applied, the disks of a quorum have it, with the same term.
+ * committed entries: when an entry is first applied, the disks of a quorum have it, with the same term;
+ * sound replicas: one whose disk had an entry when that was committed has it whenever it is not damaged.
+   Otherwise it could elect a leader without the entry, which few runs would get as far as showing.
 """
 
 from typing import Any
@@ -38,10 +40,15 @@ class _Disk:
 
 
 class PromiseChecker:
-    """Knows what every node has on disk, as reported by the watcher."""
+    """Knows what every node has on disk, as reported by the watcher.
+
+    disks    (node, shard) -> its log
+    counted  (node, shard) -> the index of the newest committed entry for whose quorum the node may have counted
+    """
 
     def __init__(self) -> None:
         self.disks: dict[tuple[int, int], _Disk] = {}
+        self.counted: dict[tuple[int, int], int] = {}
 
     def disk(self, node: int, shard: int) -> _Disk:
         """The part of the shard's log that is on the node's disk."""
@@ -118,17 +125,32 @@ class PromiseChecker:
         self, shard: int, index: int, term: int, voters: tuple[int, ...], quorum: int
     ) -> str:
         """An entry is applied for the first time anywhere. Returns the problem, or ""."""
-        holders = []
+        holders, debtors = [], []
         for node in voters:
             disk = self.disk(node, shard)
-            held = index <= disk.base or disk.terms.get(index) == term
-            if held or disk.owed.get(index) == term:
+            if index <= disk.base or disk.terms.get(index) == term:
                 holders.append(node)
+            elif disk.owed.get(index) == term:
+                debtors.append(node)
+        if len(holders) < quorum:
+            holders += debtors
         if len(holders) >= quorum:
+            for node in holders:
+                self.counted[node, shard] = index
             return ""
         return (
             f"entry {index} of term {term} of shard {shard} is applied, but only the disks of nodes "
             f"{holders} hold it"
+        )
+
+    def is_sound(self, node: int, shard: int, last_index: int) -> str:
+        """A replica whose log ends here is not damaged. Returns the problem, or ""."""
+        counted = self.counted.get((node, shard), 0)
+        if last_index >= counted:
+            return ""
+        return (
+            f"node {node} has counted for entry {counted} of shard {shard}, but may vote with a log that "
+            f"ends at {last_index}"
         )
 
 

@@ -18,9 +18,10 @@ from quoit.sim.engine import SimEngine
 from quoit.sim.faults.context import Context, World
 from quoit.sim.machine import Machine
 from quoit.sim.meeting import recall
+from quoit.storage.recovery import look_at
 
 __all__ = [
-    "Backup", "back_up", "flip", "flip_data", "misdirect", "restore", "rollback", "stale", "wipe",
+    "Backup", "back_up", "flip", "flip_data", "misdirect", "restore", "rollback", "ruin", "stale", "wipe",
 ]  # fmt: skip
 
 
@@ -50,6 +51,30 @@ def _damage(context: Context, rng: random.Random, kind: str, zone: str) -> None:
         machine.unsound = True
         context.world.hit(kind)
         context.world.note(machine.id, kind, file=place[0], byte=place[1])
+    context.restart(rng, machine)
+
+
+def ruin(context: Context, rng: random.Random) -> None:
+    """After a power cut, a node can read neither its mark nor much of its log, so nothing says what it has
+    promised. Sometimes its engine is lost, too."""
+    machine = _victim(context, rng)
+    if machine.log is None or not _may_damage(context, machine):
+        return
+    disk, sequence = machine.disk, machine.log.sequence
+    machine.stop(power=True, reason="ruin")
+    intact, pages = disk.image(), disk.written_pages("log")
+    cut = rng.randint(0, len(pages))
+    lost = rng.choice((pages, pages[cut:], pages[:cut], rng.sample(pages, cut)))
+    for name, page in lost + disk.written_pages("mark"):
+        disk.lose(name, page)
+    if look_at(disk).sequence < sequence:
+        disk.restore(intact)  # The peers might refuse the node, which `rollback` and `wipe` cover.
+    else:
+        if rng.random() < 0.3:
+            machine.replace_engine(SimEngine())
+        machine.unsound = True
+        context.world.hit("ruin")
+        context.world.note(machine.id, "ruin", lost=len(lost), pages=len(pages))
     context.restart(rng, machine)
 
 

@@ -4,7 +4,6 @@ import pytest
 
 from quoit.base import limits
 from quoit.storage import log_format as form
-from tests.known_limits import beyond
 from tests.unit.node.damage.test_forgotten_halves import NEW, OK, outlive_leader, ruin
 from tests.unit.node.harness import Client, Cluster
 
@@ -60,9 +59,7 @@ def test_such_a_node_does_not_vote_without_an_entry_that_its_old_acknowledgement
 
 @pytest.mark.slow
 @pytest.mark.only("raft")
-@pytest.mark.parametrize(
-    "decays", [False, beyond("a second damage takes the short log's end for its reach", True)]
-)
+@pytest.mark.parametrize("decays", [False, True])
 def test_such_a_node_does_not_vote_early_after_another_restart(monkeypatch, decays):
     monkeypatch.setattr(limits, "APPEND_BYTES_MAX", 1500)
     cluster = Cluster()
