@@ -26,6 +26,13 @@ groups:
         labels: {severity: page}
         annotations:
           summary: "The cluster has declared a node dead. Start it again, or replace it."
+      # QuoitNodeDead misses a node that is being decommissioned, or was removed, as by auto_join.
+      - alert: QuoitReplicasMissing
+        expr: max by (job) (quoit_shard_missing_replicas) > 0
+        for: 15m
+        labels: {severity: page}
+        annotations:
+          summary: "Replicas of a dead or removed node have not been replaced. Check `quoit status`."
       - alert: QuoitUnknownOutcomes
         expr: rate(quoit_unknown_outcomes_total[5m]) > 0
         labels: {severity: page}

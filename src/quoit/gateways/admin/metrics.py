@@ -151,6 +151,7 @@ class StatusCollector(Collector):
         yield from _nodes(status)
         yield from _liveness(status)
         yield from _record(status)
+        yield _missing_replicas(status)
         yield from _vitals(status)
         yield from _encryption(status)
         for name, text, value in _SHARD_GAUGES:
@@ -242,6 +243,21 @@ def _record(status: NodeStatus) -> Iterator[Metric]:
     running = GaugeMetricFamily("quoit_cluster_jobs_running", "Jobs that are running")
     running.add_metric([], int(bool(status.job)))
     yield running
+
+
+def _missing_replicas(status: NodeStatus) -> Metric:
+    missing = GaugeMetricFamily(
+        "quoit_shard_missing_replicas",
+        "Voters on dead or removed nodes that have not been replaced yet",
+        labels=["shard"],
+    )
+    # The status does not list removed nodes.
+    alive = {peer.id for peer in status.peers if peer.state != PeerState.DEAD.value}
+    for shard in status.every_shard:
+        if shard.role != "none":
+            name = "record" if shard is status.record else str(shard.id)
+            missing.add_metric([name], sum(node not in alive for node in shard.replicas))
+    return missing
 
 
 def _encryption(status: NodeStatus) -> Iterator[Metric]:
