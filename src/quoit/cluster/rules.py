@@ -150,7 +150,7 @@ def _join(state: ClusterState, change: Join, now_ms: int) -> ClusterState:
     number = asked.id or (known.id if known is not None else state.nodes[-1].id + 1)
     if number > NODE_ID_MAX:
         raise Refused(f"a node has had the number {NODE_ID_MAX}; choose a free one with --node-id")
-    name = asked.name or (known.name if known is not None else f"n{number}")
+    name = asked.name or (known.name if known is not None else _default_name(state, number))
     first = state.node(state.used_tokens.get(change.token, 0))
     if first is not None and known is None and first.host != asked.host:
         raise Refused(USED_TOKEN)
@@ -167,6 +167,13 @@ def _join(state: ClusterState, change: Join, now_ms: int) -> ClusterState:
         return _with_node(state, _replace(asked, id=number, name=name, since_ms=known.since_ms))
     node = _replace(asked, id=number, name=name, state=JOINING, since_ms=now_ms)
     return _replace(state, nodes=tuple(sorted((*state.nodes, node), key=lambda one: one.id)))
+
+
+def _default_name(state: ClusterState, number: int) -> str:
+    """The name of a node that has asked for none. A joining namesake does not count, because the new node
+    may replace it."""
+    taken = {node.name for node in state.nodes if node.state not in (JOINING, REMOVED)}
+    return _free_name(NodeRecord(id=number, name=f"n{number}"), taken)
 
 
 def _is_same_request(node: NodeRecord, asked: NodeRecord) -> bool:

@@ -1,0 +1,17 @@
+"""A node that asks for no name gets one that is free."""
+
+import pytest
+
+from quoit.cluster.changes import Join
+from quoit.cluster.rules import change_cluster
+from quoit.cluster.state import DEAD, LIVE, REMOVED, ClusterState, NodeRecord
+
+
+@pytest.mark.parametrize(("namesake", "name"), [(LIVE, "n3-3"), (DEAD, "n3-3"), (REMOVED, "n3")])
+def test_a_node_joins_although_another_one_has_its_default_name(namesake, name):
+    nodes = (NodeRecord(id=1, name="n1", state=LIVE), NodeRecord(id=2, name="n3", state=namesake))
+    join = Join(NodeRecord(id=0, name="", host="new", peer_port=1, request="nonce"))
+    after = change_cluster(ClusterState(nodes=nodes), join, 0)
+    assert after.nodes[:2] == nodes
+    assert after.node(3).name == name
+    assert change_cluster(after, join, 1) is after
