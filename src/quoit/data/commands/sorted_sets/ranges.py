@@ -7,6 +7,7 @@ read, count, store or remove ranges share this.
 from collections.abc import Callable
 from itertools import islice
 
+from quoit.base import limits
 from quoit.data.collections import SortedSet
 from quoit.data.collections.sorted_set import after_score, pack_score
 from quoit.data.commands.parse import at_least, double_or_none, integer, pop_arguments, span
@@ -20,7 +21,8 @@ from quoit.data.commands.sorted_sets.scored import (
     store,
 )
 from quoit.data.deadline import counted
-from quoit.data.errors import SYNTAX, CommandError, Unfinished
+from quoit.data.effects import HEAD_BYTES_MAX
+from quoit.data.errors import SYNTAX, BatchFull, CommandError, Unfinished
 from quoit.data.table import Context, Handler, command, numbered_keys
 from quoit.data.view import View
 from quoit.wire import resp
@@ -203,6 +205,24 @@ def ranks_allow_parts(args: list[bytes]) -> bool:
     return args[2][:1] != b"-" and args[3][:1] == b"-"
 
 
+def _remove_what_fits(members: SortedSet, first: int, count: int) -> int:
+    """Remove up to `count` members from a rank on, and return how many. Raises BatchFull if not even one
+    removal fits. `SortedSet.droppable` assumes average pages, but those of a range can be much larger."""
+    view = members.view
+    savepoint = view.savepoint()
+    while True:
+        try:
+            members.discard(first, first + count)
+            members.save()
+            return count
+        except BatchFull:
+            if count <= 1:
+                raise
+        view.command_undo(savepoint)
+        members = SortedSet(view, members.db, members.key)
+        count = min(max(count // 4, 1), limits.REMOVED_MEMBERS_MAX)
+
+
 def _remover(parse: Callable[[bytes, bytes], Ranks]) -> Handler:
     def zremrange(view: View, args: list[bytes], context: Context) -> bytes:
         """ZREMRANGEBYRANK key first last: the number of removed members.
@@ -214,8 +234,12 @@ def _remover(parse: Callable[[bytes, bytes], Ranks]) -> Handler:
         count = max(end - first, 0)
         may_stop = parse is not _by_rank or ranks_allow_parts(args)
         now = members.droppable(first, count, view.bytes_max) if may_stop else count
-        members.discard(first, first + now)
-        members.save()
+        if may_stop and view.deadline is None and view.size == HEAD_BYTES_MAX:
+            # The batch is empty, so the next one would not have more room.
+            now = _remove_what_fits(members, first, now)
+        else:
+            members.discard(first, first + now)
+            members.save()
         if now < count:
             raise Unfinished(args, now)
         return resp.integer(count)
