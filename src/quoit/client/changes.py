@@ -58,7 +58,10 @@ class Change:
     def commit(self, writes: Writes = lambda tx: None, *watches: str | bytes) -> Any:
         """Commit the commands that `writes(tx)` queues, and that this change and all earlier ones are done.
         Returns False, and changes nothing, if the stored offset has moved. The loop then goes on behind that.
-        `watches` are as in `quoit.once`. With a client for asyncio, await the result."""
+        `watches` are as in `quoit.once`. With a client for asyncio, await the result.
+
+        After a commit has raised an exception, this also returns False for every change that the loop has
+        handed out so far. Those that are not done come again, and can be committed or skipped only then."""
         return self._consumer.commit(self.id, self._round, writes, watches)
 
 
