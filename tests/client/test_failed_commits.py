@@ -1,5 +1,6 @@
 """What happens to a change whose commit raises an exception."""
 
+import asyncio
 from contextlib import suppress
 from itertools import islice
 from typing import Any
@@ -8,7 +9,7 @@ import pytest
 
 import quoit
 from quoit.client.simulated import SimulatedCluster
-from tests.known_limits import limit
+from tests.known_limits import beyond, limit
 
 pytestmark = pytest.mark.slow
 
@@ -58,3 +59,24 @@ def test_a_commit_in_finally_does_not_drop_a_change_whose_commit_has_failed(db: 
             finally:
                 change.commit()
     assert next(orders(db)).value == b"oops"
+
+
+@pytest.mark.parametrize(
+    "has_begun",
+    [True, beyond("a coroutine that has not begun cannot notice its cancellation", False)],
+)
+def test_a_change_comes_again_if_its_commit_is_cancelled(
+    db: Any, quoit_cluster: SimulatedCluster, has_begun: bool
+) -> None:
+    async def main() -> None:
+        async with quoit_cluster.async_client() as client:
+            consumer = orders(client)
+            change = await anext(consumer)
+            task = asyncio.create_task(change.commit(lambda tx: asyncio.Event().wait()))
+            if has_begun:
+                await asyncio.sleep(0)
+            task.cancel()
+            await asyncio.wait([task])
+            assert (await anext(consumer)).id == change.id
+
+    asyncio.run(main())
