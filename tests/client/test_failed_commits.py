@@ -9,7 +9,6 @@ import pytest
 
 import quoit
 from quoit.client.simulated import SimulatedCluster
-from tests.known_limits import beyond, limit
 
 pytestmark = pytest.mark.slow
 
@@ -31,14 +30,29 @@ def add(change: quoit.Change) -> Any:
     return change.commit(lambda tx: tx.incrby("sum", int(change.value)))
 
 
-@limit("after an exception, a change can commit only when it has come again")
 def test_a_handler_can_skip_the_change_whose_commit_has_failed(db: Any) -> None:
     for change in islice(orders(db), 10):
         try:
             add(change)
         except ValueError:
-            change.commit()
+            change.skip()
     assert db.get("sum") == b"42"
+
+
+def test_the_offset_passes_a_skipped_change_that_is_the_last_one(db: Any) -> None:
+    db.set("{orders}:3", "oops")
+    test_a_handler_can_skip_the_change_whose_commit_has_failed(db)
+    assert not list(orders(db))
+
+
+def test_skipping_does_not_drop_an_earlier_change_whose_commit_has_failed(db: Any) -> None:
+    consumer = orders(db)
+    first, second = next(consumer), next(consumer)
+    with pytest.raises(ZeroDivisionError):
+        first.commit(lambda tx: 1 / 0)
+    assert not second.skip()
+    assert [change.value for change in consumer] == [b"30", b"12"]
+    assert db.get("changes:sum") is None
 
 
 def test_a_change_whose_commit_has_failed_can_be_skipped_when_it_comes_again(db: Any) -> None:
@@ -61,10 +75,7 @@ def test_a_commit_in_finally_does_not_drop_a_change_whose_commit_has_failed(db: 
     assert next(orders(db)).value == b"oops"
 
 
-@pytest.mark.parametrize(
-    "has_begun",
-    [True, beyond("a coroutine that has not begun cannot notice its cancellation", False)],
-)
+@pytest.mark.parametrize("has_begun", [True, False])
 def test_a_change_comes_again_if_its_commit_is_cancelled(
     db: Any, quoit_cluster: SimulatedCluster, has_begun: bool
 ) -> None:
@@ -77,6 +88,11 @@ def test_a_change_comes_again_if_its_commit_is_cancelled(
                 await asyncio.sleep(0)
             task.cancel()
             await asyncio.wait([task])
-            assert (await anext(consumer)).id == change.id
+            async for change in consumer:
+                try:
+                    await add(change)
+                except ValueError:
+                    await change.skip()
 
     asyncio.run(main())
+    assert db.get("sum") == b"42"

@@ -555,6 +555,16 @@ CLIENT_MUTANTS = [
         test="tests/users/test_changes.py::test_a_commit_does_not_overtake_one_that_has_begun",
     ),
     Mutant(
+        id="xA32b",
+        what="a commit passes one that was cancelled before it began",
+        module="quoit.client.changes",
+        function="Changes._commit_async",
+        old="self._unbegun.was_dropped_before(id)",
+        new="False",
+        checks="test",
+        test="tests/client/test_failed_commits.py::test_a_change_comes_again_if_its_commit_is_cancelled",
+    ),
+    Mutant(
         id="xA33",
         what="a commit passes one that a stopped event loop has begun",
         module="quoit.client.changes",

@@ -16,7 +16,7 @@ import redis
 import redis.asyncio
 from redis.client import NEVER_DECODE
 
-from quoit.client.commit_order import AsyncCommits, ThreadCommits, numbers_of
+from quoit.client.commit_order import AsyncCommits, ThreadCommits, UnbegunCommits, numbers_of
 from quoit.client.errors import ChangesGone
 from quoit.client.kinds import is_word
 from quoit.client.locks import reentrant_lock
@@ -34,6 +34,10 @@ _BLOCK_MS = 2000
 """A client that does not come from `quoit.connect` gives up after 5 seconds, by default of redis-py 8."""
 _ENCODED = re.compile(r"[^\0-\x7f]+|[\[\\].*", re.DOTALL)
 """The parts of a pattern that may depend on its encoding. So may everything after a `[` or a backslash."""
+
+
+def _no_writes(tx: Any) -> None:
+    """The writes of a commit that only moves the offset."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -55,14 +59,20 @@ class Change:
     _consumer: "Changes" = field(repr=False, compare=False)
     _round: int = field(repr=False, compare=False)
 
-    def commit(self, writes: Writes = lambda tx: None, *watches: str | bytes) -> Any:
+    def commit(self, writes: Writes = _no_writes, *watches: str | bytes) -> Any:
         """Commit the commands that `writes(tx)` queues, and that this change and all earlier ones are done.
         Returns False, and changes nothing, if the stored offset has moved. The loop then goes on behind that.
         `watches` are as in `quoit.once`. With a client for asyncio, await the result.
 
         After a commit has raised an exception, this also returns False for every change that the loop has
-        handed out so far. Those that are not done come again, and can be committed or skipped only then."""
+        handed out so far. Those that are not done come again, unless you `skip` them."""
         return self._consumer.commit(self.id, self._round, writes, watches)
+
+    def skip(self) -> Any:
+        """Give this change up. This is `commit` without writes, but even if that returns False, as after a
+        failed commit, the loop does not hand the change out again. It stores the offset when it gets there."""
+        self._consumer.leave_out(self.id)
+        return self.commit()
 
 
 class _RawClient(redis.asyncio.Redis):
@@ -88,6 +98,8 @@ class Changes:
     _is_raw   whether the client has failed to decode a reply, or the filters need bytes. Each word is then
               decoded by itself
     _handed   the ID of the latest change that was handed out since the offset was read
+    _given_up  the IDs of skipped changes that the offset has not passed yet
+    _unbegun  the asynchronous commits with writes that have not run yet
     _round    how often the offset was found to have moved. Changes from earlier rounds cannot commit
     _commits  those of the latest event loop. A later change must not overtake one whose commit has begun
     _threads  the same for a client for threads
@@ -114,6 +126,8 @@ class Changes:
         self._entries: deque[tuple[str, dict[str, Any]]] = deque()
         self._is_raw = bool(self._filters)
         self._handed: str | None = None
+        self._given_up: set[str] = set()
+        self._unbegun = UnbegunCommits()
         self._round = 0
         self._commits: AsyncCommits | None = None
         self._lock = reentrant_lock()
@@ -156,7 +170,7 @@ class Changes:
             elif isinstance(found := self._next(), Change):
                 return found
             elif found:
-                self.commit(found, round, lambda tx: None, ())
+                self.commit(found, round, _no_writes, ())
 
     async def __anext__(self) -> Change:
         read_round, end = None, None
@@ -185,7 +199,7 @@ class Changes:
             elif isinstance(found := self._next(), Change):
                 return found
             elif found:
-                await self.commit(found, round, lambda tx: None, ())
+                await self.commit(found, round, _no_writes, ())
 
     # Reading
 
@@ -302,7 +316,8 @@ class Changes:
             id, fields = self._entries.popleft()
             is_skipped = not fields or self._is_offset(fields.get("key", ""))
             # The node reports no progress while such keys match the pattern.
-            if "progress" in fields or (is_skipped and self._lag_ms(id) >= _PROGRESS_MS):
+            is_due = is_skipped and self._lag_ms(id) >= _PROGRESS_MS
+            if "progress" in fields or is_due or id in self._given_up:
                 # The offset must not pass a change that the program has not committed.
                 return id if self._key and self._handed is None else None
             if is_skipped:
@@ -330,12 +345,21 @@ class Changes:
 
     # Committing
 
+    def leave_out(self, id: str) -> None:
+        """See Change.skip."""
+        if self._key:
+            with self._lock:
+                self._given_up.add(id)
+
     def commit(self, id: str, round: int, writes: Writes, watches: tuple[str | bytes, ...]) -> Any:
         """See Change.commit."""
         if not self._key:
             raise ValueError("only a consumer with a name can commit; nothing was changed")
         if self._is_async:
-            return self._commit_async(id, round, writes, watches)
+            coroutine = self._commit_async(id, round, writes, watches)
+            if writes is not _no_writes and self._is_open(id, round):
+                self._unbegun.add(id, coroutine)
+            return coroutine
 
         def commit() -> bool:
             with self._lock:
@@ -351,6 +375,8 @@ class Changes:
     async def _commit_async(
         self, id: str, round: int, writes: Writes, watches: tuple[str | bytes, ...]
     ) -> bool:
+        if round == self._round:
+            self._unbegun.begin(id)
         if self._commits is None or self._commits.loop is not asyncio.get_running_loop():
             if self._commits is not None and self._commits.pending:
                 # Their loop may never run again, so their changes have to come again.
@@ -358,6 +384,8 @@ class Changes:
             self._commits = AsyncCommits()
         try:
             async with self._commits.turn():
+                if self._is_open(id, round) and self._unbegun.was_dropped_before(id):
+                    self._start_again()
                 if not self._is_open(id, round):
                     return False
                 done = await commit_if_async(self._db, self._key, self._stored, id, writes, watches)
@@ -378,6 +406,8 @@ class Changes:
             return
         with self._lock:
             self._stored = self._start = id
+            # For the generator, see locks.py.
+            self._given_up = {*(one for one in self._given_up if numbers_of(one) > numbers_of(id))}
             if self._handed == id:
                 self._handed = None
 
@@ -385,6 +415,7 @@ class Changes:
         with self._lock:
             self._after = None
             self._entries.clear()
+            self._unbegun = UnbegunCommits()
             self._round += 1
 
 

@@ -1,15 +1,19 @@
 """Keeps the commits of a consumer (changes.py) in order when several threads or tasks share it."""
 
 import asyncio
+import inspect
 import os
 import threading
-from collections.abc import AsyncIterator, Callable
+import weakref
+from collections import OrderedDict
+from collections.abc import AsyncIterator, Callable, Coroutine
 from contextlib import asynccontextmanager
 from contextvars import ContextVar
+from typing import Any
 
 from quoit.client.locks import reentrant_lock
 
-__all__ = ["AsyncCommits", "ThreadCommits", "numbers_of"]
+__all__ = ["AsyncCommits", "ThreadCommits", "UnbegunCommits", "numbers_of"]
 
 _enclosing: ContextVar[tuple[object, ...]] = ContextVar("enclosing_commits", default=())
 """The commits that the present code runs inside. A task that `writes` starts inherits them."""
@@ -48,6 +52,34 @@ class AsyncCommits:
                     _enclosing.set(outer)
         finally:
             self.pending -= 1
+
+
+class UnbegunCommits:
+    """Commits whose coroutines have not run yet. One that is cancelled now cannot notice that itself.
+
+    _coroutines  change's ID -> its commit. The reference is weak, so that Python still warns if nobody
+                 awaits the coroutine
+    """
+
+    def __init__(self) -> None:
+        self._coroutines: OrderedDict[str, weakref.ref[Coroutine[Any, Any, bool]]] = OrderedDict()
+
+    def add(self, id: str, coroutine: Coroutine[Any, Any, bool]) -> None:
+        """The program has asked for a commit of this change."""
+        self._coroutines[id] = weakref.ref(coroutine)
+
+    def begin(self, id: str) -> None:
+        """A commit of this change has begun."""
+        self._coroutines.pop(id, None)
+
+    def was_dropped_before(self, id: str) -> bool:
+        """Whether the commit of an earlier change will never run. Forgets those commits, because the offset
+        is about to pass them."""
+        while self._coroutines and numbers_of(next(iter(self._coroutines))) < numbers_of(id):
+            coroutine = self._coroutines.popitem(last=False)[1]()
+            if coroutine is None or inspect.getcoroutinestate(coroutine) == inspect.CORO_CLOSED:
+                return True
+        return False
 
 
 class ThreadCommits:
