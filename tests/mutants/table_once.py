@@ -612,6 +612,16 @@ ONCE_MUTANTS = [
         + "test_a_pipeline_that_comes_again_learns_that_its_removal_has_ended_early",
     ),
     Mutant(
+        id="xPartsSeen",
+        what="a command runs again after the first parts of the next one in its pipeline",
+        module="quoit.shard.receipts",
+        function="Receipts.begun",
+        old="once.number",
+        new="once.number - 1",
+        checks="test",
+        test="tests/unit/node/receipts/test_repetitions_before_removals.py",
+    ),
+    Mutant(
         id="xPartsAfterReply",
         what="a removal goes on after its client's node has given up",
         module="quoit.shard.batch",

@@ -8,7 +8,8 @@
 The reply of a blocking pop may begin with its holders (holders.py).
 
 A *pin* (forgetting.py) has the place 0xFFFF, which no command uses, and the reply OK. Its number is one below
-its repetition's, so a merge keeps the newer pin. Older releases take it for an ordinary receipt.
+its repetition's, or that of a removal in parts, so a merge keeps the newer pin. Older releases take it for an
+ordinary receipt.
 """
 
 import struct

@@ -309,6 +309,11 @@ class Receipts:
             pins[pin_key(self._prefix + once.place)] = head + b"+OK\r\n"
         return pins
 
+    def begun(self, once: Once, now_ms: int) -> Kept:
+        """The pin for a command that has done a part of its work. Like the receipt of its last part, this
+        keeps earlier commands of the session from running again and seeing that work."""
+        return {pin_key(self._prefix + once.place): HEAD.pack(once.number, now_ms) + b"+OK\r\n"}
+
     def skipped(self, once: Once, now_ms: int, below: Sequence[Kept]) -> Kept:
         """The receipt for a command that is answered UNCHANGED. A void one keeps its former holders."""
         body = self._holders(once, below)[0].before(UNCHANGED)

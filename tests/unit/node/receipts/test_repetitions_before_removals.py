@@ -1,9 +1,8 @@
-"""A command that has changed nothing can run again after the first parts of a later removal."""
+"""A command that has changed nothing does not run again after the first parts of a later removal."""
 
 import pytest
 
 from quoit.base import limits
-from tests.known_limits import beyond
 from tests.unit.node.harness import Client, Cluster
 from tests.unit.node.receipts.test_receipts import count
 
@@ -11,10 +10,7 @@ pytestmark = pytest.mark.slow
 
 
 @pytest.mark.parametrize("line", ["ZADD z NX 5000 member00000", "ZRANGEBYSCORE z -inf (1200"])
-@pytest.mark.parametrize(
-    ("in_parts", "is_counted"),
-    [(False, False), (True, True), beyond("only the last part has a receipt", True, False)],
-)
+@pytest.mark.parametrize(("in_parts", "is_counted"), [(False, False), (True, True), (True, False)])
 def test_a_repetition_does_not_see_a_later_removal_of_its_pipeline(
     monkeypatch, line, in_parts, is_counted
 ):
