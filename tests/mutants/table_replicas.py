@@ -98,7 +98,7 @@ REPLICA_MUTANTS = [
         options=_CATCHING_UP,
     ),
     Mutant(
-        id="xV5Twice",
+        id="xV5Short",
         what="after a second damage, a node takes the end of its short log for all that it has acknowledged",
         module="quoit.quorum.core",
         function="SharedCore.assume_reach",

@@ -43,7 +43,7 @@ class PromiseChecker:
     """Knows what every node has on disk, as reported by the watcher.
 
     disks    (node, shard) -> its log
-    counted  (node, shard) -> the index of the newest committed entry for whose quorum the node may have counted
+    counted  (node, shard) -> the newest committed entry for whose quorum the node may have counted
     """
 
     def __init__(self) -> None:
