@@ -1777,4 +1777,15 @@ DISK_MUTANTS = [
         test="tests/unit/runtime/test_deleted_log.py"
         "::test_the_last_flush_on_a_full_disk_gets_the_room_of_a_deleted_segment",
     ),
+    Mutant(
+        id="xCOPIED1",
+        what="the log of a copy takes over records that the original wrote into its spare segment",
+        module="quoit.storage.segments",
+        function="Segments._clear_inherited_spare",
+        old="file.truncate(0)",
+        new="pass",
+        checks="test",
+        test="tests/unit/storage/test_copied_spare.py"
+        "::test_later_records_of_the_original_do_not_get_into_the_log_of_a_copy",
+    ),
 ]

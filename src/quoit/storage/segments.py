@@ -8,7 +8,7 @@ A segment takes an eighth of the free space at most, so that a small disk keeps 
 disk, even smaller ones must do. A node can then start, and delete. The history is deleted before
 the log goes without room."""
 
-from contextlib import suppress
+from contextlib import closing, suppress
 
 from quoit.base.errors import DiskFault, DiskFull
 from quoit.base.seams import Disk, File
@@ -54,13 +54,14 @@ class Segments:
     def begin(self, number: int, size: int) -> None:
         """Switch to a new segment with room for at least `size` bytes."""
         name = form.segment_name(number)
-        if self._file is not None:
-            self._file.close()
-            self._file = None
+        is_first = self._file is None
+        self.close()
+        wanted = max(self._spare, self._affordable())
+        if is_first:
+            self._clear_inherited_spare()
         if self._spare:
             with suppress(FileNotFoundError):
                 self._disk.rename(form.SPARE, name)
-        wanted = max(self._spare, self._affordable())
         self._spare = 0
         file = self._disk.open(name, create=True)
         try:
@@ -72,6 +73,14 @@ class Segments:
         self._disk.sync_directory()
         self._file = file
         self._ask_at = self.capacity // 2
+
+    def _clear_inherited_spare(self) -> None:
+        """Empty the spare of an earlier process, unless the disk might not give its room back. If a running
+        node was copied while its spare became a segment, the copy's spare has valid records of that segment.
+        The next start would take them for this log's own."""
+        if 0 < self._spare <= self._disk.free_bytes():
+            with suppress(FileNotFoundError), closing(self._disk.open(form.SPARE)) as file:
+                file.truncate(0)
 
     def _allocate(self, file: File, wanted: int, size: int) -> int:
         """Reserve room for a segment of `wanted` bytes, or for fewer if the disk is full, but for at least
