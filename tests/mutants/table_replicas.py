@@ -87,6 +87,17 @@ REPLICA_MUTANTS = [
         "test_an_older_engine_beside_a_log_that_has_lost_only_the_half_loses_no_write",
     ),
     Mutant(
+        id="xV5Twice",
+        what="a repeated half has a split in its damaged log, and the node takes that child for new",
+        module=_SHARDS,
+        function="Shards._begin_child",
+        old="if replica.damaged:",
+        new="if False:",
+        checks="test",
+        test="tests/unit/node/damage/test_forgotten_quarters.py::"
+        "test_a_split_in_the_damaged_log_of_a_repeated_half_loses_no_write",
+    ),
+    Mutant(
         id="xV5Reach",
         what="a node that has lost its log and its mark is whole again after the first append",
         module="quoit.quorum.core",
