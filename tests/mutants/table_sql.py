@@ -461,4 +461,25 @@ SQL_MUTANTS = [
         test="tests/sql/test_time_limits.py"
         "::test_an_interrupted_task_outside_a_transaction_leaves_none_open",
     ),
+    Mutant(
+        id="xSQLNEW1",
+        what="SQLite keeps the pages of a new database that was deleted and created again",
+        module="quoit.client.sql.cache",
+        function="Cache.refresh",
+        old="since and ",
+        new="",
+        checks="test",
+        test="tests/sql/test_recreated_databases.py::test_a_late_first_pull_revives_no_rows",
+    ),
+    Mutant(
+        id="xSQLNEW2",
+        what="SQLite keeps the pages of its first commit after the database was created again",
+        module="quoit.client.sql.cache",
+        function="Cache.committed",
+        old="self.epoch += 1",
+        new="pass",
+        checks="test",
+        test="tests/sql/test_recreated_databases.py"
+        "::test_a_late_reply_to_the_first_commit_revives_no_rows",
+    ),
 ]

@@ -75,8 +75,9 @@ class Cache:
                 return False
             with self._lock:
                 if moves != self._moves:
-                    # Another thread has learned something, too. A deletion has no place in their order.
-                    if not (news.version and self.version):
+                    # Another thread has learned something, too. A deletion has no place in their order,
+                    # and the changes since version 0 do not show one.
+                    if not (since and news.version and self.version):
                         continue
                     if news.version < self.version:
                         return True
@@ -91,6 +92,9 @@ class Cache:
             moves = self._moves
             if self.version == base != version:
                 uninterrupted(self._advance, moves, version, length, pages)
+            if not base and self.version != version:
+                # The cache may have gone from version 0 to another database with the same counters.
+                self.epoch += 1
 
     def distrust(self) -> None:
         """SQLite has seen pages that were never committed. Another client can reach the same counters with
