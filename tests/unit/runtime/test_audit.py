@@ -11,6 +11,7 @@ import pytest
 from quoit.runtime.audit import Audit, NotAudited
 from quoit.runtime.audit_check import AuditCheck
 from quoit.runtime.disk import RealDisk
+from tests.known_limits import limit
 
 
 class AtOnce(Executor):
@@ -214,3 +215,20 @@ def test_a_closed_log_leaves_the_files_to_the_next_process(tmp_path):
     with pytest.raises(NotAudited, match="is stopping"):
         old.fill(1)
     assert len(new.lines()) == 3
+
+
+def test_a_file_that_was_moved_away_for_a_while_fits_into_the_chain_again(tmp_path):
+    log = Log(tmp_path).fill(100)
+    path = log.place / log.files()[-1]
+    path.rename(tmp_path / "away")
+    assert problems(log.fill(1))
+    (tmp_path / "away").rename(path)
+    assert len(log.fill(1).lines()) == 102
+    assert not problems(log)
+
+
+@limit("a damaged last line break looks like an interrupted write")
+def test_a_damaged_last_line_break_does_not_silently_cost_its_line(tmp_path):
+    Log(tmp_path).fill(2).rewrite(lambda lines: [lines[0], lines[1][:-1] + b"\x0b"])
+    log = Log(tmp_path).fill(1)
+    assert len(log.lines()) == 3 or problems(log)
