@@ -70,7 +70,7 @@ class Change:
 
     def skip(self) -> Any:
         """Give this change up. This is `commit` without writes, but even if that returns False, as after a
-        failed commit, the loop does not hand the change out again. It stores the offset when it gets there."""
+        failed commit, the loop does not hand the change out again. It stores the offset instead."""
         self._consumer.leave_out(self.id)
         return self.commit()
 
