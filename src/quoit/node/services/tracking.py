@@ -314,12 +314,12 @@ class Tracking(Service):
 
     def connection(self, peer: int, connected: bool, now_us: int) -> None:
         """What the peer has changed lately may never have been said, and what this node has said may be
-        lost."""
+        lost. An observer leads nothing, so it names no keys."""
         if self.caches and peer not in self.links.observers:
             self._forget(None)
         if connected:
             self.links.send(peer, self.number, Track(bool(self.caches), bool(self.caches)))
-            if peer in self.peers:
+            if peer in self.peers and self.links.own not in self.links.observers:
                 self.links.send(peer, self.number, Changed(None))
         else:
             self._aware.pop(peer, None)  # It may come back with another release.
