@@ -38,9 +38,9 @@ Where it deviates from Redis 7.2, on purpose:
   - XADD removes no more than 500,000 old entries per call. The next calls go on until the limit is reached.
   - ZREMRANGEBYSCORE, ZREMRANGEBYLEX, and ZREMRANGEBYRANK with a last rank like -1001 remove more than about
     70,000 members in several steps, and other clients may see a part of it. Not in a script or a MULTI.
-    If the shard fails in between, the error is `UNKNOWN`. After any error, some members may be gone.
-    Send the command again. If the leader changes in between, or a split or merge moves the key to another
-    shard, the reply can be too low.
+    If the shard fails in between, the error is `UNKNOWN`. After any error, some members may be gone, even
+    without a keyspace notification. Send the command again. If the leader changes in between, or a split or
+    merge moves the key to another shard, the reply can be too low.
     If another node leads the shard, or the client has hung up, such a removal ends with the first step that
     is done after 3 seconds, and its reply is `UNKNOWN this was applied in part`. Each step also removes
     members that were added to the range meanwhile. If `quoit.connect` sends a single removal again to the
