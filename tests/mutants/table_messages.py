@@ -148,8 +148,8 @@ MESSAGE_MUTANTS = [
     Mutant(
         id="xWturns",
         what="the same lines get the room in the queue to the leader each time, and the others never ask",
-        module=_WAITING,
-        function="Waiting._choose",
+        module="quoit.node.services.line_pacing",
+        function="LinePacing.choose",
         old="sorted(lines, key=lambda line: line.since_us)",
         new="lines",
         checks="test",
@@ -159,8 +159,8 @@ MESSAGE_MUTANTS = [
     Mutant(
         id="xWvain",
         what="commands that writes wake in vain take the room in the queue to the leader",
-        module=_WAITING,
-        function="Waiting._choose",
+        module="quoit.node.services.line_pacing",
+        function="LinePacing.choose",
         old="wait.trying and wait.is_paced",
         new="wait.trying and wait.has_waited",
         checks="test",

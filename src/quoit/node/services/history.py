@@ -17,12 +17,8 @@ all at once, and the oldest start that arrives within a second is the answer.
 
 Questions may be lost, and whoever asks repeats them after TRYAGAIN. Once an answer has come too late, the
 next parts from that node get more time. Otherwise a slow link would carry the same parts for ever.
-
-Parts go to a peer only as fast as its connection takes them, because those of many shards may not fit into
-its queue together.
 """
 
-from collections import deque
 from collections.abc import Callable, Iterator
 from functools import partial
 
@@ -36,6 +32,7 @@ from quoit.node.dispatcher import Dispatcher
 from quoit.node.links import Links
 from quoit.node.past import LogPart, Past, Start
 from quoit.node.service import Service, reader
+from quoit.node.services.outboxes import Outboxes
 from quoit.node.services.participant import Answered, run_step
 from quoit.node.services.retention import Retention
 from quoit.node.shards import Shards
@@ -65,8 +62,6 @@ PASS, LOG, BASE, SEEK = range(4)
 _PART_BYTES = 256 * 1024
 """A part ends with the record or entry that exceeds this size."""
 _PART_RECORDS = 1000
-_PARTS_SHARE = 16
-"""The queue to a peer is so many times larger than the parts that it gets at once."""
 _COPIES_MAX = 16
 _READS_MAX = 256
 """How many questions may wait for old segments."""
@@ -163,17 +158,6 @@ class Copy(msgspec.Struct):
     reply: bytes = b""
 
 
-class _Outbox(msgspec.Struct):
-    """The large answers for one peer.
-
-    sent     their bytes since its connection last had room
-    waiting  (until when the peer may wait for it, answer) for those that come next, the oldest first
-    """
-
-    sent: int = 0
-    waiting: deque[tuple[int, Answer]] = msgspec.field(default_factory=deque)
-
-
 class History(Service):
     """See the module's docstring.
 
@@ -185,7 +169,7 @@ class History(Service):
     slow      node -> until when it counts as slow
     run_aside  calls a function that reads files, and gives its result to another one. The driver replaces it,
               so that the first one runs in a thread
-    _outboxes  peer -> its large answers, while some wait or count against its queue
+    _outboxes  the answers that wait for room in the queues to their peers
     """
 
     number = 24
@@ -207,7 +191,7 @@ class History(Service):
         self.slow: dict[int, int] = {}
         self.copies: dict[int, Copy] = {}
         self.flushing: dict[int, tuple[int, int, Done]] = {}
-        self._outboxes: dict[int, _Outbox] = {}
+        self._outboxes = Outboxes(links, self.number)
         self._last_number = links.guard.own.life
         for replica in shards.replicas.values():
             shards.disk.compaction.note_moment(replica)
@@ -278,16 +262,12 @@ class History(Service):
         for number, copy in list(self.copies.items()):
             if now_us >= copy.ends_us:
                 del self.copies[number]
-        for peer, outbox in list(self._outboxes.items()):
-            while outbox.waiting and now_us >= outbox.waiting[0][0]:
-                outbox.waiting.popleft()
-            if peer not in self.links.busy:
-                self.drained(peer)
+        self._outboxes.tick(now_us)
 
     @property
     def in_a_hurry(self) -> bool:
         """Whether answers wait for room."""
-        return any(outbox.waiting for outbox in self._outboxes.values())
+        return self._outboxes.are_waiting
 
     def _extra_us(self, node: int, question: Question, now_us: int) -> int:
         """How much longer than usual to wait for the node. A search does not, because it can ask others."""
@@ -303,26 +283,12 @@ class History(Service):
         return self._last_number
 
     def _send(self, peer: int, number: int, reply: bytes) -> None:
-        answer = Answer(number, reply)
-        if peer == self.links.own or len(reply) <= limits.REPLY_BYTES_SMALL:
-            self.links.send(peer, self.number, answer)
-            return
-        outbox = self._outboxes.setdefault(peer, _Outbox())
-        outbox.waiting.append((self.clock.now_us() + _ANSWER_US + _EXTRA_US, answer))
-        self._send_waiting(peer, outbox)
-
-    def _send_waiting(self, peer: int, outbox: _Outbox) -> None:
-        while outbox.waiting and outbox.sent < limits.PEER_QUEUE_BYTES_MAX // _PARTS_SHARE:
-            _, answer = outbox.waiting.popleft()
-            outbox.sent += len(answer.reply)
-            self.links.send(peer, self.number, answer)
+        until_us = self.clock.now_us() + _ANSWER_US + _EXTRA_US
+        self._outboxes.send(peer, Answer(number, reply), len(reply), until_us)
 
     def drained(self, peer: int) -> None:
         """Send the next answers that wait for the peer."""
-        outbox = self._outboxes.pop(peer, None)
-        if outbox is not None and outbox.waiting:
-            self._outboxes[peer] = _Outbox(waiting=outbox.waiting)
-            self._send_waiting(peer, self._outboxes[peer])
+        self._outboxes.drained(peer)
 
     # Answers
 

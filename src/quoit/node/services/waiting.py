@@ -29,7 +29,7 @@ A first attempt probes, too, if later commands of its pipeline wait for it (left
 """
 
 import heapq
-from collections import Counter, deque
+from collections import deque
 from collections.abc import Callable
 from functools import cache
 from itertools import islice, takewhile
@@ -42,6 +42,7 @@ from quoit.node.numbering import TOO_OLD, Counted, Forwards
 from quoit.node.parking import FOLLOW
 from quoit.node.service import Service, reader
 from quoit.node.services.left_pipelines import UNPROVEN, LeftPipelines
+from quoit.node.services.line_pacing import LinePacing
 from quoit.node.services.returning import RETURNABLE, Return, Returns, finds_nothing
 from quoit.node.services.waits import ALL, Line, Lines, Wait
 from quoit.node.services.wanted_keys import (
@@ -50,9 +51,7 @@ from quoit.node.services.wanted_keys import (
     Ready,
     Want,
     WantedKeys,
-    burst_bytes_max,
     in_frames,
-    key_bytes,
 )
 from quoit.node.session import FIRST_WAITING, NO_LIMIT, Pipeline, Session
 from quoit.node.shards import Shards
@@ -105,7 +104,7 @@ class Waiting(Service):
     _awake  the lines whose next commands have to look
     _gone   the sessions that are not closed yet, but whose clients will read no more replies
     _repeated  the waits that may need probes, in the order in which their latest attempts have ended
-    _asked     leader -> the bytes of keys that `_look_at_lines` has sent since the connection last drained
+    _pacing    decides which lines may ask their leaders again now
     _look_us   when to look at the lines and to probe again; _looked_us: when that was last done
     """
 
@@ -125,7 +124,7 @@ class Waiting(Service):
         self._awake: deque[Line] = deque()
         self._gone: dict[Session, None] = {}
         self._repeated: dict[Wait, None] = {}
-        self._asked: Counter[int] = Counter()
+        self._pacing = LinePacing(links, commands, self._shards_of)
         self._count = 0
         self._next_pipeline = FIRST_WAITING
         self._idle: list[Pipeline] = []
@@ -590,7 +589,7 @@ class Waiting(Service):
 
     def drained(self, peer: int) -> None:
         """The next look at the lines may send further keys."""
-        self._asked.pop(peer, None)
+        self._pacing.drained(peer)
 
     def _ask_again(self, peer: int) -> None:
         for lines in self.lines.values():
@@ -710,45 +709,10 @@ class Waiting(Service):
                     repeat_us = REPEAT_US if line.version != NO_VERSION else _GUESS_US
                     if now_us - line.since_us >= repeat_us:
                         again.append(line)
-        again = self._choose(again)
+        again = self._pacing.choose(again, self.of.values())
         self._ask(again + later)
         for line in again:
             if line.version == NO_VERSION:
                 self._wake(line)
         for line in held_up:
             self._wake(line)
-
-    def _choose(self, lines: list[Line]) -> list[Line]:
-        """Those of the lines whose keys and attempts fit into the queues to their leaders now, in the same
-        order. The others stay due. They cannot starve, because those that asked longest ago get the room."""
-        for peer in [peer for peer in self._asked if peer not in self.links.busy]:
-            self.drained(peer)
-        if not lines:
-            return lines
-        bytes_max, leader_for = burst_bytes_max(), cache(self._leader_for)
-        # An attempt counts until it has its reply, because it may wait for a leader or be sent again.
-        # Those that writes have woken do not count, because they could take all the room for ever.
-        counted = {wait: None for wait in self.of.values() if wait.trying and wait.is_paced}
-        under_way: Counter[int] = Counter()
-        for wait in counted:
-            under_way[leader_for(wait)] += wait.size
-        chosen = set()
-        for line in sorted(lines, key=lambda line: line.since_us):
-            leader = self.commands.leader_of(line.place[0])
-            if self._asked[leader] >= bytes_max:
-                continue
-            lookers = line.lookers if line.version == NO_VERSION else []
-            attempts = {wait: leader_for(wait) for wait in lookers if wait not in counted}
-            if any(under_way[target] >= bytes_max for target in attempts.values()):
-                continue
-            for wait, target in attempts.items():
-                counted[wait], wait.is_paced = None, True
-                under_way[target] += wait.size
-            self._asked[leader] += key_bytes(line.key[1])
-            chosen.add(line)
-        return [line for line in lines if line in chosen]
-
-    def _leader_for(self, wait: Wait) -> int:
-        """A node to which the command's attempt goes, or 0 if it has to wait for a leader."""
-        shards, leaders = self._shards_of(wait), self.commands.leaders
-        return leaders.of(min(shards)) if leaders.first_unreachable(shards) is None else 0

@@ -37,7 +37,7 @@ class Wait(Origin):
     shards    those of its keys when `Router.changes` was `routed`
     attempts  how many attempts there were
     trying    whether one is under way
-    is_paced  whether that one has waited for its turn in the queue to the leader (`Waiting._choose`)
+    is_paced  whether that one has waited for its turn in the queue to the leader (line_pacing.py)
     once      the number of the latest one, or None; tried_us: when it began
     stuck_us  when it counts as stuck, unless a leader runs it before; 0 if one has run the latest attempt
     over      the reply if the wait has ended during an attempt, and that finds nothing
