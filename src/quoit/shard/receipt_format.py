@@ -8,8 +8,7 @@
 The reply of a blocking pop may begin with its holders (holders.py).
 
 A *pin* (forgetting.py) has the place 0xFFFF, which no command uses, and the reply OK. Its number is one below
-its repetition's, or that of a removal in parts, so a merge keeps the newer pin. Older releases take it for an
-ordinary receipt.
+its repetition's, so a merge keeps the newer pin. Older releases take it for an ordinary receipt.
 """
 
 import struct
@@ -17,8 +16,8 @@ import struct
 from quoit.shard.holders import Holders
 
 __all__ = [
-    "BLOCKING_PLACES", "FIRST_PLACE", "HEAD", "HEAD_SIZE", "NAME_END", "REPLY_BYTES_MAX", "TOO_LARGE",
-    "TOO_OLD", "Kept", "number_of", "pin_key", "stamp_of", "with_reply",
+    "BLOCKING_PLACES", "FIRST_PLACE", "HEAD", "HEAD_SIZE", "LAST_PLACE", "NAME_END", "REPLY_BYTES_MAX",
+    "TOO_LARGE", "TOO_OLD", "Kept", "number_of", "pin_key", "stamp_of", "with_reply",
 ]  # fmt: skip
 
 REPLY_BYTES_MAX = 64 * 1024
@@ -31,6 +30,8 @@ FIRST_PLACE = b"\0\0"
 """The place of a command that is sent alone, and of the first one of a pipeline."""
 BLOCKING_PLACES = 0xFF00
 """The first of the places for blocking commands. Pipelines with more commands than this may use them, too."""
+LAST_PLACE = b"\xff\xfe"
+"""Only the longest pipeline reaches this place. A removal in parts notes here that it has begun."""
 
 HEAD = struct.Struct(">QQ")
 HEAD_SIZE = HEAD.size

@@ -31,6 +31,7 @@ from quoit.shard.receipt_format import (
     FIRST_PLACE,
     HEAD,
     HEAD_SIZE,
+    LAST_PLACE,
     NAME_END,
     REPLY_BYTES_MAX,
     TOO_LARGE,
@@ -309,10 +310,15 @@ class Receipts:
             pins[pin_key(self._prefix + once.place)] = head + b"+OK\r\n"
         return pins
 
-    def begun(self, once: Once, now_ms: int) -> Kept:
-        """The pin for a command that has done a part of its work. Like the receipt of its last part, this
-        keeps earlier commands of the session from running again and seeing that work."""
-        return {pin_key(self._prefix + once.place): HEAD.pack(once.number, now_ms) + b"+OK\r\n"}
+    def begun(self, once: Once, now_ms: int, below: Sequence[Kept]) -> Kept:
+        """The receipt for a command that has done a part of its work. Like that of its last part, it keeps
+        earlier commands of the session from running again and seeing that work. In the command's own place,
+        it would also stop the next part."""
+        place = once.session + LAST_PLACE
+        other, _ = self._latest(self._prefix + place, below)
+        if place == once.place or (other is not None and number_of(other) > once.number):
+            return {}
+        return {self._prefix + place: HEAD.pack(once.number, now_ms) + b"+OK\r\n"}
 
     def skipped(self, once: Once, now_ms: int, below: Sequence[Kept]) -> Kept:
         """The receipt for a command that is answered UNCHANGED. A void one keeps its former holders."""
