@@ -159,9 +159,11 @@ class Core(SharedCore):
     def check_healed(self) -> None:
         """A damaged replica may be counted again once a leader has brought it past everything that it may
         have acknowledged, and as far as an entry of that leader's own term. A leader that commits such an
-        entry without counting this replica is a current one."""
+        entry without counting this replica is a current one. If the replica has forgotten its term, a
+        snapshot is not enough, because only appends say how far it has to come (`assume_reach`)."""
         if (
             self.term >= self.must_term
+            and (self.must_term or self.keeps_promises or self.assumed_term == self.term)
             and self.commit_index >= self.must_reach
             and self.log.term(self.commit_index) == self.term
         ):

@@ -28,8 +28,9 @@ def test_a_node_without_log_and_mark_does_not_vote_after_the_first_append(monkey
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("must_term", [0, 1])
 def test_such_a_node_does_not_vote_without_an_entry_that_its_old_acknowledgement_commits(
-    monkeypatch,
+    monkeypatch, must_term
 ):
     monkeypatch.setattr(limits, "APPEND_BYTES_MAX", 1500)
     cluster = Cluster(size=5, replication_factor=5)
@@ -44,6 +45,7 @@ def test_such_a_node_does_not_vote_without_an_entry_that_its_old_acknowledgement
     cluster.run()
     ruin(cluster, ruined, cluster.engines[ruined].crash(0))
     core = cluster.nodes[ruined].replicas[0].core
+    core.must_term = must_term  # Without a term, it waits for one more entry anyway.
     cluster.slow = {(ruined, leader)}
     Client(cluster, leader).ask("SET", "c", "1")
     cluster.held = set()
