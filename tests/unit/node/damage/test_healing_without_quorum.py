@@ -1,0 +1,42 @@
+"""The leader can commit nothing until a damaged follower has healed, and a write is waiting."""
+
+import pytest
+
+from tests.unit.node.damage.test_forgotten_halves import OK
+from tests.unit.node.harness import Client, Cluster
+
+pytestmark = pytest.mark.slow
+
+
+def writes_after_damage(cluster, node):
+    client = Client(cluster, cluster.leader())
+    assert client.ask("SET", "a", "decays") == OK
+    cluster.stop(node)
+    cluster.engines[node] = cluster.engines[node].crash(0)
+    disk = cluster.disks[node]
+    for name in disk.list():
+        if (at := disk.open(name).pread(0, 1 << 20).find(b"decays")) >= 0:
+            disk.flip_at(name, at)
+    ticket = client.send("SET", "b", "waits")
+    cluster.run()
+    cluster.start(node)
+    assert cluster.nodes[node].replicas[0].core.damaged
+    cluster.pass_s(2)
+    return client.replies.get(ticket) == OK
+
+
+def test_one_of_two_voters_heals_if_it_returns_while_the_other_still_leads():
+    cluster = Cluster(2)
+    assert writes_after_damage(cluster, cluster.follower())
+
+
+@pytest.mark.only("raft")
+def test_a_follower_heals_while_the_disk_of_the_other_one_is_full():
+    cluster = Cluster(segment_bytes=1 << 18)
+    full, damaged = cluster.followers()
+    cluster.disks[full].full()
+    cluster.pass_ms(50)
+    client = Client(cluster, cluster.leader())
+    for _ in range(40):
+        assert client.ask("SET", "c", "v" * 20_000) == OK
+    assert writes_after_damage(cluster, damaged)
