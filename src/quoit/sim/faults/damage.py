@@ -13,6 +13,7 @@ import random
 
 import msgspec
 
+from quoit.base.errors import DiskFault
 from quoit.sim.disk import Image
 from quoit.sim.engine import SimEngine
 from quoit.sim.faults.context import Context, World
@@ -67,8 +68,13 @@ def ruin(context: Context, rng: random.Random) -> None:
     lost = rng.choice((pages, pages[cut:], pages[:cut], rng.sample(pages, cut)))
     for name, page in lost + disk.written_pages("mark"):
         disk.lose(name, page)
-    if look_at(disk).sequence < sequence:
-        disk.restore(intact)  # The peers might refuse the node, which `rollback` and `wipe` cover.
+    try:
+        # The peers might refuse the node, which `rollback` and `wipe` cover.
+        is_fatal = look_at(disk).sequence < sequence
+    except DiskFault:
+        is_fatal = True  # No node starts with so many unreadable blocks in a row.
+    if is_fatal:
+        disk.restore(intact)
     else:
         if rng.random() < 0.3:
             machine.replace_engine(SimEngine())
