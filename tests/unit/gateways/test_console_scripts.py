@@ -397,7 +397,7 @@ def test_a_list_does_not_show_the_rows_of_another_database(tab, view):
     const view = (await import('./data.js'))[given], row = { key: 'of database 0', name: 'of database 0' };
     answers['/v1/keys'] = answers['/v1/queues'] = { keys: [row], queues: [row] };
     await draw(view);
-    ui.form = { db: '1', search: { db: '1' } };
+    Object.assign(ui, { id: '1', form: { search: { db: '1' } } });
     say(textOf(view()));
     """
     before, loading = tab(script, view)

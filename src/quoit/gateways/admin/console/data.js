@@ -1,6 +1,6 @@
 // The views of what clients have stored: keys a page at a time, values in parts, and task queues.
 import { html } from './render.js';
-import { ask, change, edit, expire, link, ui } from './state.js';
+import { ask, change, edit, expire, link, show, ui } from './state.js';
 import { bytes, count, quoted, span, sum, verb, whole } from './model.js';
 import { Button, Command, Facts, Field, Head, Paged, Problem, Shard, Table, dated } from './parts.js';
 
@@ -9,7 +9,7 @@ export const idOf = (key) => btoa(String.fromCharCode(...new TextEncoder().encod
 const query = (values) => new URLSearchParams(Object.entries(values).filter(([, value]) => value));
 const Database = (db, take) => Field('Database', db, take, '0');
 /** The database that the open view shows; 0 if it shows none. */
-export const database = () => +(ui.view === 'data' ? ui.form.search?.db ?? ui.id.split('.')[0] : ui.form.db) || 0;
+export const database = () => +(ui.view === 'data' ? ui.form.search?.db ?? ui.id.split('.')[0] : ui.view === 'queues' && ui.id) || 0;
 const past = () => ui.at !== null && 'Only the cluster has a past here: the data are those of now.';
 
 // Buttons for a list of which only the next place is known. `places` are those that led here.
@@ -80,17 +80,19 @@ export function DataView() {
 }
 
 export function QueuesView() {
-  const { db } = ui.form, { data, error } = ask('queues', `/v1/queues?${query({ db })}`, 3, db), queues = data?.queues ?? [];
+  const db = ui.id, { data, error } = ask('queues', `/v1/queues?${query({ db })}`, 3, db), queues = data?.queues ?? [];
   const waiting = sum(queues, (q) => q.waiting), failed = sum(queues, (q) => q.failed), busy = queues.filter((q) => q.waiting).length;
   const unread = queues.filter((q) => q.waiting === null).length;
   const say = !data ? 'Task queues.' : !queues.length ? `No task queue was found in database ${+db || 0}.`
     : waiting ? `${count(waiting, 'task')} ${verb(waiting, 'waits', 'wait')} in ${count(busy, 'queue')}.`
       : unread ? `${count(unread, 'queue')} cannot be read.` : 'No task is waiting.';
+  // `show` writes the address.
+  const choose = (id) => { change({ id }); show(ui.at, ui.playing, ui.from); };
   const row = (q) => ({ key: q.system + q.key, cells: [html`<a class="id" href=${q.id && link('data', `${+db || 0}.${q.id}`)}><bdi>${q.name}</bdi></a>`, q.system,
     whole(q.waiting), span(q.oldest_s), whole(q.running), whole(q.scheduled), q.failed ? html`<span class="no">${whole(q.failed)}</span>` : whole(q.failed), whole(q.workers)] });
   return html`${Head({ timeless: true, say, rest: failed ? `${whole(failed)} ${verb(failed, 'has', 'have')} failed.` : '',
     more: `${past() || 'Read from the keys of Celery, RQ and arq.'}${data?.complete === false ? ' Not all keys were searched, so there may be more.' : ''}` })}
-    <div class="fields">${Database(db, (text) => edit({ db: text }))}</div>${Problem(error)}
+    <div class="fields">${Database(db, choose)}</div>${Problem(error)}
     ${queues.length > 0 && html`${Paged(queues, (page) => Table('Queues', ['queue|text', 'system', ...['waiting', 'age of next', 'running', 'scheduled', 'failed', 'workers'].map((title) => `${title}|num`)], page.map(row)))}
       <p class="soft more">A dash stands for a figure that the system does not keep, or that cannot be read.</p>`}`;
 }
