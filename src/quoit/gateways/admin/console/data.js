@@ -10,6 +10,7 @@ const query = (values) => new URLSearchParams(Object.entries(values).filter(([, 
 const Database = (db, take) => Field('Database', db, take, '0');
 /** The database that the open view shows; 0 if it shows none. */
 export const database = () => +(ui.view === 'data' ? ui.form.search?.db ?? ui.id.split('.')[0] : ui.view === 'queues' && ui.id) || 0;
+const Pending = (data, error) => Problem(error) || (!data && !ui.silent && html`<p class="soft">Loading…</p>`);
 const past = () => ui.at !== null && 'Only the cluster has a past here: the data are those of now.';
 
 // Buttons for a list of which only the next place is known. `places` are those that led here.
@@ -70,7 +71,7 @@ export function DataView() {
   };
   return html`${Head({ timeless: true, say: 'Look at a key.', rest: past() || 'Nothing here changes data. Large values are read in parts.' })}
     <div class="data ${id !== undefined && 'open'}"><div class="keys">
-      <div class="fields">${Field('Keys like', match, (text) => look({ match: text }), 'user:*')}${Database(db, (text) => look({ db: text }))}</div>${Problem(error)}
+      <div class="fields">${Field('Keys like', match, (text) => look({ match: text }), 'user:*')}${Database(db, (text) => look({ db: text }))}</div>${Pending(data, error)}
       <ul onkeydown=${move}>${data?.keys.map((k) => html`<li key=${k.id}><a class=${ui.id === `${+db}.${k.id}` ? 'on' : null} href=${k.id && link('data', `${+db}.${k.id}`)}>
         <bdi>${k.key}</bdi><small>${k.type}${k.ttl > 0 && `, ${span(k.ttl)}`}</small></a></li>`)}</ul>
       ${shown === wanted && data?.keys.length === 0 && html`<p class="soft">${data.cursor ? 'None so far. Next looks further.' : `No ${cursors.length ? 'further' : 'such'} key that you may read.`}</p>`}
@@ -92,7 +93,7 @@ export function QueuesView() {
     whole(q.waiting), span(q.oldest_s), whole(q.running), whole(q.scheduled), q.failed ? html`<span class="no">${whole(q.failed)}</span>` : whole(q.failed), whole(q.workers)] });
   return html`${Head({ timeless: true, say, rest: failed ? `${whole(failed)} ${verb(failed, 'has', 'have')} failed.` : '',
     more: `${past() || 'Read from the keys of Celery, RQ and arq.'}${data?.complete === false ? ' Not all keys were searched, so there may be more.' : ''}` })}
-    <div class="fields">${Database(db, choose)}</div>${Problem(error)}
+    <div class="fields">${Database(db, choose)}</div>${Pending(data, error)}
     ${queues.length > 0 && html`${Paged(queues, (page) => Table('Queues', ['queue|text', 'system', ...['waiting', 'age of next', 'running', 'scheduled', 'failed', 'workers'].map((title) => `${title}|num`)], page.map(row)))}
       <p class="soft more">A dash stands for a figure that the system does not keep, or that cannot be read.</p>`}`;
 }
