@@ -298,10 +298,12 @@ def _shard_ids(admin: str, as_json: bool, others: list[str]) -> list[int]:
 
 def _idle_text(nodes: list[dict[str, Any]]) -> str:
     """What an empty plan means. A plan is also empty if no other node can take the replicas of a dead or
-    removed one."""
+    removed one, and while an unreachable one has not been declared dead."""
     for node in nodes:
         state = node["record"]["state"]
-        if state in ("dead", "removed") and node["replicas"]:
+        if state not in ("dead", "removed") and node["seen"] in ("unreachable", "dead"):
+            state = "unreachable"
+        if state in ("dead", "removed", "unreachable") and node["replicas"]:
             return (
                 f"no job is running, but {node['record']['name']} is {state} and still has "
                 f"{count(node['replicas'], 'replica')}; see `quoit status`"

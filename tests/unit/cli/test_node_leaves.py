@@ -469,7 +469,7 @@ def test_waiting_tells_of_replicas_that_stay_on_a_dead_or_removed_node(
     told: str,
 ) -> None:
     record = {"id": 2, "name": "n2", "state": state, "host": "h", "admin_port": 0}
-    nodes = [{"record": record, "connected": False, "replicas": replicas}]
+    nodes = [{"record": record, "connected": False, "seen": "live", "replicas": replicas}]
     answers = {
         "/v1/nodes": [] if state == REMOVED else nodes,
         "/v1/nodes?all": nodes,
