@@ -53,6 +53,7 @@ def show(
     print("\n".join(aligned("<<>>>>>", nodes)))
     print(f"\n{count(len(found['shards']), 'shard')}, epoch {found['epoch']}:")
     print("\n".join(aligned("><<", shards)))
+    print("\n`leads` counts the shards that prefer a node; `quoit shard ls` shows who leads now")
 
 
 def _picture(admin: str, path: Path, as_json: bool) -> None:
