@@ -565,6 +565,16 @@ CLIENT_MUTANTS = [
         test="tests/client/test_failed_commits.py::test_a_change_comes_again_if_its_commit_is_cancelled",
     ),
     Mutant(
+        id="xA32c",
+        what="a commit overtakes one whose task was just created",
+        module="quoit.client.changes",
+        function="Changes._commit_async",
+        old="self._unbegun.has_one_before(id)",
+        new="False",
+        checks="test",
+        test="tests/client/test_background_commits.py::test_an_awaited_commit_does_not_overtake_a_new_task",
+    ),
+    Mutant(
         id="xA33",
         what="a commit passes one that a stopped event loop has begun",
         module="quoit.client.changes",

@@ -70,7 +70,7 @@ class Change:
 
     def skip(self) -> Any:
         """Give this change up. This is `commit` without writes, but even if that returns False, as after a
-        failed commit, the loop does not hand the change out again. It stores the offset instead."""
+        failed commit, the change does not come again. The loop stores the offset when it gets there."""
         self._consumer.leave_out(self.id)
         return self.commit()
 
@@ -375,14 +375,17 @@ class Changes:
     async def _commit_async(
         self, id: str, round: int, writes: Writes, watches: tuple[str | bytes, ...]
     ) -> bool:
-        if round == self._round:
-            self._unbegun.begin(id)
         if self._commits is None or self._commits.loop is not asyncio.get_running_loop():
             if self._commits is not None and self._commits.pending:
                 # Their loop may never run again, so their changes have to come again.
                 self._start_again()
             self._commits = AsyncCommits()
         try:
+            if self._unbegun.has_one_before(id):
+                # Its task may just have been created or cancelled, and needs one pass of the event loop.
+                await asyncio.sleep(0)
+            if round == self._round:
+                self._unbegun.begin(id)
             async with self._commits.turn():
                 if self._is_open(id, round) and self._unbegun.was_dropped_before(id):
                     self._start_again()

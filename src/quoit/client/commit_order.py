@@ -72,10 +72,14 @@ class UnbegunCommits:
         """A commit of this change has begun."""
         self._coroutines.pop(id, None)
 
+    def has_one_before(self, id: str) -> bool:
+        """Whether the oldest of these commits is that of an earlier change."""
+        return bool(self._coroutines) and numbers_of(next(iter(self._coroutines))) < numbers_of(id)
+
     def was_dropped_before(self, id: str) -> bool:
         """Whether the commit of an earlier change will never run. Forgets those commits, because the offset
         is about to pass them."""
-        while self._coroutines and numbers_of(next(iter(self._coroutines))) < numbers_of(id):
+        while self.has_one_before(id):
             coroutine = self._coroutines.popitem(last=False)[1]()
             if coroutine is None or inspect.getcoroutinestate(coroutine) == inspect.CORO_CLOSED:
                 return True
