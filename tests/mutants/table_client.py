@@ -562,7 +562,8 @@ CLIENT_MUTANTS = [
         old="self._unbegun.was_dropped_before(id)",
         new="False",
         checks="test",
-        test="tests/client/test_failed_commits.py::test_a_change_comes_again_if_its_commit_is_cancelled",
+        test="tests/client/test_background_commits.py::"
+        "test_a_change_comes_again_if_nobody_waits_for_its_cancelled_task",
     ),
     Mutant(
         id="xA32c",
