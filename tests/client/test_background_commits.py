@@ -68,3 +68,18 @@ def test_a_commit_does_not_wait_for_a_coroutine_that_has_no_task() -> None:
         assert not await first
 
     assert noted_by(program) == [1, 2]
+
+
+@pytest.mark.xfail(
+    strict=True,
+    raises=AssertionError,
+    reason="a second commit of the same change replaces one that never began, even without writes",
+)
+def test_a_commit_without_writes_does_not_drop_a_change_whose_commit_never_began() -> None:
+    async def program(consumer: Any) -> None:
+        change = await anext(consumer)
+        with pytest.raises(TimeoutError):
+            await asyncio.wait_for(note(change), 0)
+        await change.commit()
+
+    assert noted_by(program) == [0, 1, 2]
