@@ -32,7 +32,6 @@ from quoit.base import limits
 from quoit.base.errors import DiskFault, QuoitError
 from quoit.data.users import readable
 from quoit.runtime.disk import RealDisk
-from quoit.storage.segments import size_of
 
 __all__ = [
     "DROPPED",
@@ -256,8 +255,8 @@ class Audit:
         disk = RealDisk(str(self.place))
         name, size, head = self._name, self._size, self.head
         dropped: list[str] = []
-        # A file that was cut or moved away gets no more lines, so that it can be put back.
-        if not name or size >= self._file_bytes or size_of(disk, name) < size:
+        # A file that was moved away is not created again, so that it can be put back.
+        if not name or size >= self._file_bytes or not (self.place / name).exists():
             name, size = f"audit-{number + 1:012}.log", 0
         if not size:
             older = [one for one in self.files() if one < name]

@@ -227,6 +227,15 @@ def test_a_file_that_was_moved_away_for_a_while_fits_into_the_chain_again(tmp_pa
     assert not problems(log)
 
 
+def test_emptying_the_newest_file_again_and_again_deletes_no_older_one(tmp_path):
+    log = Log(tmp_path, file_bytes=1000).fill(30)
+    oldest = log.files()[0]
+    for _ in range(10):
+        log.rewrite(lambda lines: [])
+        log.fill(1)
+    assert log.files()[0] == oldest
+
+
 @limit("a damaged last line break looks like an interrupted write")
 def test_a_damaged_last_line_break_does_not_silently_cost_its_line(tmp_path):
     Log(tmp_path).fill(2).rewrite(lambda lines: [lines[0], lines[1][:-1] + b"\x0b"])
