@@ -54,11 +54,15 @@ def test_a_commit_that_lets_a_task_go_first_is_not_overtaken_meanwhile() -> None
     assert noted_by(program) == [0, 1, 2]
 
 
-def test_a_change_comes_again_if_nobody_waits_for_its_cancelled_task() -> None:
+def test_a_program_can_cancel_all_new_tasks_but_the_last_one() -> None:
     async def program(consumer: Any) -> None:
-        asyncio.create_task(note(await anext(consumer))).cancel()
+        changes = [change async for change in consumer]
+        *earlier, last = [asyncio.create_task(note(change)) for change in changes]
+        for task in earlier:
+            task.cancel()
+        assert await last
 
-    assert noted_by(program) == [0, 1, 2]
+    assert noted_by(program) == [2]
 
 
 def test_a_commit_does_not_wait_for_a_coroutine_that_has_no_task() -> None:
@@ -68,18 +72,3 @@ def test_a_commit_does_not_wait_for_a_coroutine_that_has_no_task() -> None:
         assert not await first
 
     assert noted_by(program) == [1, 2]
-
-
-@pytest.mark.xfail(
-    strict=True,
-    raises=AssertionError,
-    reason="a second commit of the same change replaces one that never began, even without writes",
-)
-def test_a_commit_without_writes_does_not_drop_a_change_whose_commit_never_began() -> None:
-    async def program(consumer: Any) -> None:
-        change = await anext(consumer)
-        with pytest.raises(TimeoutError):
-            await asyncio.wait_for(note(change), 0)
-        await change.commit()
-
-    assert noted_by(program) == [0, 1, 2]

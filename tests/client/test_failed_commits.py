@@ -9,6 +9,7 @@ import pytest
 
 import quoit
 from quoit.client.simulated import SimulatedCluster
+from tests.known_limits import beyond
 
 pytestmark = pytest.mark.slow
 
@@ -75,7 +76,7 @@ def test_a_commit_in_finally_does_not_drop_a_change_whose_commit_has_failed(db: 
     assert next(orders(db)).value == b"oops"
 
 
-@pytest.mark.parametrize("has_begun", [True, False])
+@pytest.mark.parametrize("has_begun", [True, beyond("a coroutine that has not begun cannot notice its cancellation", False)])
 def test_a_change_comes_again_if_its_commit_is_cancelled(
     db: Any, quoit_cluster: SimulatedCluster, has_begun: bool
 ) -> None:

@@ -36,10 +36,6 @@ _ENCODED = re.compile(r"[^\0-\x7f]+|[\[\\].*", re.DOTALL)
 """The parts of a pattern that may depend on its encoding. So may everything after a `[` or a backslash."""
 
 
-def _no_writes(tx: Any) -> None:
-    """The writes of a commit that only moves the offset."""
-
-
 @dataclass(frozen=True, slots=True)
 class Change:
     """One change. Keys and values are bytes, unless the client decodes responses and they are valid text.
@@ -59,7 +55,7 @@ class Change:
     _consumer: "Changes" = field(repr=False, compare=False)
     _round: int = field(repr=False, compare=False)
 
-    def commit(self, writes: Writes = _no_writes, *watches: str | bytes) -> Any:
+    def commit(self, writes: Writes = lambda tx: None, *watches: str | bytes) -> Any:
         """Commit the commands that `writes(tx)` queues, and that this change and all earlier ones are done.
         Returns False, and changes nothing, if the stored offset has moved. The loop then goes on behind that.
         `watches` are as in `quoit.once`. With a client for asyncio, await the result.
@@ -99,7 +95,7 @@ class Changes:
               decoded by itself
     _handed   the ID of the latest change that was handed out since the offset was read
     _given_up  the IDs of skipped changes that the offset has not passed yet
-    _unbegun  the asynchronous commits with writes that have not run yet
+    _unbegun  the asynchronous commits that have not run yet
     _round    how often the offset was found to have moved. Changes from earlier rounds cannot commit
     _commits  those of the latest event loop. A later change must not overtake one whose commit has begun
     _threads  the same for a client for threads
@@ -170,7 +166,7 @@ class Changes:
             elif isinstance(found := self._next(), Change):
                 return found
             elif found:
-                self.commit(found, round, _no_writes, ())
+                self.commit(found, round, lambda tx: None, ())
 
     async def __anext__(self) -> Change:
         read_round, end = None, None
@@ -199,7 +195,7 @@ class Changes:
             elif isinstance(found := self._next(), Change):
                 return found
             elif found:
-                await self.commit(found, round, _no_writes, ())
+                await self.commit(found, round, lambda tx: None, ())
 
     # Reading
 
@@ -356,10 +352,9 @@ class Changes:
         if not self._key:
             raise ValueError("only a consumer with a name can commit; nothing was changed")
         if self._is_async:
-            coroutine = self._commit_async(id, round, writes, watches)
-            if writes is not _no_writes and self._is_open(id, round):
-                self._unbegun.add(id, coroutine)
-            return coroutine
+            if round == self._round:
+                self._unbegun.add(id)
+            return self._commit_async(id, round, writes, watches)
 
         def commit() -> bool:
             with self._lock:
@@ -381,14 +376,9 @@ class Changes:
                 self._start_again()
             self._commits = AsyncCommits()
         try:
-            if self._unbegun.has_one_before(id):
-                # Its task may just have been created or cancelled, and needs one pass of the event loop.
-                await asyncio.sleep(0)
             if round == self._round:
-                self._unbegun.begin(id)
+                await self._unbegun.begin(id)
             async with self._commits.turn():
-                if self._is_open(id, round) and self._unbegun.was_dropped_before(id):
-                    self._start_again()
                 if not self._is_open(id, round):
                     return False
                 done = await commit_if_async(self._db, self._key, self._stored, id, writes, watches)

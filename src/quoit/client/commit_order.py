@@ -1,15 +1,12 @@
 """Keeps the commits of a consumer (changes.py) in order when several threads or tasks share it."""
 
 import asyncio
-import inspect
 import os
 import threading
-import weakref
 from collections import OrderedDict
-from collections.abc import AsyncIterator, Callable, Coroutine
+from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from contextvars import ContextVar
-from typing import Any
 
 from quoit.client.locks import reentrant_lock
 
@@ -55,35 +52,29 @@ class AsyncCommits:
 
 
 class UnbegunCommits:
-    """Commits whose coroutines have not run yet. One that is cancelled now cannot notice that itself.
+    """Commits whose coroutines have not run yet.
 
-    _coroutines  change's ID -> its commit. The reference is weak, so that Python still warns if nobody
-                 awaits the coroutine
+    _ids  the IDs of their changes, in the order in which the program has asked for them
     """
 
     def __init__(self) -> None:
-        self._coroutines: OrderedDict[str, weakref.ref[Coroutine[Any, Any, bool]]] = OrderedDict()
+        self._ids: OrderedDict[str, None] = OrderedDict()
 
-    def add(self, id: str, coroutine: Coroutine[Any, Any, bool]) -> None:
+    def add(self, id: str) -> None:
         """The program has asked for a commit of this change."""
-        self._coroutines[id] = weakref.ref(coroutine)
+        self._ids[id] = None
 
-    def begin(self, id: str) -> None:
-        """A commit of this change has begun."""
-        self._coroutines.pop(id, None)
+    async def begin(self, id: str) -> None:
+        """Let earlier commits go first whose tasks were just created. That takes one pass of the event
+        loop. Those that have not begun by then may never run, so nobody waits for them."""
+        if self._has_one_before(id):
+            await asyncio.sleep(0)
+        while self._has_one_before(id):
+            self._ids.popitem(last=False)
+        self._ids.pop(id, None)
 
-    def has_one_before(self, id: str) -> bool:
-        """Whether the oldest of these commits is that of an earlier change."""
-        return bool(self._coroutines) and numbers_of(next(iter(self._coroutines))) < numbers_of(id)
-
-    def was_dropped_before(self, id: str) -> bool:
-        """Whether the commit of an earlier change will never run. Forgets those commits, because the offset
-        is about to pass them."""
-        while self.has_one_before(id):
-            coroutine = self._coroutines.popitem(last=False)[1]()
-            if coroutine is None or inspect.getcoroutinestate(coroutine) == inspect.CORO_CLOSED:
-                return True
-        return False
+    def _has_one_before(self, id: str) -> bool:
+        return bool(self._ids) and numbers_of(next(iter(self._ids))) < numbers_of(id)
 
 
 class ThreadCommits:
