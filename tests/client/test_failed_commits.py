@@ -76,7 +76,10 @@ def test_a_commit_in_finally_does_not_drop_a_change_whose_commit_has_failed(db: 
     assert next(orders(db)).value == b"oops"
 
 
-@pytest.mark.parametrize("has_begun", [True, beyond("a coroutine that has not begun cannot notice its cancellation", False)])
+@pytest.mark.parametrize(
+    "has_begun",
+    [True, beyond("a coroutine that has not begun cannot notice its cancellation", False)],
+)
 def test_a_change_comes_again_if_its_commit_is_cancelled(
     db: Any, quoit_cluster: SimulatedCluster, has_begun: bool
 ) -> None:
@@ -89,6 +92,17 @@ def test_a_change_comes_again_if_its_commit_is_cancelled(
                 await asyncio.sleep(0)
             task.cancel()
             await asyncio.wait([task])
+            assert (await anext(consumer)).id == change.id
+
+    asyncio.run(main())
+
+
+def test_an_asynchronous_handler_can_skip_a_change(
+    db: Any, quoit_cluster: SimulatedCluster
+) -> None:
+    async def main() -> None:
+        async with quoit_cluster.async_client() as client:
+            consumer = orders(client)
             async for change in consumer:
                 try:
                     await add(change)

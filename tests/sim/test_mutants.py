@@ -17,7 +17,9 @@ from quoit.sim.options import draw
 from tests.mutants.hunt import MUTANTS, find, hunt
 from tests.mutants.patch import Mutant, _find, applied
 
-QUICK = {"xR1": 5, "xR2": 1, "xR8": 5, "xS3": 8, "xR12a": 1, "xG3d": 1, "xPr1": 2, "xPr4": 1}
+QUICK = {
+    "xR1": 5, "xR2": 1, "xR8": 5, "xS3": 8, "xR12a": 1, "xG3d": 1, "xPr1": 2, "xPr4": 1, "xV5Reach": 2,
+}  # fmt: skip
 """Mutant -> the seed that caught it when this was written."""
 LONG = ("xR1", "xR8", "xR12a", "xPr1", "xPr4")
 
