@@ -860,7 +860,7 @@ def test_a_user_without_a_home_is_told_how_to_place_the_state_file(tmp_path, mon
     assert "XDG_STATE_HOME" in capsys.readouterr().err
 
 
-def test_a_copy_names_the_databases_that_the_address_of_its_target_leaves_out(old, new, capsys):
+def test_a_copy_names_the_databases_that_an_address_leaves_out(old, new, capsys):
     def said(source, target):
         assert copy(source, target) == 0
         return capsys.readouterr().err
@@ -869,7 +869,8 @@ def test_a_copy_names_the_databases_that_the_address_of_its_target_leaves_out(ol
     assert "warning" not in said(old.url, f"{new.url}&db=0")
     old.play("SELECT 1 | RPUSH jobs a | SELECT 3 | SET result a")
     assert "other databases (1, 3)" in said(old.url, f"{new.url}&db=0")
-    assert "warning" not in said(f"{old.url}/0", f"{new.url}&db=0")
+    assert "other databases (1, 3)" in said(f"{old.url}/0", f"{new.url}&db=0")
+    assert "warning" not in said(f"{old.url}/1", new.url)
     assert "warning" not in said(old.url, new.url)
 
 
@@ -890,3 +891,11 @@ def test_a_copy_warns_that_only_the_last_of_several_patterns_counts(old, new, ca
     assert copy(old.url, new.url, "--keys", "") == 0
     assert "warning" not in capsys.readouterr().err
     assert new.call("KEYS", "*") == [b"session:1"]
+
+
+def test_a_copy_warns_if_its_pattern_matches_nothing(old, new, capsys):
+    old.play("SET session:1 b")
+    assert copy(old.url, new.url, "--keys", "sessions:*") == 0
+    assert "no key of the source matches 'sessions:*'" in capsys.readouterr().err
+    assert copy(old.url, new.url, "--keys", "session:*") == 0
+    assert "warning" not in capsys.readouterr().err

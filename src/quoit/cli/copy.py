@@ -178,6 +178,8 @@ def copy(
     ):
         _warn_of_numbered_directory(new, operator)
         tally = move(old, new, options, operator, state, follow=follow, only_check=check)
+    if keys and keys[-1] and not tally.keys:
+        operator.say(f"warning: no key of the source matches {keys[-1]!r}")
     _report(tally, json, only_check=check)
 
 

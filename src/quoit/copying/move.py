@@ -108,16 +108,17 @@ def _with_losses(tally: Tally, source: Store, operator: Operator) -> Tally:
 
 
 def _warn_of_other_databases(source: Store, target: Store, operator: Operator) -> None:
-    """A node prints its address with /0, so a number on the target alone may not be meant as a choice."""
-    if source.db is not None or target.db is None:
+    """Addresses often end in /0, which may not be a choice. Nor may a number on the target alone."""
+    named = target if source.db is None else source
+    if source.db or named.db is None:
         return
     try:
-        others = sorted(source.sizes().keys() - {target.db})
+        others = sorted(source.sizes().keys() - {named.db})
     except (Denied, Refused, Unreachable):
         return  # A copy of one database needs no access to the others.
     if others:
         operator.say(
-            f"warning: the target's address names database {target.db}, so the source's keys in other "
+            f"warning: the {named.role}'s address names database {named.db}, so the source's keys in other "
             f"databases ({', '.join(map(str, others))}) are left out. To include them, remove that number"
         )
 
