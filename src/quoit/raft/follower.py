@@ -41,7 +41,11 @@ def on_append(core: Core, sender: NodeId, message: AppendEntries, now_us: int) -
         core.send_after_persist(sender, reply)
         return
     if core.damaged:
+        goal = core.must_reach
         core.assume_reach(message.commit, prev)
+        if core.must_reach < goal:
+            # A snapshot may have brought it there already, and the next commit may need this replica.
+            core.check_healed()
     if core.incomplete:
         _ask_for_snapshot(core, sender, message.round)
         return

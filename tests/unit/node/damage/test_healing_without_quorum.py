@@ -2,17 +2,18 @@
 
 import pytest
 
+from quoit.storage.memory import MemoryEngine
 from tests.unit.node.damage.test_forgotten_halves import OK
 from tests.unit.node.harness import Client, Cluster
 
 pytestmark = pytest.mark.slow
 
 
-def writes_after_damage(cluster, node):
+def writes_after_damage(cluster, node, engine=None):
     client = Client(cluster, cluster.leader())
     assert client.ask("SET", "a", "decays") == OK
     cluster.stop(node)
-    cluster.engines[node] = cluster.engines[node].crash(0)
+    cluster.engines[node] = engine or cluster.engines[node].crash(0)
     disk = cluster.disks[node]
     for name in disk.list():
         if (at := disk.open(name).pread(0, 1 << 20).find(b"decays")) >= 0:
@@ -28,6 +29,16 @@ def writes_after_damage(cluster, node):
 def test_one_of_two_voters_heals_if_it_returns_while_the_other_still_leads():
     cluster = Cluster(2)
     assert writes_after_damage(cluster, cluster.follower())
+
+
+def test_it_also_heals_if_a_snapshot_brings_all_that_is_committed():
+    cluster = Cluster(2, flush_log_bytes=8000, log_tail_entries=2)
+    client, damaged = Client(cluster, cluster.leader()), cluster.follower()
+    for _ in range(40):
+        assert client.ask("SET", "c", "v" * 900) == OK
+        cluster.pass_ms(10)
+    assert writes_after_damage(cluster, damaged, MemoryEngine(crashable=True))
+    assert cluster.nodes[damaged].counters["snapshots_installed"] == 1
 
 
 @pytest.mark.only("raft")
