@@ -3,10 +3,17 @@
 import pytest
 
 from quoit.storage.memory import MemoryEngine
+from tests.known_limits import limit
 from tests.unit.node.damage.test_forgotten_halves import OK
 from tests.unit.node.harness import Client, Cluster
 
 pytestmark = pytest.mark.slow
+
+
+def decay(disk):
+    for name in disk.list():
+        if (at := disk.open(name).pread(0, 1 << 20).find(b"decays")) >= 0:
+            disk.flip_at(name, at)
 
 
 def writes_after_damage(cluster, node, engine=None):
@@ -14,10 +21,7 @@ def writes_after_damage(cluster, node, engine=None):
     assert client.ask("SET", "a", "decays") == OK
     cluster.stop(node)
     cluster.engines[node] = engine or cluster.engines[node].crash(0)
-    disk = cluster.disks[node]
-    for name in disk.list():
-        if (at := disk.open(name).pread(0, 1 << 20).find(b"decays")) >= 0:
-            disk.flip_at(name, at)
+    decay(cluster.disks[node])
     ticket = client.send("SET", "b", "waits")
     cluster.run()
     cluster.start(node)
@@ -51,3 +55,17 @@ def test_a_follower_heals_while_the_disk_of_the_other_one_is_full():
     for _ in range(40):
         assert client.ask("SET", "c", "v" * 20_000) == OK
     assert writes_after_damage(cluster, damaged)
+
+
+@pytest.mark.only("raft")
+@limit("a replica that starts at its goal waits for one more commit")
+def test_one_of_two_voters_heals_if_its_engine_has_everything():
+    cluster = Cluster(2)
+    node = cluster.follower()
+    assert Client(cluster, cluster.leader()).ask("SET", "a", "decays") == OK
+    cluster.pass_ms(60)
+    cluster.stop(node)
+    decay(cluster.disks[node])
+    cluster.start(node)
+    cluster.pass_s(2)
+    assert not cluster.nodes[node].replicas[0].core.damaged
