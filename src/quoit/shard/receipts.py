@@ -320,9 +320,17 @@ class Receipts:
             return {}
         return {self._prefix + place: HEAD.pack(once.number, now_ms) + b"+OK\r\n"}
 
-    def skipped(self, once: Once, now_ms: int, below: Sequence[Kept]) -> Kept:
-        """The receipt for a command that is answered UNCHANGED. A void one keeps its former holders."""
-        body = self._holders(once, below)[0].before(UNCHANGED)
+    def has_begun(self, once: Once, below: Sequence[Kept]) -> bool:
+        """Whether the session's receipt from `begun` is that of this command."""
+        place = once.session + LAST_PLACE
+        receipt, _ = self._latest(self._prefix + place, below)
+        return place != once.place and receipt is not None and number_of(receipt) == once.number
+
+    def skipped(
+        self, once: Once, now_ms: int, below: Sequence[Kept], reply: bytes = UNCHANGED
+    ) -> Kept:
+        """The receipt for a command that later ones have passed. A void one keeps its former holders."""
+        body = self._holders(once, below)[0].before(reply)
         return {self._prefix + once.place: HEAD.pack(once.number, now_ms) + body}
 
     def omit(self, once: Once) -> None:

@@ -135,7 +135,7 @@ def answer_again(replica: "Replica", item: Item, reply: bytes, place: int) -> No
     stamp_ms = replica.inflight[-1].effects.stamp_ms if below else replica.state.stamp_ms
     amended = item.once and replica.receipts.amended(item.once, reply, below, stamp_ms)
     if amended:
-        _answer_with(replica, amended, stamp_ms, [item], reply)
+        _answer_with(replica, amended, stamp_ms, [item], [reply])
         return
     replica.host.counters["writes_recognized"] += 1
     if place < 0:
@@ -148,14 +148,23 @@ def answer_again(replica: "Replica", item: Item, reply: bytes, place: int) -> No
 
 
 def _skip(replica: "Replica", items: list[Item], now_ms: int) -> None:
-    """Answer UNCHANGED once that is in the commands' receipts, because their originals may still come."""
+    """Answer commands that later ones have passed. They get receipts first, because their originals may
+    still come."""
     below = [batch.effects.receipts for batch in replica.inflight]
     kept: Kept = {}
-    for item in items:
+    replies = [STOPPED if _has_parts(replica, item, below) else UNCHANGED for item in items]
+    for item, reply in zip(items, replies, strict=True):
         if item.once is not None:
-            kept |= replica.receipts.skipped(item.once, now_ms, below)
+            kept |= replica.receipts.skipped(item.once, now_ms, below, reply)
     kept |= _pins(replica, [item.once for item in items if item.once], now_ms)
-    _answer_with(replica, kept, now_ms, items, UNCHANGED)
+    _answer_with(replica, kept, now_ms, items, replies)
+
+
+def _has_parts(replica: "Replica", item: Item, below: list[Kept]) -> bool:
+    """Whether an attempt has done a part of this removal. The log notes only the latest removal of a session,
+    and none on a full disk, so the leader's memory counts, too."""
+    is_noted = item.once is not None and replica.receipts.has_begun(item.once, below)
+    return is_noted or replica.runner.is_unfinished(item)
 
 
 def _pins(replica: "Replica", repetitions: list[Once], now_ms: int) -> Kept:
@@ -164,16 +173,16 @@ def _pins(replica: "Replica", repetitions: list[Once], now_ms: int) -> Kept:
 
 
 def _answer_with(
-    replica: "Replica", receipts: Kept, stamp_ms: int, items: list[Item], reply: bytes
+    replica: "Replica", receipts: Kept, stamp_ms: int, items: list[Item], replies: list[bytes]
 ) -> None:
-    """Give these commands the reply once the receipts are committed. The entry gets their stamp, `stamp_ms`.
-    If the next leader's time were before it, they and all later receipts would stay."""
+    """Give the commands their replies once the receipts are committed. The entry gets their stamp,
+    `stamp_ms`. If the next leader's time were before it, they and all later receipts would stay."""
     if replica.splitting or not replica.core.takes_proposals():
         for item in items:
             replica.host.redispatch(replica.id, item)
     elif replica.propose_own(receipts, {}, stamp_ms, replica.host.clock.now_us()):
         replica.inflight[-1].items += items
-        replica.inflight[-1].replies += [reply] * len(items)
+        replica.inflight[-1].replies += replies
         replica.host.counters["writes_recognized"] += len(items)
     else:
         replica.answer(items, [_DISK_FULL] * len(items))
