@@ -555,6 +555,17 @@ CLIENT_MUTANTS = [
         test="tests/users/test_changes.py::test_a_commit_does_not_overtake_one_that_has_begun",
     ),
     Mutant(
+        id="xA32c",
+        what="a commit passes one that was cancelled while it waited",
+        module="quoit.client.commit_order",
+        function="AsyncCommits.turn",
+        old="await mine.wait()",
+        new="any(one.cancelled() for one in next(iter(self.pending))._waiters) or await mine.wait()",
+        checks="test",
+        test="tests/client/test_cancelled_waits_for_commits.py::"
+        "test_its_change_comes_again_if_the_earlier_commit_ends_in_the_same_pass",
+    ),
+    Mutant(
         id="xA32b",
         what="a commit overtakes one whose task was just created",
         module="quoit.client.changes",

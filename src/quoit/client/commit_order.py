@@ -5,7 +5,7 @@ import os
 import threading
 from collections import OrderedDict
 from collections.abc import AsyncIterator, Callable
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from contextvars import ContextVar
 
 from quoit.client.locks import reentrant_lock
@@ -19,36 +19,42 @@ _enclosing: ContextVar[tuple[object, ...]] = ContextVar("enclosing_commits", def
 class AsyncCommits:
     """The commits of one consumer in one event loop.
 
-    pending  how many commits have begun and not ended
-    _holder  a token of the commit that holds the lock, or None
+    pending  an event for each commit that has begun and not ended, in their order. The first one is set. A
+             cancelled commit keeps its place until its task runs again. An `asyncio.Lock` would let a later
+             commit pass it before that, when the consumer does not know of the failure yet
     """
 
     def __init__(self) -> None:
         self.loop = asyncio.get_running_loop()
-        self.pending = 0
-        self._holder: object | None = None
-        self._lock = asyncio.Lock()
+        self.pending: OrderedDict[asyncio.Event, None] = OrderedDict()
 
     @asynccontextmanager
     async def turn(self) -> AsyncIterator[None]:
         """Wait for the earlier commits. A commit that is called by the `writes` of another one does not wait,
         because that one may be waiting for it."""
         outer = _enclosing.get()
-        if self._holder in outer:
+        if next(iter(self.pending), None) in outer:
             yield
             return
-        self.pending += 1
+        mine = asyncio.Event()
         try:
-            async with self._lock:
-                self._holder = object()
-                _enclosing.set((*outer, self._holder))
-                try:
-                    yield
-                finally:
-                    self._holder = None
-                    _enclosing.set(outer)
+            self.pending[mine] = None
+            self._wake_first()
+            await mine.wait()
+            _enclosing.set((*outer, mine))
+            try:
+                yield
+            finally:
+                _enclosing.set(outer)
         finally:
-            self.pending -= 1
+            self.pending.pop(mine, None)
+            self._wake_first()
+
+    def _wake_first(self) -> None:
+        if self.pending:
+            # The garbage collector ends the tasks of a closed loop, which can wake nobody.
+            with suppress(RuntimeError):
+                next(iter(self.pending)).set()
 
 
 class UnbegunCommits:
