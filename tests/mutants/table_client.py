@@ -566,6 +566,17 @@ CLIENT_MUTANTS = [
         "test_its_change_comes_again_if_the_earlier_commit_ends_in_the_same_pass",
     ),
     Mutant(
+        id="xA32d",
+        what="a commit overtakes one that lets earlier ones go first",
+        module="quoit.client.commit_order",
+        function="UnbegunCommits.begin",
+        old="self.waiting.add(id)",
+        new="pass",
+        checks="test",
+        test="tests/client/test_commits_after_cancellations.py::"
+        "test_a_new_task_behind_a_cancelled_one_is_not_overtaken",
+    ),
+    Mutant(
         id="xA32b",
         what="a commit overtakes one whose task was just created",
         module="quoit.client.changes",

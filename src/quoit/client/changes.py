@@ -371,7 +371,7 @@ class Changes:
         self, id: str, round: int, writes: Writes, watches: tuple[str | bytes, ...]
     ) -> bool:
         if self._commits is None or self._commits.loop is not asyncio.get_running_loop():
-            if self._commits is not None and self._commits.pending:
+            if self._commits is not None and (self._commits.pending or self._unbegun.waiting):
                 # Their loop may never run again, so their changes have to come again.
                 self._start_again()
             self._commits = AsyncCommits()

@@ -60,11 +60,13 @@ class AsyncCommits:
 class UnbegunCommits:
     """Commits whose coroutines have not run yet.
 
-    _ids  the IDs of their changes, in the order in which the program has asked for them
+    _ids     the IDs of their changes, in the order in which the program has asked for them
+    waiting  the IDs of those that have begun since, and are letting earlier ones go first
     """
 
     def __init__(self) -> None:
         self._ids: OrderedDict[str, None] = OrderedDict()
+        self.waiting: set[str] = set()
 
     def add(self, id: str) -> None:
         """The program has asked for a commit of this change."""
@@ -73,11 +75,18 @@ class UnbegunCommits:
     async def begin(self, id: str) -> None:
         """Let earlier commits go first whose tasks were just created. That takes one pass of the event
         loop. Those that have not begun by then may never run, so nobody waits for them."""
-        if self._has_one_before(id):
-            await asyncio.sleep(0)
-        while self._has_one_before(id):
-            self._ids.popitem(last=False)
-        self._ids.pop(id, None)
+        try:
+            self.waiting.add(id)
+            if self._has_one_before(id):
+                await asyncio.sleep(0)
+            while self._has_one_before(id):
+                if next(iter(self._ids)) in self.waiting:
+                    await asyncio.sleep(0)
+                else:
+                    self._ids.popitem(last=False)
+            self._ids.pop(id, None)
+        finally:
+            self.waiting.discard(id)
 
     def _has_one_before(self, id: str) -> bool:
         return bool(self._ids) and numbers_of(next(iter(self._ids))) < numbers_of(id)
