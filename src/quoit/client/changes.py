@@ -6,6 +6,7 @@ and the others go on behind the stored ID."""
 
 import asyncio
 import re
+from bisect import bisect_right, insort
 from collections import deque
 from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import suppress
@@ -94,7 +95,7 @@ class Changes:
     _is_raw   whether the client has failed to decode a reply, or the filters need bytes. Each word is then
               decoded by itself
     _handed   the ID of the latest change that was handed out since the offset was read
-    _given_up  the IDs of skipped changes that the offset has not passed yet
+    _given_up  the IDs of skipped changes that the offset has not passed yet, in their order
     _unbegun  the asynchronous commits that have not run yet
     _round    how often the offset was found to have moved. Changes from earlier rounds cannot commit
     _commits  those of the latest event loop. A later change must not overtake one whose commit has begun
@@ -122,7 +123,7 @@ class Changes:
         self._entries: deque[tuple[str, dict[str, Any]]] = deque()
         self._is_raw = bool(self._filters)
         self._handed: str | None = None
-        self._given_up: set[str] = set()
+        self._given_up: list[str] = []
         self._unbegun = UnbegunCommits()
         self._round = 0
         self._commits: AsyncCommits | None = None
@@ -313,7 +314,7 @@ class Changes:
             is_skipped = not fields or self._is_offset(fields.get("key", ""))
             # The node reports no progress while such keys match the pattern.
             is_due = is_skipped and self._lag_ms(id) >= _PROGRESS_MS
-            if "progress" in fields or is_due or id in self._given_up:
+            if "progress" in fields or is_due or self._is_given_up(id):
                 # The offset must not pass a change that the program has not committed.
                 return id if self._key and self._handed is None else None
             if is_skipped:
@@ -345,7 +346,17 @@ class Changes:
         """See Change.skip."""
         if self._key:
             with self._lock:
-                self._given_up.add(id)
+                if not self._is_given_up(id):
+                    insort(self._given_up, id, key=numbers_of)
+
+    def _is_given_up(self, id: str) -> bool:
+        if not self._given_up:
+            return False
+        return self._given_up[self._count_given_up(id) - 1] == id
+
+    def _count_given_up(self, id: str) -> int:
+        """How many of the skipped changes are at or before `id`."""
+        return bisect_right(self._given_up, numbers_of(id), key=numbers_of)
 
     def commit(self, id: str, round: int, writes: Writes, watches: tuple[str | bytes, ...]) -> Any:
         """See Change.commit."""
@@ -399,8 +410,7 @@ class Changes:
             return
         with self._lock:
             self._stored = self._start = id
-            # For the generator, see locks.py.
-            self._given_up = {*(one for one in self._given_up if numbers_of(one) > numbers_of(id))}
+            del self._given_up[: self._count_given_up(id)]
             if self._handed == id:
                 self._handed = None
 
