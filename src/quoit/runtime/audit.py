@@ -270,6 +270,10 @@ class Audit:
                 else:
                     note = {"what": DROPPED, "by": "quoit", "first_kept": first, "follows": follows}
                     events = [note, *events]
+        else:
+            with contextlib.suppress(OSError):  # A bad block in old lines must not refuse new ones.
+                if (self.place / name).stat().st_size > size:
+                    size = max(size, _end_of_chain(self.read(name), digest))
         data = b""
         for event in events:
             number += 1
@@ -317,6 +321,14 @@ class OptionalAudit:
     def count(self, what: str, by: str, **facts: object) -> None:
         """See `Audit.count`."""
         self._audit.count(what, by, **facts)
+
+
+def _end_of_chain(lines: bytes, digest: str) -> int:
+    """The end of the newest line, whose hash is `digest`, or of all `lines` if it is missing. What follows it
+    is from a failed write, but somebody may have put lines back in front of it."""
+    ending = _HASH + digest.encode() + b'"}\n'
+    at = lines.rfind(ending)
+    return len(lines) if at < 0 else at + len(ending)
 
 
 def _event(what: str, by: str, facts: dict[str, object], most: int) -> Event:
