@@ -455,7 +455,7 @@ class ClusterRecord(Service):
             known = self.state.node(number)
             if known is not None and known.state == REMOVED:
                 continue
-            current = _record_of(node, versions.get(number, ""))
+            current = _record_of(node, self._version_of(number))
             comes = known is None or known.state == JOINING
             moved = number in versions and _moved(known, current)
             if comes or self._returned(known) or moved:
@@ -471,13 +471,20 @@ class ClusterRecord(Service):
         each other."""
         for number in sorted(self.links.connected):
             node, known = self.peers.nodes.get(number), self.state.node(number)
-            version = self.peers.versions.get(number)
-            if node is None or version is None or known is None or known.state == REMOVED:
+            has_spoken = number in self.peers.versions
+            if node is None or not has_spoken or known is None or known.state == REMOVED:
                 continue
-            current = _record_of(node, version)
+            current = _record_of(node, self._version_of(number))
             if _moved(known, current):
                 return Guarded(self.state.version, NodeSeen(current))
         return None
+
+    def _version_of(self, node: int) -> str:
+        """The version of quoit that the node runs, or "" if this node does not hear it. It may have been
+        upgraded since, and those that hear it would correct the record again and again."""
+        if self.liveness.is_unheard(node) and node not in self.liveness.returned():
+            return ""
+        return self.peers.versions.get(node, "")
 
     def _returned(self, node: NodeRecord | None) -> bool:
         """Whether the node was declared dead but has been heard again, or is this node itself."""
