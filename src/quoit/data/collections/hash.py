@@ -15,6 +15,7 @@ from quoit.data.collections.expiring import Expiring, Value
 from quoit.data.collections.map import Map
 from quoit.data.collections.pages import PAGE_BYTES
 from quoit.data.collections.tree import Inner, Leaf, Tree
+from quoit.data.effects import HEAD_BYTES_MAX
 from quoit.data.layers import WARY_COMMANDS
 from quoit.data.record import HASH
 from quoit.data.view import View
@@ -85,8 +86,11 @@ class Hash(Map):
         if are_many and len(self) and self.pages.is_excerpt():
             return
         self._added = 0
-        if self._large is not None and len(self) and view.has_written(self.db, self.key):
-            # A script may open the hash thousands of times, so it only makes up for what it adds.
+        is_half_full = view.size - HEAD_BYTES_MAX > view.bytes_max // 2
+        can_wait = self._large is not None and len(self) > 0
+        if can_wait and (is_half_full or view.has_written(self.db, self.key)):
+            # A script or transaction may open this hash thousands of times, or hundreds of others. So it only
+            # makes up for what it adds.
             return
         self.changed = True
         if len(self):
