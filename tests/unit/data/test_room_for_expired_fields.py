@@ -1,5 +1,7 @@
 """Removing expired fields leaves room for the commands that meet them."""
 
+import pytest
+from tests.known_limits import beyond
 from tests.unit.data.conftest import Shard
 
 NAMES = [f"field{number}" for number in range(40)]
@@ -34,3 +36,12 @@ def test_a_log_without_any_room_gets_no_entry_for_an_expired_field(shard: Shard)
     (key,) = hashes_with_expired_fields(shard, 1)
     shard.view.bytes_max = 0
     assert shard.run("HLEN", key).startswith(b"-ERR too much")
+
+
+@pytest.mark.parametrize("room", [10_000, beyond("up to 1,000 expired fields go at once", 3_500)])
+def test_a_hash_can_be_read_while_the_log_has_room_to_delete_one_field(
+    shard: Shard, room: int
+) -> None:
+    (key,) = hashes_with_expired_fields(shard, 1)
+    shard.view.bytes_max = room
+    assert shard.run("HLEN", key) == b":20\r\n"
