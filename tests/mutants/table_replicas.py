@@ -153,6 +153,17 @@ REPLICA_MUTANTS = [
         "test_a_replaced_leader_does_not_heal_a_node_without_log_and_mark",
     ),
     Mutant(
+        id="xV5Announced",
+        what="a node that has forgotten its term takes that of a replaced leader's announcement for it",
+        module=_SHARDS,
+        function="Shards._begin_log",
+        old="found.must_term or found.keeps_promises",
+        new="True",
+        checks="test",
+        test="tests/unit/node/damage/test_announced_term.py::"
+        "test_a_replaced_leader_does_not_heal_a_replica_that_its_announcement_begins",
+    ),
+    Mutant(
         id="xV5Alone",
         what="an only voter that has lost its log and its mark goes on with what its engine has",
         module=_SHARDS,
