@@ -28,6 +28,7 @@ __all__ = [
     "read_view",
     "view_file",
     "view_of",
+    "with_recorded_moves",
     "without_removed",
     "write_view",
 ]
@@ -112,6 +113,17 @@ def without_removed(config: NodeConfig, view: ClusterView, record: ClusterState)
     gone = {node.id for node in record.nodes if node.state == REMOVED}
     gone -= {config.node_id, *(node.id for node in view.nodes)}
     nodes = tuple(node for node in config.nodes if node.id not in gone)
+    return msgspec.structs.replace(config, nodes=nodes)
+
+
+def with_recorded_moves(config: NodeConfig, record: ClusterState) -> NodeConfig:
+    """The settings with at least as many moves of this node as the record has. This file may have been lost
+    or replaced, and peers prefer the address with more moves."""
+    own, recorded = config.own, record.node(config.node_id)
+    if recorded is None or recorded.moves <= own.moves:
+        return config
+    own = _updated(own, msgspec.convert(recorded, PeerAddress, from_attributes=True), own.id)
+    nodes = tuple(own if node.id == own.id else node for node in config.nodes)
     return msgspec.structs.replace(config, nodes=nodes)
 
 

@@ -30,6 +30,7 @@ from quoit.runtime.nodes_file import (
     completed,
     read_view,
     view_of,
+    with_recorded_moves,
     without_removed,
     write_view,
 )
@@ -133,6 +134,8 @@ class DataDirectory:
         if marks.refused:
             raise BadRequest(f"the cluster refused this node: {marks.refused}")
         record = read_record(self.files)
+        if record is not None:
+            self._options.node = node = with_recorded_moves(node, record)
         if view is not None and record is not None:
             self._options.node = node = without_removed(node, view, record)
         with _unless_full(is_new=is_new):

@@ -10,7 +10,6 @@ from quoit.runtime.disk import RealDisk
 from quoit.runtime.opening import DataDirectory
 from quoit.runtime.record_file import write_record
 from quoit.runtime.seams import RealClock
-from tests.known_limits import limit
 from tests.unit.runtime.test_driver import options
 
 pytestmark = pytest.mark.slow
@@ -28,7 +27,6 @@ def moves_at_start(tmp_path: Path) -> int:
     return settings.node.own.moves
 
 
-@limit("only nodes.json counts a node's own moves")
 @pytest.mark.parametrize(("recorded_port", "moves"), [(0, 2), (9, 3)])
 def test_a_node_that_has_lost_the_file_goes_on_counting(
     tmp_path: Path, recorded_port: int, moves: int
