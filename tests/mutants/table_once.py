@@ -632,6 +632,17 @@ ONCE_MUTANTS = [
         test="tests/unit/node/receipts/test_receipts_of_parts.py",
     ),
     Mutant(
+        id="xPartsDenied",
+        what="a new leader says that a removal with committed parts has changed nothing",
+        module="quoit.shard.repeats",
+        function="_has_parts",
+        old="is_noted or ",
+        new="",
+        checks="test",
+        test="tests/unit/node/receipts/test_removals_refused_midway.py::"
+        "test_each_repetition_learns_of_the_parts",
+    ),
+    Mutant(
         id="xPartsAfterReply",
         what="a removal goes on after its client's node has given up",
         module="quoit.shard.batch",

@@ -164,6 +164,17 @@ REPLICA_MUTANTS = [
         "test_a_replaced_leader_does_not_heal_a_replica_that_its_announcement_begins",
     ),
     Mutant(
+        id="xV5Relearned",
+        what="after a second damage, a node takes a replaced leader's term for the one that it has forgotten",
+        module="quoit.storage.recovery",
+        function="_Recovery._mark_damaged",
+        old="not has_forgotten",
+        new="True",
+        checks="test",
+        test="tests/unit/node/damage/test_limits_of_forgotten_terms.py::"
+        "test_a_replaced_leader_does_not_heal_it_after_another_restart",
+    ),
+    Mutant(
         id="xV5Alone",
         what="an only voter that has lost its log and its mark goes on with what its engine has",
         module=_SHARDS,

@@ -11,13 +11,7 @@ from tests.unit.node.harness import Client, Cluster
 pytestmark = pytest.mark.slow
 
 
-@pytest.mark.parametrize(
-    "decays",
-    [
-        False,
-        beyond("recovery takes the term of a damaged replica for all that it has promised", True),
-    ],
-)
+@pytest.mark.parametrize("decays", [False, True])
 def test_a_replaced_leader_does_not_heal_it_after_another_restart(decays):
     cluster = Cluster()
     old, new, ruined = replace_leader(cluster)
