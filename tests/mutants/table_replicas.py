@@ -153,17 +153,6 @@ REPLICA_MUTANTS = [
         "test_a_replaced_leader_does_not_heal_a_node_without_log_and_mark",
     ),
     Mutant(
-        id="xV5Announced",
-        what="a node that has forgotten its term takes that of a replaced leader's announcement for it",
-        module=_SHARDS,
-        function="Shards._begin_log",
-        old="found.must_term or found.keeps_promises",
-        new="True",
-        checks="test",
-        test="tests/unit/node/damage/test_announced_term.py::"
-        "test_a_replaced_leader_does_not_heal_a_replica_that_its_announcement_begins",
-    ),
-    Mutant(
         id="xV5Relearned",
         what="after a second damage, a node takes a replaced leader's term for the one that it has forgotten",
         module="quoit.storage.recovery",

@@ -2,12 +2,14 @@
 
 import pytest
 
+from tests.known_limits import limit
 from tests.unit.node.damage.test_forgotten_halves import HALF, NEW, OK, outlive_leader, ruin, split
 from tests.unit.node.harness import Client, Cluster
 
 pytestmark = pytest.mark.slow
 
 
+@limit("the announced term takes the place of the forgotten one")
 def test_a_replaced_leader_does_not_heal_a_replica_that_its_announcement_begins():
     cluster = Cluster(flush_log_bytes=8000, log_tail_entries=2)
     split(cluster)

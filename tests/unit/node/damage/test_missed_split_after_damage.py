@@ -10,10 +10,7 @@ from tests.unit.node.harness import Client, Cluster
 
 @pytest.mark.slow
 @pytest.mark.parametrize("fault", ["full disk", "stop"])
-@pytest.mark.parametrize(
-    "was_damaged",
-    [False, beyond("a log that was once damaged may have forgotten the term of any shard", True)],
-)
+@pytest.mark.parametrize("was_damaged", [False, True])
 def test_it_takes_the_place_of_a_voter_that_fails(was_damaged, fault):
     cluster = Cluster(segment_bytes=1 << 18, flush_log_bytes=8000, log_tail_entries=2)
     client, (absent, failing) = Client(cluster, cluster.leader()), cluster.followers()
