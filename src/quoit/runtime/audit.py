@@ -100,7 +100,7 @@ class Audit:
                would answer each other for ever
     is_closed  whether `close` has run. From then on, `place` may no longer lead to the node's files
     _last      the newest durable line; None until the files have been read
-    _name, _size  the file that has this line, and its size up to there. A failed write may have left more
+    _name, _size  the newest file, and its size up to this line. A failed write may have left more
     _sums      what `count` has seen since `_since_ms` -> how often
     _heads     peer -> its newest head, if that is not written yet
     _witnessed  peer -> the head that was written last
@@ -258,6 +258,8 @@ class Audit:
         # A file that was moved away is not created again, so that it can be put back.
         if not name or size >= self._file_bytes or not (self.place / name).exists():
             name, size = f"audit-{number + 1:012}.log", 0
+            # Even a failed write can create the file, whose name promises that the next line is in it.
+            self._name, self._size = name, size
         if not size:
             older = [one for one in self.files() if one < name]
             if dropped := older[: 1 - _FILES]:
