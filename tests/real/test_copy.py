@@ -871,6 +871,7 @@ def test_a_copy_names_the_databases_that_an_address_leaves_out(old, new, capsys)
     assert "other databases (1, 3)" in said(old.url, f"{new.url}&db=0")
     assert "other databases (1, 3)" in said(f"{old.url}/0", f"{new.url}&db=0")
     assert "warning" not in said(f"{old.url}/1", new.url)
+    assert "warning" not in said(f"{old.url}/0", f"{new.url}&db=3")
     assert "warning" not in said(old.url, new.url)
 
 

@@ -108,9 +108,10 @@ def _with_losses(tally: Tally, source: Store, operator: Operator) -> Tally:
 
 
 def _warn_of_other_databases(source: Store, target: Store, operator: Operator) -> None:
-    """Addresses often end in /0, which may not be a choice. Nor may a number on the target alone."""
+    """Addresses often end in /0, which may not be a choice. Nor may a number on the target alone.
+    Different numbers are a choice, and without that of the source, another database would be copied."""
     named = target if source.db is None else source
-    if source.db or named.db is None:
+    if source.db or named.db is None or target.db not in (None, named.db):
         return
     try:
         others = sorted(source.sizes().keys() - {named.db})
