@@ -3,7 +3,7 @@
 import asyncio
 import os
 import threading
-from collections import OrderedDict
+from collections import OrderedDict, deque
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager, suppress
 from contextvars import ContextVar
@@ -61,22 +61,26 @@ class UnbegunCommits:
     """Commits whose coroutines have not run yet.
 
     _ids     the IDs of their changes, in the order in which the program has asked for them
+    _new     further IDs, which `begin` moves there. Another thread must not change `_ids` while it is read
     waiting  the IDs of those that have begun since, and are letting earlier ones go first
     """
 
     def __init__(self) -> None:
         self._ids: OrderedDict[str, None] = OrderedDict()
+        self._new: deque[str] = deque()
         self.waiting: set[str] = set()
 
     def add(self, id: str) -> None:
-        """The program has asked for a commit of this change."""
-        self._ids[id] = None
+        """The program has asked for a commit of this change, possibly in another thread."""
+        self._new.append(id)
 
     async def begin(self, id: str) -> None:
         """Let earlier commits go first whose tasks were just created. That takes one pass of the event
         loop. Those that have not begun by then may never run, so nobody waits for them."""
         try:
             self.waiting.add(id)
+            while self._new:
+                self._ids[self._new.popleft()] = None
             if self._has_one_before(id):
                 await asyncio.sleep(0)
             while self._has_one_before(id):
