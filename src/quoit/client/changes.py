@@ -387,9 +387,10 @@ class Changes:
                 self._start_again()
             self._commits = AsyncCommits()
         try:
+            turn = self._commits.turn()  # Another loop may replace `_commits` during the pause.
             if round == self._round:
                 await self._unbegun.begin(id)
-            async with self._commits.turn():
+            async with turn:
                 if not self._is_open(id, round):
                     return False
                 done = await commit_if_async(self._db, self._key, self._stored, id, writes, watches)
