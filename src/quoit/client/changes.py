@@ -95,7 +95,7 @@ class Changes:
     _is_raw   whether the client has failed to decode a reply, or the filters need bytes. Each word is then
               decoded by itself
     _handed   the ID of the latest change that was handed out since the offset was read
-    _given_up  the IDs of skipped changes that the offset has not passed yet, in their order
+    _given_up  the IDs of skipped changes that the loop may still read, in their order
     _unbegun  the asynchronous commits that have not run yet
     _round    how often the offset was found to have moved. Changes from earlier rounds cannot commit
     _commits  those of the latest event loop. A later change must not overtake one whose commit has begun
@@ -410,8 +410,9 @@ class Changes:
             self._start_again()
             return
         with self._lock:
+            # If another commit has failed meanwhile, the loop reads from the previous offset again.
+            del self._given_up[: self._count_given_up(self._stored or "0")]
             self._stored = self._start = id
-            del self._given_up[: self._count_given_up(id)]
             if self._handed == id:
                 self._handed = None
 
