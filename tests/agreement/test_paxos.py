@@ -725,8 +725,11 @@ def test_with_write_all_an_old_leader_heals_nobody_beside_a_voter_that_it_has_he
     assert held(cluster, 3, new.term_start) == cluster.committed[new.term_start]
 
 
-def test_with_write_all_a_damaged_voter_that_lags_lets_nobody_heal_without_chosen_entries() -> None:
-    """Not even a replica that no longer knows how far its log went."""
+def test_with_write_all_a_damaged_voter_that_lags_lets_nobody_heal_without_chosen_entries(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """Not even a replica that no longer knows how far its log went, and whose release does not guess it."""
+    monkeypatch.setattr("quoit.quorum.core.SharedCore.assume_reach", lambda *args: None)
     cluster = Cluster(3, protocol="paxos", quorum="all", append_bytes_max=1)
     cluster.elect(1)
     for _ in range(3):
