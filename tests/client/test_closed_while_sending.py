@@ -1,7 +1,7 @@
 """Another thread closes the client while a command is under way."""
 
 import itertools
-import select
+import multiprocessing.connection
 import socket
 import ssl
 from contextlib import suppress
@@ -98,7 +98,7 @@ def test_a_reader_takes_no_encrypted_bytes_for_its_value(node, tls_url, monkeypa
 
     def read(buffer):
         if len(reads) == 1:
-            select.select([own], [], [], 30)
+            multiprocessing.connection.wait([own], 30)
             with suppress(OSError):
                 own.shutdown(socket.SHUT_RDWR)
         reads.append(type(own).recv_into(own, buffer))

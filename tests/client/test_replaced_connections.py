@@ -1,7 +1,7 @@
 """Connections that break after their login, before the pool has handed them out."""
 
 import asyncio
-import select
+import multiprocessing.connection
 import socket
 from collections.abc import Callable
 from contextlib import closing
@@ -31,7 +31,7 @@ def test_a_command_runs_although_connections_break_just_after_their_login(
         usual(connection)
         if len(node.open) <= breaks:
             node.open[-1].shutdown(socket.SHUT_RDWR)
-            assert select.select([connection._sock], [], [], PATIENCE_S)[0]
+            assert multiprocessing.connection.wait([connection._sock], PATIENCE_S)
 
     async def connect_and_break_async(connection: Any) -> None:
         await usual_async(connection)

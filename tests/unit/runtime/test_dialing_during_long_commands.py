@@ -1,7 +1,7 @@
 """The time limits of a new connection between nodes go on while a long command stops the event loop."""
 
 import asyncio
-import select
+import multiprocessing.connection
 import socket
 import time
 
@@ -26,7 +26,7 @@ async def test_a_connection_that_times_out_after_its_welcome_is_not_used(monkeyp
         _, acceptor, pipe = accepting()
         acceptor.data_received(sockets[-1].recv(4096))
         sockets[-1].sendall(pipe.written)
-        select.select([outgoing.copy], [], [], 10)
+        multiprocessing.connection.wait([outgoing.copy], 10)
         limit.reschedule(asyncio.get_running_loop().time() + 0.01)
         time.sleep(0.05)
 
