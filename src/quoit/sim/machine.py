@@ -101,7 +101,7 @@ class Machine:
     noted_us     when that second step is finished
     hang_until   the disk completes no write before this time
     flush_us     the longest time that a flush of the engine takes
-    directory    the id of the data directory
+    directory    the id of the data directory; first_directory: that with which the machine began
     record       the copy of the cluster's record on the disk
     unsound      whether the disk was damaged and the damage is not durably repaired yet
     lied         whether the disk has lost data that it had reported as synced; peers may refuse the node then
@@ -124,7 +124,7 @@ class Machine:
         self.disk = SimDisk(stream(world.options.seed, f"disk/{number}"))
         self.disk.on_fault = world.hit
         self.unsound = False
-        self.directory = self.rng.randrange(1, 1 << 40)
+        self.directory = self.first_directory = self.rng.randrange(1, 1 << 40)
         self.restored = False
         self.retired = ""
         self.record: ClusterState | None = None

@@ -249,11 +249,15 @@ class Watcher(Observer):
             self.level = record.level
             self._fail_if("LEVEL", check_level(record, self._seals()))
         self._check_queues(machine, node)
+        # Only its peers can know that such a node has lost entries.
+        is_unaware = (
+            machine.restored or machine.lied or machine.directory != machine.first_directory
+        )
         now_us = machine.clock.now_us()
         for shard, replica in node.replicas.items():
             known = self.commits.get(shard, 0)
             self.commits[shard] = max(known, replica.core.commit_index)
-            if not (replica.core.damaged or machine.restored or machine.lied):
+            if not (replica.core.damaged or is_unaware):
                 last = replica.core.last_index
                 self._fail_if("SOUND", self.promises.is_sound(machine.id, shard, last))
             if replica.core.is_leader:
