@@ -139,15 +139,19 @@ class Expectations:
         return ""
 
     def _expect_writes_flow(self, seconds: float) -> str:
-        """Every shard acknowledged a write in the last seconds before the faults are ended."""
+        """Every shard acknowledged a write in the last seconds before the faults are ended. A half of a
+        split counts only if a client used it then, because it may have none of their keys."""
         since = self.world.options.safety_us - seconds * 1e6
         served: dict[int, None] = {}
+        unused = {half for halves in self.world.watcher.parents.items() for half in halves}
         for operation in self.world.history.operations:
             late = operation.completed_us > since
+            if late or operation.completed < 0:
+                unused.discard(self._shard_of(operation.key))
             if late and operation.writes and operation.outcome == OK:
                 served[self._shard_of(operation.key)] = None
-        missing = [shard for shard in self.world.shards() if shard not in served]
-        return f"not in shards {missing}" if missing else ""
+        missing = [one for one in self.world.shards() if one not in served and one not in unused]
+        return f"not in shards {missing or sorted(unused)}" if missing or not served else ""
 
     def _expect_no_reads_from_leader_after_s(self, seconds: float) -> str:
         """The old leader answers no read that began later than this after the first step, until the network
