@@ -67,7 +67,8 @@ class Change:
 
     def skip(self) -> Any:
         """Give this change up. This is `commit` without writes, but even if that returns False, as after a
-        failed commit, the change does not come again. The loop stores the offset when it gets there."""
+        failed commit, this loop does not get the change again. Other loops can, until this one has stored
+        the offset. With a client for asyncio, await the result."""
         self._consumer.leave_out(self.id)
         return self.commit()
 

@@ -108,8 +108,8 @@ def _with_losses(tally: Tally, source: Store, operator: Operator) -> Tally:
 
 
 def _warn_of_other_databases(source: Store, target: Store, operator: Operator) -> None:
-    """Addresses often end in /0, which may not be a choice. Nor may a number on the target alone.
-    Different numbers are a choice, and without that of the source, another database would be copied."""
+    """Warn if the user may not have meant to copy only one database, because addresses often end in /0.
+    Two different numbers are deliberate, and removing the source's would copy another database."""
     named = target if source.db is None else source
     if source.db or named.db is None or target.db not in (None, named.db):
         return
