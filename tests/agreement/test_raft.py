@@ -6,6 +6,7 @@ import pytest
 
 from quoit.base.errors import InvariantViolated, NotLeader
 from quoit.quorum.agreement import EFFECTS, EMPTY, Entry, SnapshotMeta
+from quoit.quorum.healing import QUESTION
 from quoit.quorum.members import Members
 from quoit.raft.messages import (
     AppendEntries,
@@ -44,6 +45,15 @@ def voter(count: int = 3, log: list[int] | None = None) -> Cluster:
         cluster.persist(1)
         cluster.bus.clear()
         cluster.now_us += 2 * T
+    return cluster
+
+
+def damaged_voter(promised: tuple[int, int], count: int = 3) -> Cluster:
+    """The same, but its disk says only that it may have `promised` this (index, term)."""
+    cluster = voter(count)
+    cluster.crash(1)
+    cluster.replicas[1].disk.damaged = promised
+    cluster.start(1)
     return cluster
 
 
@@ -748,13 +758,54 @@ def test_a_damaged_replica_neither_votes_nor_campaigns() -> None:
 def test_a_damaged_replica_is_whole_once_a_current_leader_brought_it_past_its_promises(
     term: int, terms: list[int], commit: int, healed: bool
 ) -> None:
-    cluster = voter()
-    cluster.crash(1)
-    cluster.replicas[1].disk.damaged = (2, 3)
-    cluster.start(1)
+    cluster = damaged_voter((2, 3))
+    for sender in (2, 3):
+        ask(cluster, PreVoteReply(0, False), sender)
     entries = [entry(number + 1, one) for number, one in enumerate(terms)]
     [reply] = ask(cluster, AppendEntries(term, 0, 0, commit, 1, entries))
     assert (reply.voting, not cluster.core(1).damaged) == (healed, healed)
+
+
+@pytest.mark.parametrize(
+    ("count", "terms", "healed"),
+    [
+        (2, {2: 1}, True),
+        (3, {2: 1}, False),
+        (3, {2: 1, 3: 1}, True),
+        (3, {2: 1, 3: 2}, False),
+        (3, {2: 1, 4: 1}, False),
+        (4, {2: 1}, False),
+        (4, {2: 1, 3: 1}, True),
+        (5, {2: 1, 3: 1}, False),
+        (5, {2: 1, 3: 1, 4: 1}, True),
+    ],
+)
+def test_a_damaged_replica_needs_the_term_of_one_voter_from_each_of_its_quorums(
+    count, terms, healed
+):
+    cluster = damaged_voter((0, 0), count)
+    for sender, term in terms.items():
+        ask(cluster, PreVoteReply(term, False), sender)
+    ask(cluster, AppendEntries(1, 0, 0, 1, 1, [entry(1, 1)]), 2)
+    assert cluster.core(1).damaged is not healed
+
+
+@pytest.mark.parametrize("keeps_promises", [False, True])
+def test_a_replica_that_may_have_forgotten_its_term_tells_it_to_nobody(keeps_promises):
+    cluster = damaged_voter((0, 0))
+    cluster.core(1).keeps_promises = keeps_promises
+    assert ask(cluster, PreVote(QUESTION, 0, 0)) == [PreVoteReply(0, False)] * keeps_promises
+
+
+def test_a_snapshot_alone_does_not_heal_a_damaged_replica():
+    cluster = damaged_voter((0, 0))
+    for sender in (2, 3):
+        ask(cluster, PreVoteReply(1, False), sender)
+    ask(cluster, InstallSnapshot(1, SnapshotMeta(5, 1, Members((1, 2, 3)))))
+    cluster.core(1).check_healed()
+    assert cluster.core(1).damaged
+    ask(cluster, AppendEntries(1, 5, 1, 5, 1, []))
+    assert not cluster.core(1).damaged
 
 
 def test_a_damaged_follower_is_not_counted_and_is_searched_anew() -> None:

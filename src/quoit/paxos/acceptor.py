@@ -7,10 +7,10 @@ far the two logs may agree, and the leader continues from there.
 A damaged replica (*Paxos Made Live*, section 5.1) may have forgotten promises or accepted entries. It takes
 part without being counted until two things are true:
 
- * A leader whose ballot is not below any that the replica may have promised says that enough other replicas
-   have accepted everything up to `heal` in this ballot. Together with this replica they form a write quorum,
-   and `heal` is after everything that this replica may have accepted. (With write-all, some of the others
-   may be damaged, too: see replication._heal.)
+ * A leader whose ballot is not below any that the replica may have promised (quorum/healing.py) says that
+   enough other replicas have accepted everything up to `heal` in this ballot. Together with this replica they
+   form a write quorum, and `heal` is after everything that this replica may have accepted. (With write-all,
+   some of the others may be damaged, too: see replication._heal.)
  * The replica has all entries up to `heal` itself.
 
 If the replica has forgotten no promise, the first is not necessary. Its node has ended it and begun it again
@@ -24,11 +24,12 @@ from quoit.paxos.core import Core
 from quoit.paxos.messages import (
     Accept,
     Accepted,
+    Ask,
     Beat,
     BeatReply,
     TakeSnapshot,
 )
-from quoit.quorum import snapshot
+from quoit.quorum import healing, snapshot
 from quoit.quorum.progress import NEEDS_SNAPSHOT
 
 __all__ = ["on_accept", "on_beat", "on_snapshot"]
@@ -52,7 +53,7 @@ def on_accept(core: Core, sender: NodeId, message: Accept, now_us: int) -> None:
         core.send_after_persist(sender, reply)
         return
     if core.damaged:
-        core.assume_reach(message.commit, prev)
+        healing.assume_reach(core, message.commit, prev)
     if core.incomplete:
         _ask_for_snapshot(core, sender, message.round)
         return
@@ -85,8 +86,8 @@ def _ask_for_snapshot(core: Core, leader: NodeId, round_number: int) -> None:
 def _check_healed(core: Core, heal: Index, match: Index) -> None:
     if core.keeps_promises:
         heal = match
-    if heal and core.term >= core.must_term and core.must_reach <= heal <= match:
-        core.heal()
+    if heal and core.must_reach <= heal <= match and healing.knows_enough(core):
+        healing.heal(core)
 
 
 def on_beat(core: Core, sender: NodeId, message: Beat, now_us: int) -> None:
@@ -100,15 +101,14 @@ def on_beat(core: Core, sender: NodeId, message: Beat, now_us: int) -> None:
         if core.incomplete:
             # The leader may believe that this log is complete, and so send no entries.
             _ask_for_snapshot(core, sender, message.round)
+    for voter in healing.voters_to_ask(core):
+        core.send(voter, Ask(healing.QUESTION, 0, 0, 0))
     index = core.commit_index
     reply = BeatReply(core.term, round_number, index, core.log.term(index) or 0, core.is_sound)
-    if core.term == core.durable_term:
-        # Nothing in the reply depends on the disk, and a slow disk must not cost the leader its lease.
-        core.send_beat(sender, reply)
-    else:
-        core.send_after_persist(sender, reply)
-        is_slow = now_us - core.promised_us >= core.config.election_timeout_us
-        if round_number and is_slow and core.config.quorum == "all":
+    # A slow disk must not cost the leader its lease.
+    core.send_after_promise(sender, reply)
+    if core.is_promising and round_number and core.config.quorum == "all":
+        if now_us - core.promised_us >= core.config.election_timeout_us:
             # The leader was elected without this promise, and must not give up before it is written.
             core.send(sender, BeatReply(0, 0, 0, 0, not core.damaged))
 

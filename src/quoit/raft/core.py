@@ -3,6 +3,7 @@ is a file of functions that take a `Core`."""
 
 from quoit.base.check import invariant
 from quoit.base.ids import Index, NodeId, Term
+from quoit.quorum import healing
 from quoit.quorum.agreement import CONFIG, Entry, SnapshotMeta
 from quoit.quorum.core import CANDIDATE, FOLLOWER, LEADER, PRE_CANDIDATE, SharedCore
 from quoit.quorum.majority import quorum_size
@@ -158,16 +159,13 @@ class Core(SharedCore):
 
     def check_healed(self) -> None:
         """A damaged replica may be counted again once a leader has brought it past everything that it may
-        have acknowledged, and as far as an entry of that leader's own term. A leader that commits such an
-        entry without counting this replica is a current one. If the replica has forgotten its term, a
-        snapshot is not enough, because only appends say how far it has to come (`assume_reach`)."""
+        have acknowledged, and as far as a committed entry of that leader's own term."""
         if (
-            self.term >= self.must_term
-            and (self.must_term or self.keeps_promises or self.assumed_term == self.term)
-            and self.commit_index >= self.must_reach
+            self.commit_index >= self.must_reach
             and self.log.term(self.commit_index) == self.term
+            and healing.knows_enough(self)
         ):
-            self.heal()
+            healing.heal(self)
 
     @property
     def answered_us(self) -> int:

@@ -4,7 +4,7 @@
 
 from quoit.base import limits
 from quoit.base.ids import Index, NodeId, Term
-from quoit.quorum import silence
+from quoit.quorum import healing, silence
 from quoit.quorum.agreement import EMPTY
 from quoit.quorum.majority import VoteResult, vote_result
 from quoit.raft.core import CANDIDATE, LEADER, PRE_CANDIDATE, Core
@@ -112,6 +112,9 @@ def _up_to_date(core: Core, last_index: Index, last_term: Term) -> bool:
 
 def on_pre_vote(core: Core, sender: NodeId, message: PreVote, now_us: int) -> None:
     """Say whether this replica would vote for the sender. Its state does not change, not even the term."""
+    if message.term == healing.QUESTION:
+        healing.answer(core, sender, PreVoteReply(core.term, False))
+        return
     granted = (
         message.term > core.term
         and not core.is_promising
@@ -123,7 +126,9 @@ def on_pre_vote(core: Core, sender: NodeId, message: PreVote, now_us: int) -> No
 
 
 def on_pre_vote_reply(core: Core, sender: NodeId, message: PreVoteReply, now_us: int) -> None:
-    """Campaign once a quorum would vote for this replica."""
+    """Campaign once a quorum would vote for this replica. A damaged one has only asked for the term."""
+    if core.damaged and not message.granted:
+        core.terms_told[sender] = None
     if not message.granted and message.term > core.term:
         core.become_follower(message.term, 0, now_us)
         return

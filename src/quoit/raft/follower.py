@@ -2,7 +2,7 @@
 
 from quoit.base.errors import Corruption, InvariantViolated
 from quoit.base.ids import NodeId
-from quoit.quorum import snapshot
+from quoit.quorum import healing, snapshot
 from quoit.quorum.agreement import CONFIG, Entry
 from quoit.quorum.members import decode_members
 from quoit.quorum.progress import NEEDS_SNAPSHOT
@@ -13,6 +13,7 @@ from quoit.raft.messages import (
     Heartbeat,
     HeartbeatReply,
     InstallSnapshot,
+    PreVote,
 )
 
 __all__ = ["on_append", "on_heartbeat", "on_install"]
@@ -41,11 +42,9 @@ def on_append(core: Core, sender: NodeId, message: AppendEntries, now_us: int) -
         core.send_after_persist(sender, reply)
         return
     if core.damaged:
-        goal = core.must_reach
-        core.assume_reach(message.commit, prev)
-        if core.must_reach < goal:
-            # A snapshot may have brought it there already, and the next commit may need this replica.
-            core.check_healed()
+        healing.assume_reach(core, message.commit, prev)
+        # It may be at its goal already, and the next commit may need this replica.
+        core.check_healed()
     if core.incomplete:
         _ask_for_snapshot(core, sender, message.round)
         return
@@ -97,13 +96,11 @@ def on_heartbeat(core: Core, sender: NodeId, message: Heartbeat, now_us: int) ->
     elif current and not core.damaged:
         if message.commit > core.commit_index:
             core.commit_to(min(message.commit, core.log.last_index))
-    # See on_append for the round.
+    for voter in healing.voters_to_ask(core):
+        core.send(voter, PreVote(healing.QUESTION, 0, 0))
+    # See on_append for the round. A slow disk must not cost the leader its lease.
     reply = HeartbeatReply(core.term, message.round if current else 0, core.is_sound)
-    if core.term == core.durable_term:
-        # Nothing in the reply depends on the disk, and a slow disk must not cost the leader its lease.
-        core.send_beat(sender, reply)
-    else:
-        core.send_after_persist(sender, reply)
+    core.send_after_promise(sender, reply)
 
 
 def on_install(core: Core, sender: NodeId, message: InstallSnapshot, now_us: int) -> None:

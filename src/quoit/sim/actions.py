@@ -108,6 +108,7 @@ ACTIONS: dict[str, dict[str, str]] = {
     "set-state": {"node": "node", "state": "text"},
     "slow-flush": {"node": "node?", "flush": "seconds", "seconds": "seconds"},
     "flip": {"node": "node", "zone": "text?", "restart": "seconds"},
+    "ruin": {"node": "node", "restart": "seconds"},
     "wall-jump": {"node": "node", "seconds": "number"},
     "clock-rate": {"node": "node", "rate": "number"},
     "read": {"node": "node", "key": "text"},

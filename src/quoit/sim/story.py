@@ -305,6 +305,15 @@ class Story:
             machine.unsound = True
         self.world.after(_us(step["restart"]), self.world.start, machine.id)
 
+    def _do_ruin(self, step: Step) -> None:
+        """Cut the node's power, make its whole log and its mark unreadable, and start it again."""
+        machine = self._machine(step)
+        machine.stop(power=True, reason="scenario")
+        for name, page in machine.disk.written_pages("log") + machine.disk.written_pages("mark"):
+            machine.disk.lose(name, page)
+        machine.unsound = True
+        self.world.after(_us(step["restart"]), self.world.start, machine.id)
+
     def _do_lie(self, step: Step) -> None:
         """Let the disk's syncs succeed without doing anything."""
         machine = self._machine(step)

@@ -3,7 +3,6 @@
 import pytest
 
 from quoit.storage.memory import MemoryEngine
-from tests.known_limits import limit
 from tests.unit.node.damage.test_forgotten_halves import OK
 from tests.unit.node.harness import Client, Cluster
 
@@ -58,7 +57,6 @@ def test_a_follower_heals_while_the_disk_of_the_other_one_is_full():
 
 
 @pytest.mark.only("raft")
-@limit("a replica that starts at its goal waits for one more commit")
 def test_one_of_two_voters_heals_if_its_engine_has_everything():
     cluster = Cluster(2)
     node = cluster.follower()

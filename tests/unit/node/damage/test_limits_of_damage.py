@@ -269,9 +269,7 @@ def test_function_flush_removes_a_contract_after_a_salvage(lost):
     assert client.ask("SET", "a", "v") == b"+OK\r\n"
 
 
-@pytest.mark.parametrize(
-    "has_mark", [True, beyond("only the log and the mark know of the newer term", False)]
-)
+@pytest.mark.parametrize("has_mark", [True, False])
 def test_a_replaced_leader_does_not_heal_a_replica_with_its_outdated_log(has_mark):
     cluster, old = with_a_key()
     for _ in range(3):

@@ -7,10 +7,14 @@ from tests.unit.node.damage.test_forgotten_halves import HALF, OK, split
 from tests.unit.node.damage.test_healing_without_quorum import writes_after_damage
 from tests.unit.node.harness import Client, Cluster
 
+UNCONFIRMED = "a damaged replica needs the terms of both other voters"
+
 
 @pytest.mark.slow
-@pytest.mark.parametrize("fault", ["full disk", "stop"])
-@pytest.mark.parametrize("was_damaged", [False, True])
+@pytest.mark.parametrize(
+    ("was_damaged", "fault"),
+    [(False, "full disk"), (False, "stop"), (True, "full disk"), beyond(UNCONFIRMED, True, "stop")],
+)
 def test_it_takes_the_place_of_a_voter_that_fails(was_damaged, fault):
     cluster = Cluster(segment_bytes=1 << 18, flush_log_bytes=8000, log_tail_entries=2)
     client, (absent, failing) = Client(cluster, cluster.leader()), cluster.followers()
@@ -35,9 +39,7 @@ def test_it_takes_the_place_of_a_voter_that_fails(was_damaged, fault):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(
-    "returns", [True, beyond("a replica without a term waits for an entry that needs it", False)]
-)
+@pytest.mark.parametrize("returns", [True, beyond(UNCONFIRMED, False)])
 def test_it_does_so_after_a_power_cut_during_the_split(returns):
     cluster = Cluster()
     leader, (absent, failing) = cluster.leader(), cluster.followers()

@@ -1,0 +1,70 @@
+"""When a damaged replica may vote and count again. This is what Raft and Paxos have in common; each adds a
+condition of its own (raft/core.py, paxos/acceptor.py).
+
+The damage can also have taken the records of what the replica has promised and acknowledged. So it does not
+rely on its disk alone, and learns two things from others, as in the recovery protocol of Viewstamped
+Replication:
+
+- Its term. It may have helped to replace the leader that it hears first. So it asks the other voters for
+  their terms, and adopts the greatest. Each quorum that it was part of must include one that has answered.
+- Its goal. The leader says how many entries may rely on it.
+
+The question is a pre-vote for term 0, which every release refuses with its own term.
+"""
+
+from quoit.base.ids import Index, NodeId
+from quoit.quorum.core import SharedCore
+from quoit.quorum.majority import quorum_size
+
+__all__ = ["QUESTION", "answer", "assume_reach", "heal", "knows_enough", "voters_to_ask"]
+
+QUESTION = 0
+"""The term of a pre-vote that only asks for the receiver's term."""
+
+
+def _may_have_forgotten(core: SharedCore) -> bool:
+    return core.damaged and not core.keeps_promises
+
+
+def voters_to_ask(core: SharedCore) -> list[NodeId]:
+    """The voters that have not told this replica their terms, or none if enough have. With write-all, no
+    entry is chosen without the leader that heals it, so that leader cannot lack one."""
+    if not _may_have_forgotten(core) or core.config.quorum == "all":
+        return []
+    others = [voter for voter in core.members.voters if voter != core.id]
+    silent = [voter for voter in others if voter not in core.terms_told]
+    return silent if len(silent) + 1 >= quorum_size(len(others) + 1) else []
+
+
+def answer(core: SharedCore, asker: NodeId, reply: object) -> None:
+    """Tell a damaged replica this one's term, unless this one may have forgotten it, too."""
+    if not _may_have_forgotten(core):
+        core.send_after_promise(asker, reply)
+
+
+def assume_reach(core: SharedCore, commit: Index, prev: Index) -> None:
+    """A leader has committed the entries up to `commit`, and may still count earlier acknowledgements up to
+    `prev`. Any of these entries may rely on this replica. That holds for each append of a leader, so the
+    lowest goal counts. A higher one may run away, or include entries that cannot be committed without this
+    replica."""
+    reach = max(commit, prev)
+    if _may_have_forgotten(core) and (core.assumed_term < core.term or reach < core.must_reach):
+        core.assumed_term = core.term
+        core.must_reach = max(core.recorded_reach, reach)
+
+
+def knows_enough(core: SharedCore) -> bool:
+    """Whether the replica's term is not below any that it has promised, and `must_reach` is its goal. A
+    snapshot does not set the goal, because only appends say how far the leader counts on this replica."""
+    has_goal = core.keeps_promises or core.assumed_term == core.term
+    return has_goal and core.term >= core.must_term and not voters_to_ask(core)
+
+
+def heal(core: SharedCore) -> None:
+    """The replica is no longer damaged. The node records that with the next Ready, whose hard state makes the
+    replies wait for that write."""
+    core.damaged = False
+    core.hard_dirty = True
+    core.healed_promise = core.promises_handed + 1
+    core.wake()
+    core.trace("healed", node=core.id, term=core.term, commit=core.commit_index)
