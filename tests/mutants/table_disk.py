@@ -250,6 +250,17 @@ DISK_MUTANTS = [
         test=_TEST_QUARANTINE + "test_damage_while_the_data_are_rebuilt_keeps_what_was_there_first",
     ),
     Mutant(
+        id="xLeftoverStays",
+        what="the leftover of an earlier rebuild makes a node delete its engine instead of setting it aside",
+        module=_QUARANTINE,
+        function="Quarantine.found",
+        old="self._move_leftover()",
+        new="pass",
+        checks="test",
+        test="tests/unit/runtime/test_leftover_of_a_rebuild.py::"
+        "test_the_engine_is_kept_after_an_earlier_rebuild_has_ended",
+    ),
+    Mutant(
         id="xForeignDeleted",
         what="other programs' files are deleted with a damaged engine",
         module=_QUARANTINE,

@@ -5,14 +5,13 @@ A file such as `2024.log` makes that folder look like a damaged engine, and a st
 engine, and must outlast its deletion after damage (quarantine.py).
 """
 
-import itertools
 import os
 import re
 import shutil
 from collections.abc import Callable
 from pathlib import Path
 
-from quoit.runtime.paths import matching
+from quoit.runtime.paths import matching, unused_path
 
 __all__ = ["delete_engine", "keep_foreign_data"]
 
@@ -59,8 +58,7 @@ def delete_engine(folder: Path, *, ignore_errors: bool = False) -> None:
 
 def _keep(folder: Path) -> Path:
     """Give the folder a name that no node uses, and return its new path."""
-    places = (folder.with_name(f"data.before-quoit-{number}") for number in itertools.count(1))
-    kept = next(place for place in places if not os.path.lexists(place))
+    kept = unused_path(folder.parent, "data.before-quoit-")
     folder.rename(kept)
     return kept
 

@@ -5,11 +5,21 @@ functions here, which raise OSError instead.
 """
 
 import errno
+import itertools
 import os
 from pathlib import Path
 from stat import S_ISDIR, S_ISREG
 
-__all__ = ["exists", "expanded", "is_dir", "is_file", "matching", "may_exist", "status_of"]
+__all__ = [
+    "exists",
+    "expanded",
+    "is_dir",
+    "is_file",
+    "matching",
+    "may_exist",
+    "status_of",
+    "unused_path",
+]
 
 
 def expanded(path: str) -> str:
@@ -64,3 +74,9 @@ def matching(directory: Path, pattern: str) -> list[Path]:
         return sorted(path for path in directory.iterdir() if path.match(pattern))
     except (FileNotFoundError, NotADirectoryError):
         return []
+
+
+def unused_path(directory: Path, prefix: str) -> Path:
+    """The first free name in the directory that consists of `prefix` and a number from 1 on."""
+    paths = (directory / f"{prefix}{number}" for number in itertools.count(1))
+    return next(path for path in paths if not os.path.lexists(path))

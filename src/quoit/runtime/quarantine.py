@@ -27,6 +27,7 @@ the machine.
 """
 
 import errno
+import os
 import shutil
 from collections.abc import Callable, Sequence
 from contextlib import suppress
@@ -50,7 +51,7 @@ from quoit.runtime.own_records import (
     newest_own,
     voters_of,
 )
-from quoit.runtime.paths import exists, matching
+from quoit.runtime.paths import exists, matching, unused_path
 from quoit.runtime.salvage import is_complete, salvage
 from quoit.runtime.spares import read_own
 from quoit.storage.api import Recovery
@@ -82,6 +83,7 @@ _GIVEN_UP = (
 _NAME = "damage.json"
 _DATA = "data"
 _ASIDE = "data.damaged"
+_LEFTOVER = "data.damaged.old-"
 _FRESH = "data.new"
 _HOUR_MS = 3_600_000
 _TIMES_MAX = 3
@@ -177,6 +179,8 @@ class Quarantine:
         elif engine:
             note.reason, note.waits = reason, True
         try:
+            if engine and not self.rebuilding:
+                self._move_leftover()
             self._write(note)
         except DiskFault as fault:
             logger.error("damage_not_noted", reason=str(fault))
@@ -185,6 +189,17 @@ class Quarantine:
         if again:
             self.advice = _ALONE if alone else _PEERS
         return again
+
+    def _move_leftover(self) -> None:
+        """Rename a `data.damaged` of which the note says nothing, because `_set_aside` would take it for that
+        of a rebuild under way. It is kept, because the note may have been lost before that rebuild ended."""
+        aside = self._path / _ASIDE
+        if os.path.lexists(aside):
+            kept = unused_path(self._path, _LEFTOVER)
+            self._rename(aside, kept)
+            logger.warning(
+                "leftover_renamed", kept=kept.name, hint="delete it unless data are missing"
+            )
 
     def ask_for_salvage(self, error: EngineDamaged) -> None:
         """Record damage that a tool has found while a node without peers is stopped. Raises DiskFault."""
