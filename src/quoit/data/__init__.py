@@ -134,9 +134,9 @@ Where it deviates from Redis 7.2, on purpose:
     that can happen to a user with limited rights, and to a MULTI that only reads.
   - CONFIG SET notify-keyspace-events changes all nodes, until all are down at the same time. The events for
     new keys (`n`) and missing ones (`m`) do not exist. Each command on a stream sends one event if it
-    changes the stream or its groups: `xack`, `xclaim` or `xreadgroup`, but no `xtrim` after `xadd`.
+    changes the stream or its groups, such as `xack`, `xclaim` or `xreadgroup`, but no `xtrim` after `xadd`.
     A command sends no event for a stream in which it finds nothing and only marks a consumer as seen.
-    An LTRIM that removes nothing sends no event, and MSET sends only one for a key that it names twice.
+    An LTRIM that removes nothing sends no event. MSET and MSETNX send one for a key that they name twice.
     A BITFIELD that only lengthens its string sends `setbit`.
   - CONFIG GET shows the flag `n` of notify-keyspace-events even beside `A`. If CONFIG SET names this setting
     twice, the last value counts. Redis refuses that.

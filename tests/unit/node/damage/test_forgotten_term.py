@@ -3,6 +3,8 @@
 import pytest
 
 from quoit.storage import log_format as form
+from quoit.storage.log import Log
+from quoit.storage.recovery import segment_numbers
 from tests.unit.node.damage.test_forgotten_halves import HALF, NEW, OK, outlive_leader, ruin, split
 from tests.unit.node.harness import Client, Cluster
 
@@ -51,6 +53,26 @@ def test_a_replaced_leader_does_not_heal_it_after_another_restart(decays):
     if decays:
         name = form.segment_name(segment)
         disk.flip_at(name, disk.open(name).pread(0, 1 << 20).index(b"old"))
+    cluster.start(ruined)
+    cluster.disconnect(new, ruined)
+    cluster.pass_ms(200)
+    assert outlive_leader(cluster, new, old) == NEW
+
+
+def test_a_replaced_leader_does_not_heal_it_after_its_older_segments_were_deleted():
+    cluster = Cluster()
+    old, new, ruined = replace_leader(cluster)
+    ruin(cluster, ruined, cluster.engines[ruined].crash(0))
+    cluster.disconnect(new, ruined)
+    while not cluster.nodes[ruined].replicas[0].core.last_index:
+        cluster.pass_ms(10)
+    cluster.stop(ruined)
+    disk = cluster.disks[ruined]
+    older = segment_numbers(disk)
+    Log.open(disk, 1 << 16)[0].close()
+    for number in older:
+        disk.remove(form.segment_name(number))
+    cluster.engines[ruined] = cluster.engines[ruined].crash(0)
     cluster.start(ruined)
     cluster.disconnect(new, ruined)
     cluster.pass_ms(200)
