@@ -5,6 +5,7 @@ import pytest
 from quoit.base import limits
 from quoit.node.numbering import Claim, Counted
 from quoit.node.services.participant import End, Granted, Prepare
+from quoit.shard import batch
 from tests.unit.node.harness import Client, Cluster
 from tests.unit.node.held_letters import HeldLetters, another_leaders_shard, key_in
 
@@ -379,3 +380,21 @@ def test_a_removal_goes_on_although_each_command_before_it_ends_a_batch(
             if not (other.session.under_way or other.session.waiting):
                 other.send("GETEX", large, "EX", str(1000 + step))
     assert client.replies.get(removal) == b":%d\r\n" % GONE
+
+
+@pytest.mark.slow
+def test_removals_that_were_given_up_do_not_displace_the_counts_of_others(
+    make_cluster, monkeypatch
+):
+    monkeypatch.setattr(batch, "_UNFINISHED_MAX", 3)
+    cluster = make_cluster(size=1)
+    first, second = Client(cluster, 1), Client(cluster, 1)
+    for _ in range(2):
+        first.send("ZREMRANGEBYSCORE", "z", "-inf", f"({GONE}")
+        cluster.step()
+        cluster.nodes[1].replicas[0].refuse_queue()
+        cluster.run()
+    left = first.ask("ZCOUNT", "z", "-inf", f"({GONE}")
+    first.send("ZREMRANGEBYSCORE", "z", "-inf", f"({GONE}")
+    assert second.ask("ZREMRANGEBYLEX", "flat", "-", f"(member{GONE:05}") == b":%d\r\n" % GONE
+    assert first.replies[first.ticket] == left
