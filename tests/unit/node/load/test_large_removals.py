@@ -6,6 +6,7 @@ from quoit.base import limits
 from quoit.node.numbering import Claim, Counted
 from quoit.node.services.participant import End, Granted, Prepare
 from quoit.shard import batch
+from tests.known_limits import limit
 from tests.unit.node.harness import Client, Cluster
 from tests.unit.node.held_letters import HeldLetters, another_leaders_shard, key_in
 
@@ -398,3 +399,16 @@ def test_removals_that_were_given_up_do_not_displace_the_counts_of_others(
     first.send("ZREMRANGEBYSCORE", "z", "-inf", f"({GONE}")
     assert second.ask("ZREMRANGEBYLEX", "flat", "-", f"(member{GONE:05}") == b":%d\r\n" % GONE
     assert first.replies[first.ticket] == left
+
+
+@pytest.mark.slow
+@limit("only the last part of a removal sends the event, and only if it changes the key")
+def test_a_removal_sends_its_keyspace_event_although_its_last_part_finds_nothing(make_cluster):
+    cluster = make_cluster(size=1)
+    client, messages = Client(cluster, 1), []
+    client.node.commands.publish = messages.extend
+    client.node.replicas[0].runner.notify("Kz")
+    ticket = remove_a_part(cluster, client)
+    Client(cluster, 1).ask("DEL", "z")
+    assert 0 < int(client.replies[ticket][1:]) < GONE
+    assert messages == [(b"c__keyspace@0__:z", b"zremrangebyscore")]
