@@ -10,6 +10,7 @@ shards, whose home has asked already.
 
 import re
 from collections.abc import Callable
+from functools import lru_cache
 
 from quoit.base.slots import DATABASES
 from quoit.data.errors import BatchFull, CommandError, KeyElsewhere
@@ -43,6 +44,13 @@ _TOO_LONG = (
 def _work(key: bytes) -> int:
     """What matching a key with one pattern counts (see deadline.py)."""
     return 1 + (len(key) >> 6)
+
+
+@lru_cache(maxsize=4)
+def _compiled(patterns: tuple[bytes, ...]) -> tuple[Glob, ...]:
+    """Each transaction over several shards reads the contracts again, and compiling their patterns can take
+    much longer than the transaction."""
+    return tuple(map(Glob, patterns))
 
 
 class Refused(CommandError):
@@ -84,7 +92,8 @@ class Contracts:
     def _read(self, view: View) -> list[tuple[Glob, Contract]]:
         if self._rules is None:
             found = library.contracts(view)
-            self._rules = [(Glob(one.keys), one) for one in found]
+            globs = _compiled(tuple([one.keys for one in found]))
+            self._rules = list(zip(globs, found, strict=True))
             self._prefixes = tuple([_SPECIAL.split(one.keys)[0] for one in found])
             self.may_apply = bool(found)
         return self._rules
