@@ -44,7 +44,8 @@ Where it deviates from Redis 7.2, on purpose:
     If another node leads the shard, or the client has hung up, such a removal ends with the first step that
     is done after 3 seconds, and its reply is `UNKNOWN this was applied in part`. Each step also removes
     members that were added to the range meanwhile. If `quoit.connect` sends a single removal again to the
-    leader's node, as after a time-out, the repetition goes on with it.
+    leader's node, as after a time-out, the repetition goes on with it. Only the last step sends the keyspace
+    notification, so there is none if other clients have removed the rest by then.
   - Ranges of names (BYLEX, ZLEXCOUNT) need equal scores. Members above the lowest score count as greater than
     any name, so ZREMRANGEBYLEX up to `+` removes them all. Redis promises nothing for different scores
     either, but finds the right members if the scores rise with the names.
