@@ -321,8 +321,9 @@ MUTANTS = [
         function="_Recovery.run",
         old="if unproven and unproven[0][0] == form.ORIGIN:",
         new="if False:",
-        checks="EXPECT",
-        scenario="damaged-and-healed",
+        checks="test",
+        test="tests/unit/storage/test_recovery.py"
+        "::test_damage_of_the_oldest_record_is_not_found_again_when_the_mark_is_lost",
     ),
     Mutant(
         id="xS6b",

@@ -164,6 +164,20 @@ def test_damage_is_not_found_again_when_the_mark_is_lost_at_the_next_start() -> 
     assert recovery.shards[0].entries == entries(1, 3)
 
 
+def test_damage_of_the_oldest_record_is_not_found_again_when_the_mark_is_lost() -> None:
+    """No record before the unproven one is kept, so only that record says which segments were given up."""
+    disk, writes = three_writes()
+    disk.flip_at(form.segment_name(writes[0].segment), 0)
+    assert restart(disk)[1].damaged
+    wipe_marks(disk)
+    log, _ = restart(disk)
+    write(log, update(0, entries(1, 4), healed=True), update(1, entries(1, 4), healed=True))
+    _, recovery = restart(disk)
+    assert not recovery.damaged
+    assert not recovery.shards[0].damaged
+    assert recovery.shards[0].entries == entries(1, 4)
+
+
 def test_after_damage_a_shard_that_was_never_mentioned_is_not_new() -> None:
     disk, writes = three_writes()
     disk.flip_at(form.segment_name(writes[0].segment), writes[0].offset + 40)
