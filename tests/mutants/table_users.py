@@ -295,4 +295,15 @@ USER_MUTANTS = [
         test="tests/unit/runtime/test_tls_goodbye.py"
         "::test_the_end_of_the_input_does_not_overtake_what_was_read_ahead",
     ),
+    Mutant(
+        id="xANNOUNCE",
+        what="a reader sends clients of Sentinel to another address with `+reboot`",
+        module="quoit.data.rights",
+        function="_Compiled.denial",
+        old="args[1] in _ANNOUNCEMENTS",
+        new='args[1] == b"+switch-master"',
+        checks="test",
+        test="tests/users/test_sentinel_rights.py"
+        "::test_a_reader_cannot_announce_a_restarted_master_or_a_new_sentinel",
+    ),
 ]  # fmt: skip

@@ -22,6 +22,19 @@ def test_only_an_operator_can_announce_another_master(cluster, prefix):
     assert reader(*prefix, *SWITCH) == 1
 
 
+@pytest.mark.parametrize("prefix", [(), IN_SCRIPT])
+@pytest.mark.parametrize("channel", ["+reboot", "+sentinel"])
+def test_a_reader_cannot_announce_a_restarted_master_or_a_new_sentinel(cluster, channel, prefix):
+    """The clients rueidis and valkey-go connect to the addresses in these messages, too."""
+    cluster.add("reader", f"%R~* &* {PROGRAM} -@write")
+    listener, reader = cluster.line(1), cluster.line(2, "reader")
+    listener("SUBSCRIBE", channel)
+    reply = reader(*prefix, "PUBLISH", channel, "master quoit new.invalid 7379")
+    assert listener.take(1) is ...
+    assert "permissions to access" in reply
+    assert reader("SUBSCRIBE", channel)[0] == b"subscribe"
+
+
 def test_a_program_needs_the_documented_rules_to_follow_the_master(cluster):
     cluster.add("shop", f"~shop:* &shop:* {PROGRAM}")
     shop = cluster.line(2, "shop")

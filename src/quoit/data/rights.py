@@ -6,7 +6,7 @@ answers are those of Redis (tests/compare/test_rights.py), except that these are
  - malformed commands whose keys cannot be found;
  - XCLAIM and XAUTOCLAIM without the right to read, because they return entries;
  - commands that show the keys or values of other users, unless the user may read all keys;
- - PUBLISH on Sentinel's channel `+switch-master` without the right `quoit|operate`.
+ - PUBLISH on the channels in which Sentinel announces addresses, without the right `quoit|operate`.
 """
 
 import re
@@ -56,7 +56,7 @@ _ALWAYS = frozenset(("auth", "hello", "quit", "reset", "client|once"))
 _HISTORY = frozenset(f"history|{name}" for name in ("base", "log", "pass", "record", "shards"))
 """These show all data, also deleted ones, and the users. So they need the right `quoit|admin` as well."""
 _SHOW_OTHERS = frozenset(("cluster|getkeysinslot", "monitor", "slowlog|get", *_HISTORY))
-_SWITCH = b"+switch-master"
+_ANNOUNCEMENTS = frozenset((b"+reboot", b"+sentinel", b"+switch-master"))
 """Clients of Redis Sentinel take their passwords and their writes to the address in such a message."""
 _PLAIN_PREFIX = re.compile(rb"[^*?\[\\]*\*")
 _NOTICE = re.compile(rb"__key(space|event)@\d+__:(.*)", re.DOTALL)
@@ -133,8 +133,9 @@ class _Compiled:
             allowed = False
         if not allowed or (name in _SHOW_OTHERS and not self.reads_all):
             return 0, Denial("command", name.encode())
-        if name == "publish" and args[1] == _SWITCH and self.allowed("quoit|operate") is not True:
-            return 0, Denial("channel", _SWITCH)
+        announces = name == "publish" and args[1] in _ANNOUNCEMENTS
+        if announces and self.allowed("quoit|operate") is not True:
+            return 0, Denial("channel", args[1])
         if spec.group == "pubsub" or name in ("publish", "spublish"):
             for place, channel in enumerate(_channels(name, args)):
                 if not self.may_hear(channel, is_pattern=name == "psubscribe"):
