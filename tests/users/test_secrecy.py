@@ -4,10 +4,12 @@ import random
 
 import pytest
 
+from quoit.base import limits
 from quoit.data.commands import keyspace
 from quoit.data.keys import physical_key, position_of
 from quoit.data.table import COMMANDS
 from quoit.node import fanout
+from tests.known_limits import beyond, limit
 from tests.unit.gateways.harness import encode
 
 SHOP = "+@all -acl -flushall -flushdb ~shop:* &*"
@@ -293,3 +295,33 @@ def test_a_receipt_does_not_keep_the_names_of_other_keys(cluster, command):
     shop.send("CLIENT ONCE 12345678 5 AGAIN 1 0", "SET shop:a 1")
     assert [shop.take(), shop.take()] == [5, first]
     assert "hidden" not in repr(first)
+
+
+@limit("CLUSTER COUNTKEYSINSLOT counts the keys of others, which confirms a guessed name")
+def test_the_count_of_a_slot_does_not_confirm_a_guessed_name(cluster):
+    cluster.add("shop", SHOP)
+    cluster.line()("MSET bank:ada 1 shop:a 1")
+    shop = cluster.line(2, "shop")
+    slots = [shop("CLUSTER", "KEYSLOT", key) for key in ("shop:a", "bank:ada", "bank:bob")]
+    assert [shop("CLUSTER", "COUNTKEYSINSLOT", slot) for slot in slots] == [1, 0, 0]
+
+
+@pytest.mark.parametrize(
+    ("bound", "commands"),
+    [
+        beyond("the names of others count for the limit of KEYS", "KEYS_BYTES_MAX", ["KEYS {}"]),
+        beyond(
+            "a transaction reads the matching keys of others, and they count for its limit",
+            "LENT_BYTES_MAX",
+            ["MULTI", "KEYS {}", "EXEC"],
+        ),
+    ],
+)
+def test_a_size_limit_does_not_tell_whether_other_keys_match(cluster, monkeypatch, bound, commands):
+    """A user can fill the limit with keys of its own, so that any further match exceeds it."""
+    cluster.add("shop", SHOP)
+    cluster.line()("SET", "bank:ada" + "." * 200, 1)
+    monkeypatch.setattr(limits, bound, 100)
+    shop = cluster.line(2, "shop")
+    right, wrong = ([shop(one.format(guess)) for one in commands] for guess in ("*:a*", "*:b*"))
+    assert right == wrong
