@@ -9,7 +9,7 @@ from quoit.data.commands import keyspace
 from quoit.data.keys import physical_key, position_of
 from quoit.data.table import COMMANDS
 from quoit.node import fanout
-from tests.known_limits import beyond, limit
+from tests.known_limits import beyond
 from tests.unit.gateways.harness import encode
 
 SHOP = "+@all -acl -flushall -flushdb ~shop:* &*"
@@ -297,7 +297,6 @@ def test_a_receipt_does_not_keep_the_names_of_other_keys(cluster, command):
     assert "hidden" not in repr(first)
 
 
-@limit("CLUSTER COUNTKEYSINSLOT counts the keys of others, which confirms a guessed name")
 def test_the_count_of_a_slot_does_not_confirm_a_guessed_name(cluster):
     cluster.add("shop", SHOP)
     cluster.line()("MSET bank:ada 1 shop:a 1")
@@ -309,7 +308,7 @@ def test_the_count_of_a_slot_does_not_confirm_a_guessed_name(cluster):
 @pytest.mark.parametrize(
     ("bound", "commands"),
     [
-        beyond("the names of others count for the limit of KEYS", "KEYS_BYTES_MAX", ["KEYS {}"]),
+        ("KEYS_BYTES_MAX", ["KEYS {}"]),
         beyond(
             "a transaction reads the matching keys of others, and they count for its limit",
             "LENT_BYTES_MAX",

@@ -562,7 +562,7 @@ def fan_out(
     if (error := _length_error(spec, args)) is not None:
         return error
     if spec.name == "KEYS" and any(byte in args[1] for byte in b"*?[\\"):
-        transaction = Transaction({}, [(db, spec, args)], alone=True)
+        transaction = Transaction({}, [(db, spec, args)], alone=True, rights=session.rights)
         item = Item(session, ticket, MOMENT, transaction, db, session.proto)
         dispatcher.dispatch(router.database(db)[0], item, False)
         return None

@@ -11,6 +11,8 @@ from typing import Protocol
 from quoit.base import limits
 from quoit.base.seams import Clock
 from quoit.data.commands.keyspace import within
+from quoit.data.own_keys import OwnPage
+from quoit.data.rights import decode_rights
 from quoit.data.table import COMMANDS
 from quoit.node.config import NodeConfig
 from quoit.node.fanout import MOVED, MOVING, NO_LEADER, leaderless, led_here, probe
@@ -122,6 +124,10 @@ class Listing:
         self.until_us = 0
         for place, reply in zip(list(self.cursors), replies, strict=True):
             _, _, cursor, head, names = reply.split(b"\r\n", 4)
+            if rights := self.item.args.rights:
+                own = OwnPage(decode_rights(rights), self.item.db, 0, 0)
+                own.add(names)
+                head, _, names = resp.bulk_array([key for _, key in own.found]).partition(b"\r\n")
             self.pages.append(names)
             self.count += int(head[1:])
             self.size += len(names)

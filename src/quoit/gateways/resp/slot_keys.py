@@ -27,10 +27,13 @@ class SlotKeys:
     _limit  the number of keys to return, or -1 to count them
     """
 
-    __slots__ = ("_answer", "_client", "_count", "_keys", "_limit", "_pages", "_session", "_slot")
+    __slots__ = (
+        "_answer", "_client", "_count", "_keys", "_limit", "_pages", "_rights", "_session", "_slot",
+    )  # fmt: skip
 
     def __init__(self, client: "RespConnection", slot: int, limit: int) -> None:
         self._client = client
+        self._rights = client.rights
         self._slot = slot
         self._limit = limit
         self._keys: list[bytes] = []
@@ -69,7 +72,7 @@ class SlotKeys:
         cursor = int(head.split(b"\r\n")[1])
         for part in elements(body):
             key = part[part.index(b"\r\n") + 2 : -2]
-            if slot_of(key) == self._slot:
+            if slot_of(key) == self._slot and (self._rights is None or self._rights.sees(key)):
                 self._count += 1
                 if self._limit >= 0:
                     self._keys.append(key)
