@@ -6,6 +6,7 @@ is any node; `peer` is any node but this one.
 """
 
 import time
+from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 
 from prometheus_client.core import (
@@ -18,7 +19,7 @@ from prometheus_client.registry import Collector
 
 from quoit.base.histogram import BOUNDS_US
 from quoit.cluster.state import DEAD, DECOMMISSIONING, DRAINING, JOINING, LIVE, REMOVED
-from quoit.cluster.status import NodeStatus, ShardStatus
+from quoit.cluster.status import NodeStatus, PeerStatus, ShardStatus
 from quoit.detector.peer import PeerState
 
 __all__ = ["StatusCollector"]
@@ -171,6 +172,13 @@ class StatusCollector(Collector):
             yield GaugeMetricFamily(f"quoit_{key}", text, status.counters.get(key, 0))
 
 
+def _labelled(status: NodeStatus) -> Iterator[tuple[str, PeerStatus]]:
+    """Each node with its label. Founders can share a name, and then get their numbers beside it."""
+    counts = Counter(peer.name for peer in status.peers)
+    for peer in status.peers:
+        yield f"{peer.name} (node {peer.id})" if counts[peer.name] > 1 else peer.name, peer
+
+
 def _nodes(status: NodeStatus) -> Iterator[Metric]:
     up = GaugeMetricFamily(
         "quoit_node_up", "1 if this node is connected to the other one", labels=["node"]
@@ -178,10 +186,10 @@ def _nodes(status: NodeStatus) -> Iterator[Metric]:
     silence = GaugeMetricFamily(
         "quoit_node_silence_seconds", "Time since the other node's last message", labels=["node"]
     )
-    for peer in status.peers:
-        up.add_metric([peer.name], int(peer.connected))
+    for label, peer in _labelled(status):
+        up.add_metric([label], int(peer.connected))
         if peer.heard_ms_ago >= 0:
-            silence.add_metric([peer.name], peer.heard_ms_ago / 1000)
+            silence.add_metric([label], peer.heard_ms_ago / 1000)
     yield up
     yield silence
 
@@ -288,11 +296,11 @@ def _liveness(status: NodeStatus) -> Iterator[Metric]:
         "1 for the state that this node assigns to the peer",
         labels=["peer", "state"],
     )
-    for peer in status.peers:
+    for label, peer in _labelled(status):
         if peer.id != status.node_id:
-            phi.add_metric([peer.name], peer.phi)
+            phi.add_metric([label], peer.phi)
             for state in PeerState:
-                states.add_metric([peer.name, state.value], int(peer.state == state.value))
+                states.add_metric([label, state.value], int(peer.state == state.value))
     yield phi
     yield states
     lag = GaugeMetricFamily(

@@ -144,3 +144,20 @@ def test_the_check_before_maintenance_covers_every_node_of_that_name() -> None:
         cluster, 4, "/healthz/cluster?maintenance=db", "/healthz/cluster?maintenance=1"
     )
     assert (both[0], stopped[0]) == (412, 200)
+
+
+@pytest.mark.slow
+def test_founders_that_share_a_name_have_series_of_their_own() -> None:
+    """Of samples with the same labels, Prometheus keeps only one."""
+    cluster = make_cluster()
+    cluster.stop(2)
+    cluster.pass_s(3)
+    peers = cluster.members[4].peers.nodes
+    for number in (1, 2):
+        peers[number] = replace(peers[number], name="db")
+    ((_, text),) = probe(cluster, 4, "/metrics")
+    series = [line.rpartition(" ")[0] for line in text.splitlines() if not line.startswith("#")]
+    assert len(series) == len(set(series))
+    assert 'quoit_node_up{node="db (node 1)"} 1.0' in text
+    assert 'quoit_node_up{node="db (node 2)"} 0.0' in text
+    assert 'quoit_node_up{node="n3"} 1.0' in text
