@@ -1,6 +1,5 @@
 """Asks each node of a cluster at its own admin port, for what only the node itself knows."""
 
-from collections import Counter
 from collections.abc import Callable
 from functools import cache
 from typing import Any, NamedTuple, TypeVar
@@ -8,6 +7,7 @@ from typing import Any, NamedTuple, TypeVar
 from quoit.base.words import url_host
 from quoit.cli.admin_client import AdminError, ask
 from quoit.cli.cluster_client import as_safe_as, ask_cluster
+from quoit.cluster.naming import labels_of
 
 __all__ = [
     "Place",
@@ -50,12 +50,9 @@ def admin_of(peer: dict[str, Any], admin: str) -> str:
 
 
 def distinct_names(peers: list[dict[str, Any]]) -> list[str]:
-    """The names of these peers. Founders can share a name, and then get their numbers beside it."""
-    counts = Counter(peer["name"] for peer in peers)
-    return [
-        f"{peer['name']} (node {peer['id']})" if counts[peer["name"]] > 1 else peer["name"]
-        for peer in peers
-    ]
+    """What to call each of these peers."""
+    labels = labels_of({peer["id"]: peer["name"] for peer in peers})
+    return [labels[peer["id"]] for peer in peers]
 
 
 def places(admin: str, *, as_json: bool) -> list[Place]:

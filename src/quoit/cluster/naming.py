@@ -1,8 +1,9 @@
-"""Finds the node that an operator means."""
+"""Finds the node that an operator means, and tells nodes with the same name apart."""
 
+from collections import Counter
 from collections.abc import Mapping
 
-__all__ = ["number_of"]
+__all__ = ["labels_of", "number_of"]
 
 
 def number_of(word: str, names: Mapping[int, str]) -> int:
@@ -11,3 +12,12 @@ def number_of(word: str, names: Mapping[int, str]) -> int:
     named = [number for number, name in names.items() if name == word]
     numbered = [number for number in names if str(number) == word]
     return (named or numbered or [0])[0]
+
+
+def labels_of(names: Mapping[int, str]) -> dict[int, str]:
+    """Node -> what to call it. Founders can share a name, and then get their numbers beside it."""
+    counts = Counter(names.values())
+    return {
+        number: f"{name} (node {number})" if counts[name] > 1 else name
+        for number, name in names.items()
+    }

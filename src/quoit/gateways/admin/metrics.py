@@ -6,7 +6,6 @@ is any node; `peer` is any node but this one.
 """
 
 import time
-from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 
 from prometheus_client.core import (
@@ -18,6 +17,7 @@ from prometheus_client.core import (
 from prometheus_client.registry import Collector
 
 from quoit.base.histogram import BOUNDS_US
+from quoit.cluster.naming import labels_of
 from quoit.cluster.state import DEAD, DECOMMISSIONING, DRAINING, JOINING, LIVE, REMOVED
 from quoit.cluster.status import NodeStatus, PeerStatus, ShardStatus
 from quoit.detector.peer import PeerState
@@ -172,11 +172,10 @@ class StatusCollector(Collector):
             yield GaugeMetricFamily(f"quoit_{key}", text, status.counters.get(key, 0))
 
 
-def _labelled(status: NodeStatus) -> Iterator[tuple[str, PeerStatus]]:
-    """Each node with its label. Founders can share a name, and then get their numbers beside it."""
-    counts = Counter(peer.name for peer in status.peers)
-    for peer in status.peers:
-        yield f"{peer.name} (node {peer.id})" if counts[peer.name] > 1 else peer.name, peer
+def _labelled(status: NodeStatus) -> list[tuple[str, PeerStatus]]:
+    """Each node with its label. Of several samples with the same labels, Prometheus would keep only one."""
+    labels = labels_of({peer.id: peer.name for peer in status.peers})
+    return [(labels[peer.id], peer) for peer in status.peers]
 
 
 def _nodes(status: NodeStatus) -> Iterator[Metric]:
