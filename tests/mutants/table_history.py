@@ -277,7 +277,7 @@ HISTORY_MUTANTS = [
         id="xRESCUE3",
         what="in a rescue, half a snapshot counts as data",
         module="quoit.backup.survivors",
-        function="Survivor.replicas",
+        function="Survivor.replica",
         old=" or state.incomplete",
         new="",
         checks="test",
@@ -337,6 +337,28 @@ HISTORY_MUTANTS = [
         checks="test",
         test="tests/unit/node/damage/test_survivors.py::"
         "test_an_older_replica_does_not_hide_that_a_damaged_log_had_more",
+    ),
+    Mutant(
+        id="xRESCUEUSERS",
+        what="a rescue revives a user whose deletion is only in the log",
+        module="quoit.backup.survivors",
+        function="_continued",
+        old="continues or record == saved",
+        new="False",
+        checks="test",
+        test="tests/unit/node/damage/test_rescued_users.py::"
+        "test_a_deletion_that_only_the_log_has_counts",
+    ),
+    Mutant(
+        id="xRESCUEUSERSDEPOSED",
+        what="in a rescue, the record of a deposed leader wins by its higher version",
+        module="quoit.backup.survivors",
+        function="_continued",
+        old="record == saved",
+        new="record.version >= saved.version",
+        checks="test",
+        test="tests/unit/node/damage/test_rescued_users.py::"
+        "test_changes_of_a_deposed_leader_do_not_hide_a_deletion",
     ),
     Mutant(
         id="xPRUNEUNREADABLE",

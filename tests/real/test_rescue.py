@@ -19,6 +19,7 @@ import quoit
 from quoit.backup.new_store import build_store
 from quoit.cli.main import dispatch
 from quoit.cli.ports import choose
+from quoit.cluster.command import RECORD_KEY
 from quoit.cluster.state import ClusterState
 from quoit.runtime.disk import RealDisk
 from quoit.runtime.nodes_file import read_view, write_view
@@ -80,10 +81,37 @@ def test_a_new_store_gets_what_killed_nodes_have(tmp_path, rescue):
         assert db.dbsize() == 101 and len(db.smembers("set")) == 3000
         assert db.fcall("answer", 0) == 42 and "reader" in db.acl_users()
 
-    (left[0] / "record.json").unlink()
-    code, error = rescue(left[0])
+
+@pytest.mark.parametrize("has_file", [True, False])
+def test_a_deleted_user_does_not_return_from_an_old_copy_of_the_record(tmp_path, rescue, has_file):
+    """A node leaves such a copy if its disk is full, or if it is killed just after the deletion."""
+    old = RealDisk(str(tmp_path / "old"))
+    with (
+        serving(tmp_path / "old", "first") as port,
+        redis.Redis(HOST, port, password="first") as db,
+    ):
+        for name in ("stays", "fired"):
+            sure(lambda name=name: db.execute_command("ACL", "SETUSER", name, "on", ">own"))
+        until(lambda: "fired" in (read_record(old) or ClusterState()).users)
+        before = read_record(old)
+        assert db.acl_deluser("fired") == 1
+    write_record(old, before)
+    if not has_file:
+        (tmp_path / "old/record.json").unlink()
+    assert rescue(tmp_path / "old")[0] == 0
+    assert read_record(RealDisk(str(tmp_path / "new"))).users.keys() - {"default"} == {"stays"}
+
+
+def test_a_rescue_without_any_copy_of_the_record_reports_the_loss_of_the_users(tmp_path, rescue):
+    old = tmp_path / "old"
+    build_store(old, lambda engine: 0, 0, ClusterState())
+    (old / "record.json").unlink()
+    with closing(RocksEngine(str(old / "data"))) as engine:
+        engine.write([([], {RECORD_KEY: None})])
+        engine.flush()
+    code, error = rescue(old)
     assert (code, error["code"]) == (5, "DATA_LOST") and not (tmp_path / "new").exists()
-    assert "users" in rescue(left[0], "--accept-loss")[1]["losses"][-1]
+    assert "users" in rescue(old, "--accept-loss")[1]["losses"][-1]
 
 
 @pytest.mark.parametrize("number", [1, 2])

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from quoit.backup.create import Progress
 from quoit.backup.errors import BackupError, Conflict, Incomplete, NoStore
 from quoit.backup.new_store import build_store
-from quoit.backup.survivors import Remains, Survivor
+from quoit.backup.survivors import Remains, Survivor, newest_record
 from quoit.base.errors import BadRequest
 from quoit.base.slots import META_SHARD
 from quoit.base.words import count
@@ -79,8 +79,9 @@ def rescue(
         if not remains.claims:
             raise BackupError("no directory has the whole data of any shard; restore a backup")
         records = [record for path in paths if (record := read_record(RealDisk(str(path))))]
-        record = max(records, key=lambda one: one.version, default=ClusterState())
-        losses = list(dict.fromkeys(_losses(remains, has_record=bool(records))))
+        saved = max(records, key=lambda one: one.version, default=ClusterState())
+        record = newest_record(survivors, saved)
+        losses = list(dict.fromkeys(_losses(remains, has_record=bool(records or record.nodes))))
         if losses and not accept_loss:
             raise Incomplete("; ".join(losses))
         # The replacement of the first lost node may have switched this off. New nodes would get no data.

@@ -9,7 +9,7 @@ change hands, their epoch rises (shard/state.py), so the claim with the greatest
 """
 
 from collections.abc import Iterable, Iterator, Sequence
-from contextlib import closing
+from contextlib import closing, suppress
 from itertools import groupby
 from typing import NamedTuple
 
@@ -17,9 +17,12 @@ from msgspec.structs import replace
 
 from quoit.backup.create import Progress
 from quoit.backup.errors import Conflict
+from quoit.base.errors import Corruption, DiskFault
 from quoit.base.limits import SLOTS
 from quoit.base.seams import Disk
 from quoit.base.slots import META_SHARD
+from quoit.cluster.command import RECORD_KEY, record_in
+from quoit.cluster.state import ClusterState, decode_cluster
 from quoit.data.effects import Effects
 from quoit.data.keys import MAIN, shard_ranges
 from quoit.data.tally import keys_of_databases
@@ -35,7 +38,7 @@ from quoit.storage.entry_reader import EntryFiles, ShardReader
 from quoit.storage.recovery import look_at
 from quoit.storage.shard_scan import ShardScan
 
-__all__ = ["Remains", "Survivor"]
+__all__ = ["Remains", "Survivor", "newest_record"]
 
 _PART_BYTES = 1024 * 1024
 
@@ -90,18 +93,19 @@ class Survivor:
 
     def replicas(self) -> Iterator["Replica"]:
         """The replicas of users' shards whose data are whole."""
-        for shard, state in self.states.items():
-            scan = self.scans.get(shard) or ShardScan()
-            is_whole = not (state.removed or state.incomplete or state.applied_index < scan.base)
-            if is_whole and shard != META_SHARD:
-                if not state.applied_index and self.awaits_snapshot(
-                    state.slot_low, state.slot_high
-                ):
-                    # The engine was lost, and its data are those of a shard that was split off since.
-                    state = replace(state, incomplete=True)
-                yield Replica(self, shard, state, scan)
-            elif state.incomplete and (replica := self._from_log(shard, state, scan)):
+        for shard in self.states:
+            if shard != META_SHARD and (replica := self.replica(shard)):
                 yield replica
+
+    def replica(self, shard: int) -> "Replica | None":
+        """The replica of a shard in `states`, if its data are whole."""
+        state, scan = self.states[shard], self.scans.get(shard) or ShardScan()
+        if state.removed or state.incomplete or state.applied_index < scan.base:
+            return self._from_log(shard, state, scan) if state.incomplete else None
+        if not state.applied_index and self.awaits_snapshot(state.slot_low, state.slot_high):
+            # The engine was lost, and its data are those of a shard that was split off since.
+            state = replace(state, incomplete=True)
+        return Replica(self, shard, state, scan)
 
     def _from_log(self, shard: int, state: ShardState, scan: ShardScan) -> "Replica | None":
         """The replica that the log alone gives, if it has all entries from the cluster's beginning to this
@@ -292,6 +296,31 @@ class Remains:
             is_current = claim[:2] == (replica.end.slot_low, replica.end.slot_high)
             replay.finish([replica.shard] if is_current else [], decisions)
         return replay.seq
+
+
+def newest_record(survivors: Iterable[Survivor], saved: ClusterState) -> ClusterState:
+    """The cluster's record from the newest readable replica of the meta shard, if that continues `saved`, and
+    else `saved`. That is the newest copy in a file, which a node writes late, and not on a full disk."""
+    found = []
+    for node in survivors:
+        with suppress(Corruption, DiskFault):
+            if META_SHARD in node.states and (replica := node.replica(META_SHARD)):
+                found.append((replica.last, _continued(replica, saved)))
+    return max(found, key=lambda pair: pair[0])[1] if found else saved
+
+
+def _continued(replica: Replica, saved: ClusterState) -> ClusterState:
+    """The last record of a replica of the meta shard, or `saved` if that is not among its predecessors."""
+    data = record_in(replica.node.engine.get(RECORD_KEY))
+    record = decode_cluster(data) if data else ClusterState()
+    # Only the engine's record is surely committed. A deposed leader's log may have higher versions than
+    # `saved`, and still lack its changes.
+    continues = record.version >= saved.version
+    for _, what in replica.steps():
+        if isinstance(what, Effects) and (data := record_in(what.items.get(RECORD_KEY))):
+            record = decode_cluster(data)
+            continues = continues or record == saved
+    return record if continues else saved
 
 
 def _check_origins(replicas: list[Replica]) -> None:
