@@ -11,6 +11,7 @@ from quoit.copying.errors import Unreachable
 from quoit.copying.store import Store
 from quoit.copying.writing import scratch_prefix
 from tests.compare.real import FAR_S
+from tests.known_limits import beyond
 from tests.real.nodes import sure, until
 from tests.real.test_copy import (  # noqa: F401  (fixtures)
     CONTRACT,
@@ -84,6 +85,9 @@ def test_a_key_that_expires_while_it_is_written_is_no_failure(
         f"HSET key brief 2 | HEXPIREAT key {FAR_S} FIELDS 1 brief",
         f"HSET key more 1 | HEXPIREAT key {FAR_S} FIELDS 1 more",
         f"HEXPIREAT key {FAR_S + 1} FIELDS 1 brief",
+        beyond(
+            "a copy takes the deletion of a field that expires for its expiry", "HDEL key brief"
+        ),
     ],
 )
 def test_a_client_that_changes_only_what_expires_makes_the_key_its_own(old, new, follow, change):
