@@ -162,6 +162,17 @@ REPLICA_MUTANTS = [
         "test_a_replica_that_may_have_forgotten_its_term_tells_it_to_nobody",
     ),
     Mutant(
+        id="xV5Unapplied",
+        what="a damaged Paxos replica asks only the voters that its engine knows for their ballots",
+        module="quoit.paxos.acceptor",
+        function="_check_healed",
+        old="healing.must_ask(core)",
+        new="False",
+        checks="test",
+        test="tests/unit/node/damage/test_terms_and_changes.py::"
+        "test_it_asks_the_voters_that_were_added_since_its_engine_was_flushed",
+    ),
+    Mutant(
         id="xV5Copied",
         what="a replica that has forgotten how far it went heals before a leader has set its goal",
         module="quoit.quorum.healing",

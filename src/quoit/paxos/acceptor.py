@@ -86,6 +86,8 @@ def _ask_for_snapshot(core: Core, leader: NodeId, round_number: int) -> None:
 def _check_healed(core: Core, heal: Index, match: Index) -> None:
     if core.keeps_promises:
         heal = match
+    if healing.must_ask(core) and core.applying_index < min(core.must_reach, core.commit_index):
+        return  # The chosen entries that it has not applied may name other voters to ask.
     if heal and core.must_reach <= heal <= match and healing.knows_enough(core):
         healing.heal(core)
 

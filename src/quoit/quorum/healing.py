@@ -16,7 +16,15 @@ from quoit.base.ids import Index, NodeId
 from quoit.quorum.core import SharedCore
 from quoit.quorum.majority import quorum_size
 
-__all__ = ["QUESTION", "answer", "assume_reach", "heal", "knows_enough", "voters_to_ask"]
+__all__ = [
+    "QUESTION",
+    "answer",
+    "assume_reach",
+    "heal",
+    "knows_enough",
+    "must_ask",
+    "voters_to_ask",
+]
 
 QUESTION = 0
 """The term of a pre-vote that only asks for the receiver's term."""
@@ -26,10 +34,15 @@ def _may_have_forgotten(core: SharedCore) -> bool:
     return core.damaged and not core.keeps_promises
 
 
+def must_ask(core: SharedCore) -> bool:
+    """Whether the replica needs the terms of other voters. With write-all, no entry is chosen without the
+    leader that heals it, so that leader cannot lack one."""
+    return _may_have_forgotten(core) and core.config.quorum != "all"
+
+
 def voters_to_ask(core: SharedCore) -> list[NodeId]:
-    """The voters that have not told this replica their terms, or none if enough have. With write-all, no
-    entry is chosen without the leader that heals it, so that leader cannot lack one."""
-    if not _may_have_forgotten(core) or core.config.quorum == "all":
+    """The voters that have not told this replica their terms, or none if enough have."""
+    if not must_ask(core):
         return []
     others = [voter for voter in core.members.voters if voter != core.id]
     silent = [voter for voter in others if voter not in core.terms_told]

@@ -1,0 +1,66 @@
+"""A node loses its log and its mark, and with them a change of the voters whom it has to ask for their terms."""
+
+import pytest
+
+from tests.unit.node.damage.test_forgotten_halves import NEW, OK, ruin
+from tests.unit.node.harness import Client, Cluster
+from tests.unit.node.members.test_membership import begin, finish
+
+pytestmark = pytest.mark.slow
+
+
+def core(cluster, node):
+    return cluster.nodes[node].replicas[0].core
+
+
+def separate(cluster, these, those):
+    for one in these:
+        for other in those:
+            cluster.disconnect(one, other)
+
+
+def flush_engine(cluster, node):
+    engine = cluster.engines[node]
+    engine.end_flush(engine.begin_flush())
+
+
+def replace_leader(cluster, old, node):
+    core(cluster, old).patient_us = cluster.clock.us + 500_000  # as with a longer time-out
+    core(cluster, node).leave_beat()
+    core(cluster, node).election_us = cluster.clock.us + 310_000
+    cluster.nodes[node].replicas[0].wake()
+    while not cluster.nodes[node].serving:
+        cluster.pass_ms(10)
+    assert Client(cluster, node).ask("SET", "a", "new") == OK
+
+
+def check_that_it_cannot_heal(cluster, old, ruined, away):
+    """Ruin a node that then reaches the replaced leader `old`, but none of the nodes `away`."""
+    ruin(cluster, ruined, cluster.engines[ruined].crash(0))
+    separate(cluster, [ruined], away)
+    cluster.pass_ms(200)
+    assert core(cluster, ruined).leader == old
+    assert Client(cluster, old).ask("SET", "b", "1") != OK
+    for one, other in sorted(cluster.cut):
+        cluster.connect(one, other)
+    cluster.pass_s(2)
+    assert not core(cluster, ruined).damaged
+    assert Client(cluster, ruined).ask("GET", "a") == NEW
+
+
+@pytest.mark.parametrize("is_flushed", [False, True])
+def test_it_asks_the_voters_that_were_added_since_its_engine_was_flushed(is_flushed):
+    cluster = Cluster(5)
+    old = cluster.leader()
+    beside, ruined = [node for node in core(cluster, old).members.voters if node != old]
+    added = [node for node in cluster.nodes if node not in (old, beside, ruined)]
+    assert Client(cluster, old).ask("SET", "a", "old") == OK
+    flush_engine(cluster, ruined)
+    for node in added:
+        finish(cluster, begin(cluster, "add-replica", node))
+    assert Client(cluster, old).ask("SET", "a", "old") == OK
+    if is_flushed:
+        flush_engine(cluster, ruined)
+    separate(cluster, [old, beside], [ruined, *added])
+    replace_leader(cluster, old, added[0])
+    check_that_it_cannot_heal(cluster, old, ruined, added)
