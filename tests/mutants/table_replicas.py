@@ -173,6 +173,17 @@ REPLICA_MUTANTS = [
         "test_it_asks_the_voters_that_were_added_since_its_engine_was_flushed",
     ),
     Mutant(
+        id="xV5Changing",
+        what="a leader tells a damaged replica its term while a change of voters is open",
+        module="quoit.raft.election",
+        function="on_pre_vote",
+        old="not _is_changing_voters(core)",
+        new="True",
+        checks="test",
+        test="tests/unit/node/damage/test_terms_and_changes.py::"
+        "test_a_replaced_leader_does_not_heal_it_while_the_removal_of_a_voter_is_open",
+    ),
+    Mutant(
         id="xV5Copied",
         what="a replica that has forgotten how far it went heals before a leader has set its goal",
         module="quoit.quorum.healing",

@@ -64,3 +64,19 @@ def test_it_asks_the_voters_that_were_added_since_its_engine_was_flushed(is_flus
     separate(cluster, [old, beside], [ruined, *added])
     replace_leader(cluster, old, added[0])
     check_that_it_cannot_heal(cluster, old, ruined, added)
+
+
+@pytest.mark.only("raft")
+def test_a_replaced_leader_does_not_heal_it_while_the_removal_of_a_voter_is_open():
+    cluster = Cluster(4, replication_factor=4)
+    old, (leaving, ruined, new) = cluster.leader(), cluster.followers()
+    assert Client(cluster, old).ask("SET", "a", "old") == OK
+    cluster.pass_ms(60)
+    flush_engine(cluster, ruined)
+    cluster.slow = {(ruined, old), (new, old)}
+    core(cluster, old).change(core(cluster, old).members.without(leaving), cluster.clock.us)
+    cluster.run()
+    separate(cluster, [old, leaving], [ruined, new])
+    cluster.release()
+    replace_leader(cluster, old, new)
+    check_that_it_cannot_heal(cluster, old, ruined, [new])
