@@ -103,8 +103,8 @@ def on_beat(core: Core, sender: NodeId, message: Beat, now_us: int) -> None:
         if core.incomplete:
             # The leader may believe that this log is complete, and so send no entries.
             _ask_for_snapshot(core, sender, message.round)
-    for voter in healing.voters_to_ask(core):
-        core.send(voter, Ask(healing.QUESTION, 0, 0, 0))
+    if core.damaged:
+        healing.ask(core, sender, Ask(healing.QUESTION, 0, 0, 0))
     index = core.commit_index
     reply = BeatReply(core.term, round_number, index, core.log.term(index) or 0, core.is_sound)
     # A slow disk must not cost the leader its lease.

@@ -16,15 +16,7 @@ from quoit.base.ids import Index, NodeId
 from quoit.quorum.core import SharedCore
 from quoit.quorum.majority import quorum_size
 
-__all__ = [
-    "QUESTION",
-    "answer",
-    "assume_reach",
-    "heal",
-    "knows_enough",
-    "must_ask",
-    "voters_to_ask",
-]
+__all__ = ["QUESTION", "answer", "ask", "assume_reach", "heal", "knows_enough", "must_ask"]
 
 QUESTION = 0
 """The term of a pre-vote that only asks for the receiver's term."""
@@ -49,8 +41,18 @@ def voters_to_ask(core: SharedCore) -> list[NodeId]:
     return silent if len(silent) + 1 >= quorum_size(len(others) + 1) else []
 
 
+def ask(core: SharedCore, leader: NodeId, question: object) -> None:
+    """Ask for the terms that are missing, before the reply to a heartbeat. The leader gets the question even
+    if it has answered, because it would otherwise add entries in vain (`Progress.more_empties`)."""
+    if silent := voters_to_ask(core):
+        for peer in dict.fromkeys((*silent, leader)):
+            core.send(peer, question)
+
+
 def answer(core: SharedCore, asker: NodeId, reply: object) -> None:
     """Tell a damaged replica this one's term, unless this one may have forgotten it, too."""
+    if asker in core.progress:
+        core.progress[asker].is_asking = True
     if not _may_have_forgotten(core):
         core.send_after_promise(asker, reply)
 

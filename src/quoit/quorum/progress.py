@@ -55,6 +55,7 @@ class Progress:
     voting       whether the follower counts, because it is not damaged
     heard_us     when the follower last replied as a voter; long ago if it never did
     empties      how many empty entries the leader added for it last time
+    is_asking    it has asked for terms since the leader last considered adding some (see healing.py)
     paused       how often in a row it has added none
     pushed       entries were sent since the follower last answered a heartbeat
     lost         how often in a row it then had nothing new
@@ -70,9 +71,9 @@ class Progress:
     """
 
     __slots__ = (
-        "empties", "heard_us", "inflight", "lap_index", "lap_us", "lost", "match_index", "missed_us",
-        "mode", "next_index", "paced_us", "paused", "probing", "pushed", "retry_us", "round",
-        "timed_index", "timed_us", "took_us", "voting", "window",
+        "empties", "heard_us", "inflight", "is_asking", "lap_index", "lap_us", "lost", "match_index",
+        "missed_us", "mode", "next_index", "paced_us", "paused", "probing", "pushed", "retry_us",
+        "round", "timed_index", "timed_us", "took_us", "voting", "window",
     )  # fmt: skip
 
     def __init__(self, next_index: Index, window: int) -> None:
@@ -85,7 +86,7 @@ class Progress:
         self.voting = True
         self.heard_us = _NEVER
         self.empties = self.paused = 0
-        self.pushed = False
+        self.is_asking = self.pushed = False
         self.lost = self.retry_us = 0
         self.missed_us = 0
         self.lap_index: Index = 0
@@ -173,10 +174,13 @@ class Progress:
 
     def more_empties(self, ahead: int = 0) -> int:
         """How many empty entries to add now. The number doubles each time, because the leader does not know
-        how many the follower needs.
+        how many the follower needs. None can heal a follower that still waits for the terms of others.
 
         `ahead` entries still wait for other voters. If these are many, the follower may be waiting for those
         voters, too, or they may be useless without it. So a few more are added after pauses that double."""
+        if self.is_asking:
+            self.is_asking = False
+            return 0
         if ahead >= EMPTIES_MAX:
             self.paused += 1
             if self.paused.bit_length() <= (ahead - 2 * EMPTIES_MAX) // _EMPTIES_FEW:

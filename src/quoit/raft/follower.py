@@ -96,8 +96,8 @@ def on_heartbeat(core: Core, sender: NodeId, message: Heartbeat, now_us: int) ->
     elif current and not core.damaged:
         if message.commit > core.commit_index:
             core.commit_to(min(message.commit, core.log.last_index))
-    for voter in healing.voters_to_ask(core):
-        core.send(voter, PreVote(healing.QUESTION, 0, 0))
+    if core.damaged:
+        healing.ask(core, sender, PreVote(healing.QUESTION, 0, 0))
     # See on_append for the round. A slow disk must not cost the leader its lease.
     reply = HeartbeatReply(core.term, message.round if current else 0, core.is_sound)
     core.send_after_promise(sender, reply)

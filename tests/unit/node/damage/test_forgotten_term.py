@@ -128,3 +128,18 @@ def test_a_replaced_leader_does_not_heal_a_replica_that_its_announcement_begins(
     assert cluster.nodes[ruined].replicas[HALF].core.damaged
     assert outlive_leader(cluster, new, old) == NEW
     assert not cluster.nodes[ruined].replicas[HALF].core.damaged
+
+
+def test_the_log_does_not_grow_while_a_damaged_replica_cannot_reach_the_other_follower():
+    cluster = Cluster()
+    leader, (ruined, other) = cluster.leader(), cluster.followers()
+    assert Client(cluster, leader).ask("SET", "a", "1") == OK
+    ruin(cluster, ruined, cluster.engines[ruined].crash(0))
+    cluster.disconnect(ruined, other)
+    core = cluster.nodes[leader].replicas[0].core
+    last = core.last_index
+    cluster.pass_s(1)
+    assert (core.last_index, cluster.nodes[ruined].replicas[0].core.damaged) == (last, True)
+    cluster.connect(ruined, other)
+    cluster.pass_s(1)
+    assert not cluster.nodes[ruined].replicas[0].core.damaged
