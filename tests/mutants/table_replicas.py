@@ -137,8 +137,9 @@ REPLICA_MUTANTS = [
         function="knows_enough",
         old=" and not voters_to_ask(core)",
         new="",
-        checks="SOUND",
-        scenario="ruined-beside-a-replaced-leader",
+        checks="test",
+        test="tests/agreement/test_raft.py::"
+        "test_a_damaged_replica_needs_the_term_of_one_voter_from_each_of_its_quorums",
     ),
     Mutant(
         id="xV5Majority",
@@ -147,8 +148,9 @@ REPLICA_MUTANTS = [
         function="voters_to_ask",
         old="len(silent) + 1",
         new="len(silent)",
-        checks="SOUND",
-        scenario="ruined-beside-a-replaced-leader",
+        checks="test",
+        test="tests/agreement/test_raft.py::"
+        "test_a_damaged_replica_needs_the_term_of_one_voter_from_each_of_its_quorums",
     ),
     Mutant(
         id="xV5Told",
@@ -182,6 +184,17 @@ REPLICA_MUTANTS = [
         checks="test",
         test="tests/unit/node/damage/test_terms_and_changes.py::"
         "test_a_replaced_leader_does_not_heal_it_while_the_removal_of_a_voter_is_open",
+    ),
+    Mutant(
+        id="xV5Counted",
+        what="a replica without a term heals at its goal while a silent candidate still counts its vote",
+        module="quoit.quorum.healing",
+        function="knows_enough",
+        old="_needs_another_entry(core)",
+        new="False",
+        checks="test",
+        test="tests/agreement/test_forgotten_promises.py::"
+        "test_a_forgotten_vote_does_not_complete_a_late_election",
     ),
     Mutant(
         id="xV5Copied",

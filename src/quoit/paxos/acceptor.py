@@ -88,7 +88,7 @@ def _check_healed(core: Core, heal: Index, match: Index) -> None:
         heal = match
     if healing.must_ask(core) and core.applying_index < min(core.must_reach, core.commit_index):
         return  # The chosen entries that it has not applied may name other voters to ask.
-    if heal and core.must_reach <= heal <= match and healing.knows_enough(core):
+    if heal and core.must_reach <= heal <= match and healing.knows_enough(core, heal):
         healing.heal(core)
 
 

@@ -163,7 +163,7 @@ class Core(SharedCore):
         if (
             self.commit_index >= self.must_reach
             and self.log.term(self.commit_index) == self.term
-            and healing.knows_enough(self)
+            and healing.knows_enough(self, self.commit_index)
         ):
             healing.heal(self)
 

@@ -1,4 +1,4 @@
-"""A node loses its log and its mark, and with them a change of the voters whom it has to ask for their terms."""
+"""A node loses its log and its mark, and with them a change of the voters that it has to ask for terms."""
 
 import pytest
 
@@ -37,6 +37,9 @@ def replace_leader(cluster, old, node):
 def check_that_it_cannot_heal(cluster, old, ruined, away):
     """Ruin a node that then reaches the replaced leader `old`, but none of the nodes `away`."""
     ruin(cluster, ruined, cluster.engines[ruined].crash(0))
+    core(cluster, ruined).must_term = core(
+        cluster, old
+    ).term  # as if its older records had survived
     separate(cluster, [ruined], away)
     cluster.pass_ms(200)
     assert core(cluster, ruined).leader == old

@@ -1,0 +1,74 @@
+"""A replica has lost log records and its mark, and none of those that answer it knows its last term."""
+
+import pytest
+
+from tests.agreement.cluster import Cluster, Disk, T
+from tests.known_limits import beyond
+
+LOSSES = ["nothing", "all", beyond("an older term takes the place of the forgotten one", "newest")]
+
+
+def lose(cluster, number, lost):
+    if lost == "nothing":
+        return
+    cluster.crash(number)
+    disk = cluster.replicas[number].disk = Disk()
+    disk.used, disk.damaged = True, (0, 0 if lost == "all" else min(cluster.leaders))
+    cluster.start(number)
+
+
+def beat(cluster, leader, *among):
+    for _ in range(4):
+        cluster.now_us += 60_000
+        cluster.tick(leader)
+        cluster.settle(leader, *among)
+
+
+def exchange(cluster, *among):
+    """One step of the messages between these replicas. Returns the other messages."""
+    for number in among:
+        cluster.persist(number)
+    bus, cluster.bus = cluster.bus, []
+    inside = [one for one in bus if one[0] in among and one[1] in among]
+    for message in inside:
+        cluster.deliver(message)
+    return [one for one in bus if one not in inside]
+
+
+@pytest.mark.parametrize("lost", LOSSES)
+def test_a_forgotten_vote_does_not_complete_a_late_election(lost):
+    cluster = Cluster(5, lease_enabled=False)
+    cluster.elect(1)
+    cluster.campaign(5)
+    while cluster.core(5).role != "candidate":
+        exchange(cluster, 3, 4, 5)
+    [late] = [one for one in exchange(cluster, 3, 5) if one[1] == 4]
+    exchange(cluster, 3, 5)
+    assert cluster.core(5).votes == {5: True, 3: True}
+    lose(cluster, 3, lost)
+    beat(cluster, 1, 2, 3, 4)
+    if cluster.core(1).is_leader:
+        cluster.propose(1, b"acknowledged")
+        cluster.settle(1, 2, 3)
+    cluster.now_us += T
+    cluster.deliver(late)
+    cluster.settle(4, 5)
+    cluster.run(4 * T)
+    assert cluster.leader().applied_index == cluster.last_committed
+
+
+@pytest.mark.parametrize("lost", LOSSES)
+def test_with_write_all_a_removed_leader_does_not_heal_a_replica(lost):
+    cluster = Cluster(3, protocol="paxos", quorum="all")
+    leader = cluster.elect(1)
+    cluster.change(1, leader.members.without(1))
+    while 1 in cluster.core(2).members.voters:
+        exchange(cluster, 1, 2, 3)
+    cluster.bus = []
+    cluster.elect(2, 2, 3)
+    cluster.propose(2, b"acknowledged")
+    cluster.settle(2, 3)
+    lose(cluster, 3, lost)
+    beat(cluster, 1, 3)
+    core = cluster.core(3)
+    assert core.damaged or core.last_index >= cluster.last_committed
