@@ -3,9 +3,8 @@
 import pytest
 
 from tests.agreement.cluster import Cluster, Disk, T
-from tests.known_limits import beyond
 
-LOSSES = ["nothing", "all", beyond("an older term takes the place of the forgotten one", "newest")]
+LOSSES = ["nothing", "all", "newest"]
 
 
 def lose(cluster, number, lost):

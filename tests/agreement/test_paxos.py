@@ -705,7 +705,8 @@ def test_with_write_all_an_old_leader_heals_nobody_beside_a_voter_that_it_has_he
     cluster.start(2)
     new = cluster.core(2)
     cluster.lost = lambda message: 2 in message[:2] and not new.damaged
-    cluster.run(2 * T)
+    cluster.run(3 * T)
+    assert new.is_leader
     cluster.lost = lambda message: False
     cluster.now_us = new.heartbeat_us
     cluster.tick(2)

@@ -783,10 +783,11 @@ def test_a_damaged_replica_is_whole_once_a_current_leader_brought_it_past_its_pr
 def test_a_damaged_replica_needs_the_term_of_one_voter_from_each_of_its_quorums(
     count, terms, healed
 ):
-    cluster = damaged_voter((0, 1), count)
+    cluster = damaged_voter((0, 0), count)
     for sender, term in terms.items():
         ask(cluster, PreVoteReply(term, False), sender)
     ask(cluster, AppendEntries(1, 0, 0, 1, 1, [entry(1, 1)]), 2)
+    ask(cluster, AppendEntries(1, 1, 1, 2, 1, [entry(2, 1)]), 2)
     assert cluster.core(1).damaged is not healed
 
 

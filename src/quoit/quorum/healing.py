@@ -9,6 +9,9 @@ Replication:
   their terms, and adopts the greatest. Each quorum that it was part of must include one that has answered.
 - Its goal. The leader says how many entries may rely on it.
 
+A voter that has not answered may still be a candidate that counts this replica's vote, or may lead other
+members. So unless all have answered, the others must also accept an entry beyond the goal.
+
 The question is a pre-vote for term 0, which every release refuses with its own term.
 """
 
@@ -68,22 +71,17 @@ def assume_reach(core: SharedCore, commit: Index, prev: Index) -> None:
         core.must_reach = max(core.recorded_reach, reach)
 
 
-def _needs_another_entry(core: SharedCore) -> bool:
-    """Whether the replica has forgotten its term, and a voter that has not answered may know a later one.
-    That may be a candidate which still counts this replica's vote, or the successor of a removed write-all
-    leader. Then the others must first accept an entry beyond the goal."""
-    has_all = all(voter == core.id or voter in core.terms_told for voter in core.members.voters)
-    return _may_have_forgotten(core) and not (core.must_term or has_all)
-
-
 def knows_enough(core: SharedCore, accepted: Index) -> bool:
-    """Whether the replica's term is not below any that it has promised, and `must_reach` is its goal. A
-    snapshot does not set the goal, because only appends say how far the leader counts on this replica.
-    Enough others have the leader's entries up to `accepted`."""
-    if accepted <= core.must_reach and _needs_another_entry(core):
+    """Whether the replica's term is not below any that it has promised, and `must_reach` is its goal. Enough
+    others have the leader's entries up to `accepted`."""
+    if core.term < core.must_term:
         return False
-    has_goal = core.keeps_promises or core.assumed_term == core.term
-    return has_goal and core.term >= core.must_term and not voters_to_ask(core)
+    if not _may_have_forgotten(core):
+        return True
+    # A snapshot sets no goal, because only appends say how far the leader counts on this replica.
+    has_goal = core.assumed_term == core.term
+    have_all_told = all(one == core.id or one in core.terms_told for one in core.members.voters)
+    return has_goal and not voters_to_ask(core) and (have_all_told or accepted > core.must_reach)
 
 
 def heal(core: SharedCore) -> None:

@@ -110,18 +110,10 @@ def _up_to_date(core: Core, last_index: Index, last_term: Term) -> bool:
     return (last_term, last_index) >= (core.log.last_term, core.log.last_index)
 
 
-def _is_changing_voters(core: Core) -> bool:
-    """Whether this replica leads, and has not committed its newest voters. They may have replaced it with the
-    vote of a damaged replica that has lost the change since, and so asks the old voters. Enough of those
-    include one of each new quorum only if this leader is not among them."""
-    return core.role == LEADER and core.members.voters != core.configs[0][1].voters
-
-
 def on_pre_vote(core: Core, sender: NodeId, message: PreVote, now_us: int) -> None:
     """Say whether this replica would vote for the sender. Its state does not change, not even the term."""
     if message.term == healing.QUESTION:
-        if not _is_changing_voters(core):
-            healing.answer(core, sender, PreVoteReply(core.term, False))
+        healing.answer(core, sender, PreVoteReply(core.term, False))
         return
     granted = (
         message.term > core.term
