@@ -34,6 +34,7 @@ __all__ = ["SUPERSEDED", "begin_steps", "is_blocked", "place_meta"]
 
 SUPERSEDED = "superseded"
 """How the reason of a job begins that was cancelled for a new plan."""
+_TOO_FEW = "has too few replicas that can be reached"
 
 
 def begin_steps(state: ClusterState, seen: Observed, left: list[Step], out: Decision) -> None:
@@ -87,7 +88,7 @@ def begin_steps(state: ClusterState, seen: Observed, left: list[Step], out: Deci
                 reason = f"{SUPERSEDED}: shard {step.shard} has lost another replica since the plan was made"
                 out.propose(state, cancel_job(state, seen, state.jobs[-1].id, reason))
                 return
-            out.why.append(f"shard {step.shard} has too few replicas that can be reached")
+            out.why.append(f"shard {step.shard} {_TOO_FEW}")
             busy.discard(step.shard)  # A later step may bring the replica that is missing.
             continue
         if resumes and _paused(state, seen, (step.add,), out):
@@ -254,7 +255,10 @@ def place_meta(state: ClusterState, seen: Observed, out: Decision) -> None:
     }  # fmt: skip
     step = min(ranks, key=ranks.__getitem__)
     if not add and step.remove in voters:
-        if len(voters) <= factor or not _can_lose(state, seen, step.remove, report.members):
+        if len(voters) <= factor:
+            return
+        if not _can_lose(state, seen, step.remove, report.members):
+            out.why.append(f"{words.shard_text(META_SHARD)} {_TOO_FEW}")
             return
     if is_blocked(META_SHARD, report, seen, out):
         return

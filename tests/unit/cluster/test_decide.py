@@ -355,6 +355,16 @@ def test_a_move_of_the_record_names_the_node_that_it_waits_for():
     assert found.why == ["the cluster's record: node 1 is not connected"]
 
 
+def test_a_node_that_keeps_the_record_while_another_voter_is_away_says_so():
+    """The record's leader has moved its own replica, and has left the last step to its successor."""
+    state = after(record(nodes=4, on=3), SetState(4, "decommissioning"))
+    state = replace(state, placed_for=fingerprint(state))
+    seen = look(state, connected=frozenset({1, 2, 4}))
+    found = decide(state, seen_as(seen, META_SHARD, members=Members((4, 2, 3, 1))))
+    assert not found.requests and found.change is None
+    assert found.why == ["the cluster's record has too few replicas that can be reached"]
+
+
 def test_a_node_that_cannot_leave_for_want_of_others_says_so():
     state = after(record(nodes=4, on=3), SetState(3, "decommissioning"))
     state = after(state, SetState(4, "dead"))
