@@ -150,7 +150,7 @@ def _join(state: ClusterState, change: Join, now_ms: int) -> ClusterState:
     number = asked.id or (known.id if known is not None else state.nodes[-1].id + 1)
     if number > NODE_ID_MAX:
         raise Refused(f"a node has had the number {NODE_ID_MAX}; choose a free one with --node-id")
-    name = asked.name or (known.name if known is not None else _default_name(state, number))
+    name = asked.name or (known.name if known is not None else _default_name(state, asked, number))
     first = state.node(state.used_tokens.get(change.token, 0))
     if first is not None and known is None and first.host != asked.host:
         raise Refused(USED_TOKEN)
@@ -159,7 +159,7 @@ def _join(state: ClusterState, change: Join, now_ms: int) -> ClusterState:
     for same in state.nodes:
         if same.name != name or same is known or same.state == REMOVED:
             continue
-        if same.state != JOINING or not _is_same_place(same, asked):
+        if not _is_replaced(same, asked):
             raise Refused(f"node {same.id} is already called {name}; choose another --name")
         # Its process has released the port, and its directory was replaced before it ever connected.
         state = _with_node(state, _replace(same, state=REMOVED, since_ms=now_ms))
@@ -169,11 +169,16 @@ def _join(state: ClusterState, change: Join, now_ms: int) -> ClusterState:
     return _replace(state, nodes=tuple(sorted((*state.nodes, node), key=lambda one: one.id)))
 
 
-def _default_name(state: ClusterState, number: int) -> str:
-    """The name of a node that has asked for none. A joining namesake does not count, because the new node
-    may replace it."""
-    taken = {node.name for node in state.nodes if node.state not in (JOINING, REMOVED)}
+def _default_name(state: ClusterState, asked: NodeRecord, number: int) -> str:
+    """The name of a node that has asked for none."""
+    others = (node for node in state.nodes if node.state != REMOVED)
+    taken = {node.name for node in others if not _is_replaced(node, asked)}
     return _free_name(NodeRecord(id=number, name=f"n{number}"), taken)
+
+
+def _is_replaced(namesake: NodeRecord, asked: NodeRecord) -> bool:
+    """Whether the new node `asked` may take the name and the place of this one."""
+    return namesake.state == JOINING and _is_same_place(namesake, asked)
 
 
 def _is_same_request(node: NodeRecord, asked: NodeRecord) -> bool:
