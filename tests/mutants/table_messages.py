@@ -356,6 +356,17 @@ MESSAGE_MUTANTS = [
         "test_subscribers_learn_that_a_new_node_has_published_before_it_was_connected",
     ),
     Mutant(
+        id="xWoverdue",
+        what="a subscription does not wait for an observer that has just connected again",
+        module=_CHANNELS,
+        function="Channels.connection",
+        old="known.heard = known.overdue =",
+        new="known.heard =",
+        checks="test",
+        test="tests/unit/cluster/test_subscriptions_beside_observers.py::"
+        "test_a_subscription_waits_for_an_observer_that_has_just_connected_again",
+    ),
+    Mutant(
         id="xW42",
         what="the reply to a blocked XREAD stays in a cache although its stream was named before",
         module="quoit.gateways.resp.caching",

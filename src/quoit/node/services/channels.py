@@ -100,6 +100,7 @@ class _Peer:
     sent   how many messages there were for it
     life, got  its process, and how many messages of that have come; -1 if this is unknown
     heard  the newest of this node's numbers that it has confirmed
+    overdue  the newest of them that was confirmed to its client at the deadline, during this connection
     late   the bytes that were sent since its connection takes nothing more
     lacks  whether the newest message for it was left out, so that it cannot know of the gap yet
     told   the bytes of names that were sent since its connection last had room
@@ -108,14 +109,14 @@ class _Peer:
     """
 
     __slots__ = (
-        "coming", "got", "heard", "lacks", "late", "life", "names", "sent", "told", "untold",
+        "coming", "got", "heard", "lacks", "late", "life", "names", "overdue", "sent", "told", "untold",
     )  # fmt: skip
 
     def __init__(self, sent: int) -> None:
         self.names: Names | None = None
         self.coming: Names | None = None
         self.sent = sent
-        self.heard = self.late = self.life = self.told = 0
+        self.heard = self.overdue = self.late = self.life = self.told = 0
         self.untold: dict[bytes, int] = {}
         self.got = -1
         self.lacks = False
@@ -136,7 +137,6 @@ class Channels(Service):
     _has_left  see `Peers.has_left`
     _published  how many messages this process has had. A peer that it meets later has missed them
     _changes  how often this node's subscriptions have changed
-    _overdue  the newest change that was confirmed because its deadline had passed
     _waiting  (change, deadline, what to call): subscriptions that are not confirmed, the oldest first
     """
 
@@ -159,7 +159,7 @@ class Channels(Service):
         self.queue = Deliveries(clock, self._deliver)
         self._own = Names()
         self._peers: dict[int, _Peer] = {}
-        self._published = self._changes = self._overdue = 0
+        self._published = self._changes = 0
         self._waiting: deque[tuple[int, int, Callable[[], None]]] = deque()
         commands.publish = self.publish_all
         commands.drop_messages = self.drop
@@ -350,7 +350,7 @@ class Channels(Service):
         and nobody can publish there."""
         now_us = self.clock.now_us()
         return all(
-            peer.heard >= change or (peer.heard < self._overdue and number in self.links.observers)
+            peer.heard >= change or (peer.heard < peer.overdue and number in self.links.observers)
             for number, peer in self._peers.items()
             if number in self.links.connected
             and (peer.answers or now_us - self.links.connected[number] < CONFIRM_US)
@@ -360,7 +360,7 @@ class Channels(Service):
         """Tell a peer that has just been connected everything."""
         if connected:
             known = self._peer(peer)
-            known.heard = known.late = known.told = 0
+            known.heard = known.overdue = known.late = known.told = 0
             known.lacks = False  # The first message says how many there were.
             mark = self.links.guard.known.get(peer)
             if mark is not None and mark.life != known.life:
@@ -426,7 +426,8 @@ class Channels(Service):
             if not self._is_heard(change):
                 if now_us < deadline_us:
                     return
-                self._overdue = change
+                for peer in self._peers.values():
+                    peer.overdue = change
             self._waiting.popleft()
             confirmed()
 
