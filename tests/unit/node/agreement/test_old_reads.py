@@ -9,6 +9,8 @@ from quoit.node.services.freshness import Freshness
 from quoit.node.session import BY_SETTING
 from quoit.quorum.members import Members
 from quoit.wire.handshake import PROTOCOL
+from tests.known_limits import beyond
+from tests.unit.gateways.test_gone_while_blocked import Host
 from tests.unit.node.backups.test_feed import Consumer
 from tests.unit.node.harness import Client, Cluster
 from tests.unit.node.splits.test_splitting import HALF, split
@@ -503,6 +505,36 @@ def test_a_wait_that_times_out_at_a_node_that_is_cut_off_holds_up_no_read(cluste
         cluster.pass_s(2)
         assert worker.replies[ticket] == b"*-1\r\n"
         assert at_once(client, "GET", "a") == ONE
+
+
+_ENDS_LIKE_A_WRITE = "a wait that ends with an error counts as a write to its keys"
+
+
+@pytest.mark.parametrize(
+    "end",
+    [
+        "hangs up",
+        beyond(_ENDS_LIKE_A_WRITE, "counts and hangs up"),
+        beyond(_ENDS_LIKE_A_WRITE, "is unblocked with an error"),
+    ],
+)
+def test_a_wait_that_ends_early_at_a_node_that_is_cut_off_holds_up_no_read(cluster, end):
+    if cluster.leader() == 1:
+        cluster.move_leader()
+    client, host = reader(cluster, 1, 3_600_000), Host(cluster)
+    worker = host.client()
+    if end == "counts and hangs up":
+        worker.run("CLIENT", "ONCE", "a worker", 1)
+    worker.run("BLPOP", "{a}jobs", 0)
+    cluster.pass_ms(500)
+    isolate(cluster, 1)
+    cluster.pass_s(1)
+    if end == "is unblocked with an error":
+        host.client().run("CLIENT", "UNBLOCK", worker.connection.session.id, "ERROR")
+    else:
+        worker.connection.eof_received()
+    host.turn()
+    assert at_once(client, "GET", "a") == ONE
 
 
 @pytest.mark.parametrize("keys", [["a"], ["b", "a"]])
