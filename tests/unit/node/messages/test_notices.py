@@ -12,7 +12,9 @@ from quoit.data.table import COMMANDS, Context, ignore
 from quoit.data.view import View
 from quoit.shard.batch import EXEC, VERSIONS, Runner, Transaction
 from quoit.shard.items import Item
+from tests.known_limits import beyond
 from tests.unit.data.conftest import Shard
+from tests.unit.gateways.test_gone_while_blocked import Host
 from tests.unit.node.harness import Client, Cluster
 from tests.unit.node.held_letters import another_leaders_shard, key_in
 from tests.unit.node.messages.test_channels import Subscriber
@@ -96,6 +98,22 @@ def test_a_node_learns_the_choice_of_one_that_it_cannot_reach(cluster):
     cluster.members[1].notices.choose("Ex")
     cluster.run()
     assert [member.notices.chosen.flags for member in cluster.members.values()] == ["Ex"] * 3
+
+
+@pytest.mark.parametrize(
+    "is_slow", [False, beyond("CONFIG SET answers before the other nodes know the setting", True)]
+)
+def test_a_write_at_another_node_is_told_after_the_reply_to_config_set(is_slow):
+    cluster = Cluster()
+    leader = cluster.move_leader() if cluster.leader() == 1 else cluster.leader()
+    subscriber = Subscriber(cluster, leader, b"p__key*")
+    cluster.run()
+    cluster.slow = {(1, 2), (1, 3)} if is_slow else set()
+    reply = Host(cluster).client().run("CONFIG", "SET", "notify-keyspace-events", "E$")
+    assert Client(cluster, leader).ask("SET", "a", "1") == b"+OK\r\n"
+    cluster.release()
+    cluster.run()
+    assert (is_slow and not reply) or events(subscriber) == [(b"set", b"a")]
 
 
 def test_a_value_is_not_taken_for_an_option(cluster, subscriber):
