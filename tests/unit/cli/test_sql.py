@@ -203,6 +203,31 @@ def test_a_download_is_one_version_while_others_commit(quoit_memory, small_piece
     assert isinstance(call("SQL.BEGIN", "shop", 0, "next"), list)
 
 
+@pytest.mark.parametrize("commits", [10, 1000])
+def test_writers_do_not_wait_for_a_download_to_read_the_original_pages(
+    quoit_memory, small_pieces, commits
+):
+    client, pages, added = quoit_memory.client(), 160, 9
+    call = client.execute_command
+    upload(client, "shop", 0, [b"o" * pages * PAGE_BYTES])
+    file, left, read_when_locked = io.BytesIO(), iter(range(commits)), []
+
+    def append(done):
+        news = call("SQL.BEGIN", "shop", 0, "writer")
+        if isinstance(news, int):
+            read_when_locked.append(file.getvalue().count(b"o") // PAGE_BYTES)
+        elif next(left, None) is not None:
+            first = news[1] // PAGE_BYTES
+            numbers = range(first, first + added)
+            words = [word for one in numbers for word in (one, b"n" * PAGE_BYTES)]
+            call("SQL.COMMIT", "shop", news[0], "writer", 0, numbers.stop * PAGE_BYTES, *words)
+        call("SQL.END", "shop", "writer")
+
+    download(client, "shop", file, append)
+    assert set(read_when_locked) == ({pages} if commits > 10 else set())
+    assert client.get("shop").startswith(file.getvalue())
+
+
 def test_the_shell_runs_statements_and_stops_at_an_error(sql, capsys, monkeypatch):
     pytest.importorskip("apsw")
     assert sql("shop", "create table t(a, b); insert into t values (1, 'Ada')", ".tables") == 0

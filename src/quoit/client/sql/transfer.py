@@ -175,12 +175,13 @@ def download(
     """Write one version of a database into a seekable file, and return this version; 0 if there is no such
     database.
 
-    Others may commit meanwhile: the pages that they change are read again. Only if they change pages faster
-    than that, the download takes the writer's lock for the rest."""
+    Others may commit meanwhile: the pages that they change are read again. If they keep the download from
+    catching up, or make it start again twice, it takes the writer's lock for the rest."""
     copy = _Copy(client, name, file)
     owner = secrets.token_bytes(8)
     setbacks = 0
     copy.take(client.execute_command("SQL.PULL", name, 0, **_RAW))
+    first_length = copy.length
     try:
         while missing := copy.missing():
             copy.read_some()
@@ -190,8 +191,9 @@ def download(
                 news = _locked(client, name, copy.version, owner)
             if not copy.take(news):
                 setbacks += _RESTART_SETBACKS
-            elif copy.missing() >= missing:
-                setbacks += 1
+            elif copy.end * PAGE_BYTES >= min(first_length, copy.length):
+                # If earlier setbacks counted, writers could have to wait for most of the file.
+                setbacks += copy.missing() >= missing
             if setbacks > _SETBACKS_MAX:
                 raise TransferError(
                     "the database is replaced faster than it can be read; try again"
