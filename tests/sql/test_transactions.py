@@ -435,6 +435,27 @@ def test_a_writer_prolongs_its_lock_with_tasks_and_savepoints(
     assert remote_of(process()).begin(0) is None
 
 
+@pytest.mark.parametrize(
+    "rows", [20_000, beyond("a statement prolongs the lock only after many steps of SQLite", 2)]
+)
+def test_a_writer_prolongs_its_lock_between_the_calls_of_a_slow_function(
+    con: Connection, process: Connect, rows: int
+) -> None:
+    def slow(row: int) -> bool:
+        if row == 1:
+            lose_lock(con)
+            con._open().shared._asked_s -= 5
+        return row == rows and remote_of(process()).begin(0) is None
+
+    con.create_function("slow", 1, slow)
+    con.execute(
+        """insert into t with recursive n(i) as (select 1 union all select i + 1 from n where i < ?)
+        select i from n where slow(i)""",
+        (rows,),
+    )
+    assert column(con) == [rows]
+
+
 def test_a_signal_handler_does_not_wait_for_the_commit_that_it_has_interrupted(
     con: Connection, url: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
