@@ -81,6 +81,19 @@ def _who_is_enough(status: dict[str, Any], away: list[dict[str, Any]]) -> str:
     return f" ({who} is enough)" if enough else ""
 
 
+def _failing_elections(status: dict[str, Any], headless: list[dict[str, Any]]) -> str:
+    """Advice, with a space before it, if shards without a leader miss voters although a quorum answers.
+    A node knows only of its own damage, so that quorum may include a replica that cannot vote."""
+    voters = {node for shard in headless for node in shard["replicas"]}
+    away = [peer["name"] for peer in voting(status) if peer["id"] in voters and not answers(peer)]
+    if not away:
+        return ""
+    return (
+        f" If a shard stays without a leader, bring back {', '.join(away)} with the same data. Another "
+        "voter may be damaged, which `quoit shard info SHARD` shows."
+    )
+
+
 def _lack_of_room(status: dict[str, Any], late: list[str]) -> str:
     """Advice about full disks, with a space before it. `late` names the nodes that are catching up."""
     full = {peer["id"]: peer["name"] for peer in status["peers"] if peer.get("full")}
@@ -164,6 +177,8 @@ def sentence(status: dict[str, Any]) -> tuple[bool, str]:
                 " Keep the remaining data directories. Only if a shard has lost its majority for good, "
                 "build a new store from them with `quoit rescue`, or restore a backup."
             )
+    else:
+        text += _failing_elections(status, headless)
     if observers := [peer for peer in status["peers"] if peer.get("observer")]:
         states = ", ".join(f"{peer['name']} ({state_of(peer)[2:]})" for peer in observers)
         text += f" Observer{'s' * (len(observers) > 1)}: {states}."

@@ -47,6 +47,17 @@ def test_without_a_quorum_the_nodes_to_bring_back_are_named() -> None:
     )
 
 
+def test_a_majority_that_elects_nobody_is_told_to_bring_back_the_other_voter() -> None:
+    """A node does not know that the replica of a peer is damaged, so it counts that peer's vote."""
+    found = _status("live", "live", "down", "down", leader=0)
+    found["shards"][0]["replicas"].remove(4)
+    text = status.sentence(found)[1]
+    assert "If a shard stays without a leader, bring back n3 with the same data" in text
+    assert "`quoit shard info SHARD`" in text
+    assert "bring back" not in status.sentence(_status("live", "live", "down"))[1]
+    assert "bring back" not in status.sentence(_status("live", "live", "live", leader=0))[1]
+
+
 def test_without_a_quorum_the_operator_is_warned_of_a_start_on_an_empty_directory() -> None:
     text = status.sentence(_status("live", "down", "down", leader=0))[1]
     assert "Leave a node that has lost its disk stopped for now." in text
