@@ -135,7 +135,8 @@ class _Process:
         self._end_if_failed()
         say_stopping(self.settings.ready_file)
         if self.driver.removed.done():
-            self.output.write(f"quoit: {REMOVED_HELP}\n")
+            advice = REMOVED_HELP.format(node=self.driver.node.config.node_id)
+            self.output.write(f"quoit: {advice}\n")
         stopping = loop.create_task(self.driver.stop(GRACE_S))
         ends = [stopping, self.driver.failed]
         await asyncio.wait(ends, return_when=asyncio.FIRST_COMPLETED)

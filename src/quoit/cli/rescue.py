@@ -71,7 +71,9 @@ def _print(rescued: Rescued) -> None:
     for share in rescued.shares:
         time = datetime.fromtimestamp(share.newest_ms // 1000, UTC).astimezone()
         newest = f", newest write at {time}" if share.newest_ms else ""
-        print(f"{share.directory}: {share.slots:,} slot{'s' * (share.slots != 1)}{newest}")
+        unused = "" if share.slots else ", because it has no newer data that can be used"
+        slots = f"{share.slots:,} slot{'s' * (share.slots != 1)}"
+        print(f"{share.directory}: {slots}{newest}{unused}")
     for loss in rescued.losses:
         print(f"accepted: {loss}")
     keys = "1 key" if rescued.keys == 1 else f"{rescued.keys:,} keys"

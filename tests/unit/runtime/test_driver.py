@@ -424,7 +424,7 @@ def test_a_removed_node_names_its_directory_apart_from_the_command_that_it_advis
         made = options(tmp_path, ports=(0, 0, 0), meta_shard=True)
         nodes = (NodeRecord(id=1, name="n1", state=REMOVED), NodeRecord(id=2, name="n2"))
         write_record(RealDisk(made.data_dir), ClusterState(version=7, nodes=nodes))
-        with pytest.raises(BadRequest, match=r"quoit node recommission NODE$") as refusal:
+        with pytest.raises(BadRequest, match=r"auto_join; .*quoit node recommission 1$") as refusal:
             await Driver(made).start()
         assert str(made.data_dir) in str(refusal.value)
 
