@@ -1354,6 +1354,17 @@ DISK_MUTANTS = [
         "test_bytes_behind_the_end_of_a_table_cost_no_keys",
     ),
     Mutant(
+        id="xOTHER1",
+        what="a salvage serves the records of another table that has taken the place of the right one",
+        module="quoit.runtime.table_end",
+        function="_ends_elsewhere",
+        old="return True",
+        new="pass",
+        checks="test",
+        test="tests/unit/runtime/test_table_end.py::"
+        "test_a_salvage_takes_no_records_from_another_table_with_the_same_name",
+    ),
+    Mutant(
         id="xLIMIT1",
         what="a table's new end hides that keys in front of a readable block are lost",
         module="quoit.runtime.table_end",

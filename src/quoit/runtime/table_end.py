@@ -85,7 +85,7 @@ _UNREADABLE = (_Invalid, IndexError, struct.error)
 
 
 def _has_whole_end(table: bytes) -> bool:
-    """Whether everything behind the records of a table is valid. True for tables of an unknown format."""
+    """Whether everything behind the records of a table is valid."""
     try:
         number, handles = _end(table)
         for at, size in handles.values():
@@ -103,6 +103,16 @@ def _has_new_end(table: bytes) -> bool:
 def _has_no_range_deletions(table: bytes) -> bool:
     """Whether the damaged end of a table still says that the table deletes no ranges."""
     return _NO_RANGE_DELETIONS in table[-_OWN_BYTES:]
+
+
+def _ends_elsewhere(file: bytes, number: int, size: int) -> bool:
+    """Whether the file has a valid footer with this number, but for another size. Then a different table has
+    taken the place of the one that the manifest means."""
+    for magic in re.finditer(re.escape(_MAGIC.to_bytes(8, "little")), file):
+        with suppress(_Invalid):
+            if magic.end() != size and _read_footer(file, magic.end())[0] == number:
+                return True
+    return False
 
 
 def renew_ends(data: Path, sessions: list[bytes]) -> list[str]:
@@ -128,6 +138,9 @@ def renew_ends(data: Path, sessions: list[bytes]) -> list[str]:
         elif is_whole or not (is_oldest or _has_no_range_deletions(table)):
             continue
         number = _find_number(table)
+        # A new end would make RocksDB accept the records of any table.
+        if _ends_elsewhere(bytes(read_around(path)), number, len(table)):
+            continue
         index = _read_index(table, last, number)
         if not index:
             continue
@@ -215,7 +228,7 @@ def _find_number(table: bytes) -> int:
     """The number that changes the checksums of a table, according to its footer or to its first two blocks in
     a row that fit together. 0 if neither can be read."""
     with suppress(_Invalid):
-        return _read_footer(table)[0]
+        return _read_footer(table, len(table))[0]
     for at in _starts(table, 0):
         with suppress(*_UNREADABLE):
             size, _ = _block(table, at)
@@ -326,8 +339,8 @@ def _with_new_end(
     return end + _footer.pack(_XXH3, _CONTEXT, _checksum(footer, len(end), number), *fields)
 
 
-def _read_footer(table: bytes) -> tuple[int, int]:
-    at = len(table) - _footer.size
+def _read_footer(table: bytes, end: int) -> tuple[int, int]:
+    at = end - _footer.size
     if at < 0:
         raise _Invalid
     kind, context, checksum, number, size, version, magic = _footer.unpack_from(table, at)
@@ -341,7 +354,7 @@ def _read_footer(table: bytes) -> tuple[int, int]:
 
 def _end(table: bytes) -> tuple[int, dict[bytes, tuple[int, int]]]:
     """The number of a table, and (offset, size) of each block behind its records."""
-    number, size = _read_footer(table)
+    number, size = _read_footer(table, len(table))
     at = len(table) - _footer.size - _trailer.size - size
     records = _records(_check(table, at, size, number))
     return number, {key: _read_place(value) for key, value in records}

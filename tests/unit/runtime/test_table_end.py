@@ -12,6 +12,7 @@ from quoit.base.errors import DiskFull, EngineDamaged
 from quoit.data.keys import physical_key
 from quoit.runtime import table_end
 from quoit.runtime.disk import RealFile
+from quoit.runtime.gaps import is_in
 from quoit.runtime.lost import marks_of
 from quoit.runtime.salvage import salvage
 from quoit.runtime.spares import SparedEngine
@@ -128,6 +129,40 @@ def test_bytes_behind_the_end_of_a_table_cost_no_keys(tmp_path: Path, is_spoiled
     table.write_bytes(table.read_bytes() + bytes(500))
     assert renew_ends(tmp_path, find_sessions(tmp_path)) == ([table.name] if is_spoiled else [])
     assert read_all(tmp_path) == model
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("count", "is_padded"), [(20, False), (20, True), (60, False)], ids=["short", "padded", "long"]
+)
+def test_a_salvage_takes_no_records_from_another_table_with_the_same_name(
+    tmp_path: Path, count: int, is_padded: bool
+) -> None:
+    """Each engine numbers its tables in the same way, and so does a restored copy."""
+    rng = random.Random(1)
+    data, fresh = tmp_path / "data", tmp_path / "fresh"
+    keys = [physical_key(0, b"%d" % number) for number in range(60)]
+    for place, used in ((data, keys[:40]), (tmp_path / "other", keys[:count])):
+        with closing(RocksEngine(str(place))) as engine:
+            engine.write([([], {key: rng.randbytes(300) for key in used})])
+            engine.flush()
+    (table,) = data.glob("*.sst")
+    other = (tmp_path / "other" / table.name).read_bytes()
+    table.write_bytes(other.ljust(table.stat().st_size * is_padded, b"\0"))
+    gaps, _ = salvage(data, fresh, 1, marks_of(1))
+    assert not read_all(fresh).keys() & keys
+    assert all(is_in(key, gaps) for key in keys[:40])
+
+
+def test_the_end_of_another_table_among_the_records_costs_only_these(tmp_path: Path) -> None:
+    """A disk that has dropped a write shows what an earlier file had there."""
+    with closing(RocksEngine(str(tmp_path))) as engine:
+        table, model = two_tables(engine, tmp_path)
+    other = max(tmp_path.glob("*.sst")).read_bytes()
+    table.write_bytes(other + table.read_bytes()[len(other) : -1])
+    assert renew_ends(tmp_path, find_sessions(tmp_path)) == [table.name]
+    with closing(RocksEngine(str(tmp_path), read_only=True)) as engine:
+        assert engine.get(b"m050") == model[b"m050"]
 
 
 @pytest.mark.parametrize("is_reopened", [False, True])
