@@ -205,9 +205,8 @@ def find_sessions(data: Path) -> list[bytes]:
     """The sessions of RocksDB of which its messages and tables tell. Call this before the engine is opened,
     because that begins another one."""
     found: dict[bytes, None] = {}
-    for path in sorted(
-        matching(data, "LOG*"), key=lambda one: one.stat().st_mtime_ns, reverse=True
-    ):
+    messages = matching(data, "LOG") + matching(data, "LOG.old.*")
+    for path in sorted(messages, key=lambda one: one.stat().st_mtime_ns, reverse=True):
         found |= dict.fromkeys(_SESSION.findall(read_around(path, HEAD_BYTES)))
     for path in reversed(matching(data, "*.sst")):
         session = session_of(path)

@@ -107,6 +107,15 @@ def test_a_table_that_was_cut_short_gets_back_its_end(tmp_path: Path, missing: i
                 engine.get(b"m098")
 
 
+def test_a_foreign_folder_is_not_taken_for_the_messages_of_the_engine(tmp_path: Path) -> None:
+    """A folder `data` that a new node finds keeps its other files (foreign_data.py)."""
+    (tmp_path / "LOGS").mkdir()
+    with closing(RocksEngine(str(tmp_path))) as engine:
+        table, _ = two_tables(engine, tmp_path)
+    spoil_end(table)
+    assert renew_ends(tmp_path, find_sessions(tmp_path)) == [table.name]
+
+
 def test_a_repair_that_finds_the_disk_full_gives_the_room_back(tmp_path: Path) -> None:
     with closing(RocksEngine(str(tmp_path))) as engine:
         table, model = two_tables(engine, tmp_path)
