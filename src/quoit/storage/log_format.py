@@ -58,6 +58,7 @@ spoil the page that they are writing, and with it the end of an acknowledged rec
 two records share a page. That is not the default, because small writes then fill the log 31 times as fast.
 """
 
+import re
 import struct
 from collections.abc import Iterator
 
@@ -115,6 +116,8 @@ SPARE = "spare.reserve"
 """File name of the next segment, which is allocated in advance."""
 WHOLE_PAGES = "whole-pages"
 PAGE = 4096
+_SEGMENT_NAME = re.compile(r"0{8}[0-9a-f]{8}\.log")
+"""A segment's number has 32 bits, because it is one half of an entry's location (log.py)."""
 
 _record = struct.Struct(">4sBBHIQI")
 _item = struct.Struct(">BBIQQI")
@@ -136,13 +139,7 @@ def segment_name(number: int) -> str:
 
 def segment_number(name: str) -> int | None:
     """The number in a segment's file name, or None for other files."""
-    stem, dot, ending = name.partition(".")
-    if not dot or ending != "log" or len(stem) != 16:
-        return None
-    try:
-        return int(stem, 16)
-    except ValueError:
-        return None
+    return int(name[:16], 16) if _SEGMENT_NAME.fullmatch(name) else None
 
 
 def encode_item(

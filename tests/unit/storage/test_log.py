@@ -6,6 +6,7 @@ from quoit.base.errors import Corruption, DiskFault, DiskFull, InvariantViolated
 from quoit.quorum.agreement import Entry, HardState
 from quoit.sim.disk import PAGE_BYTES, SimDisk, SimFile
 from quoit.storage import log_format as form
+from quoit.storage.small_file import read_file, replace_file
 from quoit.storage.tight import START_BYTES, give_room
 from tests.unit.storage.helpers import (
     SEGMENT_BYTES,
@@ -35,6 +36,18 @@ def test_an_unknown_shard_is_new_unless_something_was_lost() -> None:
     disk = new_disk()
     _, recovery = open_log(disk)
     assert recovery.find(3) is None
+
+
+@pytest.mark.parametrize(
+    "name", ["1704067200000000.log", "1704067200000000.old", "2024_01_01_12_00.log"]
+)
+def test_a_foreign_file_named_after_a_time_is_left_alone(name: str) -> None:
+    disk = new_disk()
+    replace_file(disk, name, b"a line")
+    log, _ = open_log(disk)
+    write(log, update(0, entries(1, 3)))
+    assert restart(disk)[1].shards[0].entries == entries(1, 3)
+    assert read_file(disk, name) == b"a line"
 
 
 def test_a_conflicting_suffix_is_replaced() -> None:

@@ -28,9 +28,9 @@ def test_the_bytes_of_a_record_are_as_documented() -> None:
 
 
 def test_segment_names_sort_by_number() -> None:
-    names = [form.segment_name(number) for number in (1, 9, 10, 255, 256, 1 << 40)]
+    names = [form.segment_name(number) for number in (1, 9, 10, 255, 256, 1 << 31)]
     assert names == sorted(names)
-    assert [form.segment_number(name) for name in names] == [1, 9, 10, 255, 256, 1 << 40]
+    assert [form.segment_number(name) for name in names] == [1, 9, 10, 255, 256, 1 << 31]
     for name in ("x.log", "1.log", form.SPARE, "synced.mark", "zzzzzzzzzzzzzzzz.log", "node.json"):
         assert form.segment_number(name) is None
 
