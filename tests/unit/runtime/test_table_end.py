@@ -18,6 +18,7 @@ from quoit.runtime.salvage import salvage
 from quoit.runtime.spares import SparedEngine
 from quoit.runtime.table_end import find_sessions, renew_ends
 from quoit.storage.engine import RocksEngine
+from tests.known_limits import limit
 
 
 @pytest.mark.parametrize("sizes", [range(100, 250, 10), [5], [3000] * 40], ids=["s", "tiny", "l"])
@@ -161,6 +162,21 @@ def test_a_salvage_takes_no_records_from_another_table_with_the_same_name(
     gaps, _ = salvage(data, fresh, 1, marks_of(1))
     assert not read_all(fresh).keys() & keys
     assert all(is_in(key, gaps) for key in keys[:40])
+
+
+@limit(
+    "without a spare copy, the beginning of a longer table passes for the one that it has replaced"
+)
+def test_the_beginning_of_another_table_gets_no_new_end(tmp_path: Path) -> None:
+    rng = random.Random(1)
+    for name, count in (("data", 40), ("other", 60)):
+        with closing(RocksEngine(str(tmp_path / name))) as engine:
+            engine.write([([], {b"m%03d" % number: rng.randbytes(300) for number in range(count)})])
+            engine.flush()
+    data = tmp_path / "data"
+    (table,) = data.glob("*.sst")
+    table.write_bytes((tmp_path / "other" / table.name).read_bytes()[: table.stat().st_size])
+    assert renew_ends(data, find_sessions(data)) == []
 
 
 def test_the_end_of_another_table_among_the_records_costs_only_these(tmp_path: Path) -> None:
