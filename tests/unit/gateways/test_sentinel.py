@@ -46,6 +46,19 @@ def test_the_master_answers_with_the_address_at_which_it_was_reached() -> None:
     assert client.run("SENTINEL", "CKQUORUM", "any").startswith(b"+OK")
 
 
+@pytest.mark.parametrize("host", ["0.0.0.0", "::"])
+def test_workers_that_listen_everywhere_name_one_another_by_the_address_that_the_client_uses(
+    host: str,
+) -> None:
+    """With their own password and secret, the workers of `--host 0.0.0.0` know no other address."""
+    peers = [msgspec.structs.replace(one, host=host) for one in Place().host.member.status().peers]
+    client = client_of(peers=peers)
+    assert decoded(client.run("SENTINEL", "GET-MASTER-ADDR-BY-NAME", "any")) == ["::1", "7002"]
+    assert [one[3] for one in decoded(client.run("SENTINEL", "SENTINELS", "any"))] == ["::1"] * 2
+    [(_, _, *nodes)] = decoded(client.run("CLUSTER", "SLOTS"))
+    assert [node[:2] for node in nodes] == [["::1", 7002], ["::1", 7001]]
+
+
 @pytest.mark.parametrize(
     "client",
     [client_of(isolated=True), client_of(msgspec.structs.replace(SHARD, leader=0))],

@@ -56,6 +56,18 @@ def test_subscribers_hear_of_a_new_master_once(cluster: Cluster) -> None:
     assert cluster.news(client) == b""
 
 
+def test_a_master_that_listens_everywhere_is_announced_with_the_address_that_the_client_uses(
+    cluster: Cluster,
+) -> None:
+    for peer in cluster.status.peers:
+        peer.host = "0.0.0.0"
+    client = cluster.place.client()
+    client.run("SUBSCRIBE", "+switch-master")
+    cluster.lead(1)
+    text = b"quoit 127.0.0.1 7002 127.0.0.1 7001"
+    assert cluster.news(client) == message(b"message", b"+switch-master", text)
+
+
 def test_lettuce_subscribes_to_a_pattern_in_resp3(cluster: Cluster) -> None:
     client = cluster.place.client()
     client.run("HELLO", "3")

@@ -24,6 +24,7 @@ from quoit.base.slots import slot_of
 from quoit.data.keys import parse_cursor
 from quoit.data.slow_log import SlowLog
 from quoit.data.table import COMMANDS, Spec, keys_of
+from quoit.gateways.resp.own import ANYWHERE
 from quoit.gateways.resp.slot_map import is_online, port_of
 from quoit.gateways.resp.splice import elements
 from quoit.node.fanout import Dispatcher, await_leader, leaderless, led_here
@@ -51,7 +52,6 @@ _WAIT_MS = 5000
 _SCAN = COMMANDS[b"SCAN"]
 _NO_LEADER = b"-CLUSTERDOWN a shard has no leader, so its keys cannot be listed now; try again\r\n"
 _NO_LIBRARY = b"-ERR Library not found\r\n"
-_ANYWHERE = ("0.0.0.0", "::")
 
 
 class Shares:
@@ -212,7 +212,7 @@ class ClusterCommands:
         if gateway.slot_map(member).node_at(slot) != leader:
             return b""
         peer = next((one for one in gateway.status(member).peers if one.id == leader), None)
-        if peer is None or not (peer.cluster_port and is_online(peer)) or peer.host in _ANYWHERE:
+        if peer is None or not (peer.cluster_port and is_online(peer)) or peer.host in ANYWHERE:
             return b""
         return b"-MOVED %d %b:%d\r\n" % (slot, peer.host.encode(), port_of(peer))
 

@@ -12,10 +12,12 @@ if TYPE_CHECKING:
     from quoit.gateways.resp.connection import RespConnection
 
 __all__ = [
+    "ANYWHERE",
     "OWN",
     "OwnHandler",
     "address",
     "full_name",
+    "host_for",
     "may_be_long",
     "own",
     "plain",
@@ -30,6 +32,9 @@ OwnHandler = Callable[["RespConnection", list[bytes], int], bytes | None]
 
 OWN: dict[str, OwnHandler] = {}
 """Command name in upper case -> handler."""
+
+ANYWHERE = ("0.0.0.0", "::")
+"""The hosts that stand for all addresses of a machine."""
 
 _SHORT = frozenset(
     (
@@ -111,6 +116,14 @@ def unknown_command(args: list[bytes]) -> bytes:
 def wrong_arity(spec: Spec) -> bytes:
     """The error reply of Redis for a wrong number of arguments."""
     return resp.error(f"ERR wrong number of arguments for '{spec.name.lower()}' command")
+
+
+def host_for(connection: "RespConnection", host: str) -> str:
+    """The host at which this client reaches a node. If the cluster knows the node only as 0.0.0.0, it runs on
+    this machine, so the answer is the address to which the client has connected."""
+    if host not in ANYWHERE:
+        return host
+    return connection.address("sockname").rpartition(":")[0].strip("[]") or host
 
 
 def address(transport: Any, which: str) -> str:

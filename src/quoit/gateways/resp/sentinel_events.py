@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING
 
 from quoit.cluster.status import NodeStatus, PeerStatus
 from quoit.data.glob import Glob
+from quoit.gateways.resp.own import host_for
 from quoit.node.services.channels import CHANNEL, PATTERN
 
 if TYPE_CHECKING:
@@ -120,7 +121,9 @@ class SentinelEvents:
             if listener.told == now:
                 continue
             before = listener.told or now
-            places = b"%b %d %b %d" % (before[0].encode(), before[1], now[0].encode(), now[1])
+            places = b" ".join(
+                b"%b %d" % (host_for(client, host).encode(), port) for host, port in (before, now)
+            )
             listener.told = self.told = now
             self._send(client, [b"%b %b" % (name, places) for name in (MASTER_NAME, *self._names)])
 

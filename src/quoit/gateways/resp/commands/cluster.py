@@ -19,7 +19,7 @@ from quoit.base.limits import SLOTS
 from quoit.base.slots import slot_of
 from quoit.cluster.status import NodeStatus, PeerStatus
 from quoit.data.commands.parse import integer_or_none
-from quoit.gateways.resp.own import own
+from quoit.gateways.resp.own import ANYWHERE, host_for, own
 from quoit.gateways.resp.slot_keys import SlotKeys
 from quoit.gateways.resp.slot_map import (
     SlotMap,
@@ -81,7 +81,6 @@ _REFUSED = {
     for name in names
 }  # fmt: skip
 _GETKEYS_MAX = 100_000
-_ANYWHERE = ("0.0.0.0", "::")
 _OFFSET = b":?\r\n"
 """Stands for the replication offset in the kept rows of CLUSTER SHARDS. It changes with each write."""
 
@@ -92,22 +91,17 @@ def node_name(status: NodeStatus, node: int) -> bytes:
 
 
 def _own_address(connection: "RespConnection", status: NodeStatus) -> str:
-    """The address of this node that clients can use, if `status` has none. A node that listens on all
-    addresses (`--host 0.0.0.0`) and has no list of peers knows only the one at which this client has reached
-    it."""
-    if not any(peer.host in _ANYWHERE for peer in status.peers):
-        return ""
-    return connection.address("sockname").rpartition(":")[0].strip("[]")
+    """The address of this machine that the client can use, or "" if `status` has one for every node."""
+    return next(
+        (host_for(connection, one.host) for one in status.peers if one.host in ANYWHERE), ""
+    )
 
 
 def _as_reached(status: NodeStatus, host: str) -> NodeStatus:
-    """The status with this address of the node (see `_own_address`)."""
+    """The status with this address for the nodes that have none (see `_own_address`)."""
     if not host:
         return status
-    peers = [
-        replace(peer, host=host) if peer.id == status.node_id and peer.host in _ANYWHERE else peer
-        for peer in status.peers
-    ]
+    peers = [replace(peer, host=host) if peer.host in ANYWHERE else peer for peer in status.peers]
     return replace(status, peers=peers)
 
 

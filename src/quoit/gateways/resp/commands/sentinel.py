@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 
 from quoit.cluster.status import NodeStatus, PeerStatus
 from quoit.gateways.resp.commands.cluster import node_name
-from quoit.gateways.resp.own import own
+from quoit.gateways.resp.own import host_for, own
 from quoit.gateways.resp.sentinel_events import MASTER_NAME, master_of
 from quoit.gateways.resp.slot_map import named_peers
 from quoit.wire import resp
@@ -57,7 +57,7 @@ def _place(
     if master is None:
         return None
     if master.id != status.node_id:
-        return master.host.encode(), b"%d" % master.resp_port
+        return host_for(connection, master.host).encode(), b"%d" % master.resp_port
     host, _, port = connection.address("sockname").rpartition(":")
     if connection.asked_for(master.host):
         # The client compares the answer with a company's certificate, which seldom has IP addresses.
@@ -88,14 +88,14 @@ def _master(status: NodeStatus, name: bytes, place: tuple[bytes, bytes], proto: 
     )
 
 
-def _others(status: NodeStatus, proto: int) -> bytes:
+def _others(connection: "RespConnection", status: NodeStatus) -> bytes:
     return resp.array(
         [
             _facts(
-                proto,
+                connection.session.proto,
                 {
                     b"name": peer.name.encode(),
-                    b"ip": peer.host.encode(),
+                    b"ip": host_for(connection, peer.host).encode(),
                     b"port": b"%d" % peer.resp_port,
                     b"runid": node_name(status, peer.id),
                     b"flags": b"sentinel" if peer.connected else b"s_down,sentinel",
@@ -124,7 +124,7 @@ def sentinel(connection: "RespConnection", args: list[bytes], ticket: int) -> by
         return resp.array([])
     status = connection.gateway.status(connection.host.member)
     if subcommand == b"SENTINELS":
-        return _others(status, connection.session.proto)
+        return _others(connection, status)
     # There is no ticket in a transaction, which does not wait.
     if subcommand != b"CKQUORUM" and ticket >= 0 and _waits(connection, args, ticket, _PAUSES_MAX):
         return None
