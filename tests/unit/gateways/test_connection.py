@@ -570,6 +570,23 @@ def test_waiting_for_replicas_is_answered_at_once(client: Client) -> None:
         assert client.run("WAITAOF", *args).startswith(b"-ERR ")
 
 
+@pytest.mark.parametrize(
+    ("consensus", "voters", "count"),
+    [("raft", 3, 1), ("paxos", 5, 2), ("paxos/all", 3, 2), ("paxos/all", 0, 0)],
+)
+def test_wait_counts_the_replicas_that_a_write_needs_beside_the_leader(
+    place: Place, consensus: str, voters: int, count: int
+) -> None:
+    status = place.host.member.status()
+    status.consensus = consensus
+    for shard in status.shards:
+        shard.replicas = list(range(1, voters + 1))
+    place.host.member.status = lambda: status  # type: ignore[method-assign]
+    client = place.client()
+    assert client.run("WAIT", "2", "0") == b":%d\r\n" % count
+    assert client.run("WAITAOF", "1", "2", "0") == b"*2\r\n:1\r\n:%d\r\n" % count
+
+
 @pytest.mark.slow
 def test_every_own_command_survives_odd_arguments(place: Place) -> None:
     """No argument list may raise: the gateway would lose the connection."""

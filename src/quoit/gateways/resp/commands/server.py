@@ -87,7 +87,7 @@ def _backups(connection: "RespConnection") -> bytes:
     """
     status = connection.gateway.status(connection.host.member)
     fewest = min((len(shard.replicas) for shard in status.shards), default=1)
-    return resp.integer(fewest // 2)
+    return resp.integer(max(0, fewest - 1) if status.consensus.endswith("/all") else fewest // 2)
 
 
 def _bad_timeout(text: bytes) -> bytes | None:
