@@ -97,7 +97,7 @@ SALVAGE_MUTANTS = [
         _RESCUE, "test_old_data_of_a_half_that_has_moved_away_count_as_a_loss",
     ),
     _mutant(
-        16, "a rescue replays a log over half a snapshot", "backup.survivors:Survivor.replicas",
+        16, "a rescue replays a log over half a snapshot", "backup.survivors:Survivor.replica",
         "incomplete=True", "incomplete=False",
         _RESCUE, "test_half_a_snapshot_of_the_other_half_is_not_mixed_with_the_log",
     ),
