@@ -4,7 +4,10 @@ import codecs
 
 from quoit.base.slots import META_SHARD
 
-__all__ = ["url_host", "count", "excerpt", "shard_text"]
+__all__ = ["ANYWHERE", "url_host", "count", "excerpt", "shard_text"]
+
+ANYWHERE = ("0.0.0.0", "::")
+"""The hosts that stand for all addresses of a machine, in IPv4 and in IPv6."""
 
 
 def count(number: int, noun: str, plural: str = "") -> str:

@@ -27,7 +27,7 @@ from pathlib import Path
 from typing import Any
 
 from quoit.base.errors import BadRequest, QuoitError
-from quoit.base.words import url_host
+from quoit.base.words import ANYWHERE, url_host
 from quoit.cli.admin_client import AdminError, ask, download
 from quoit.cli.config import ServeConfig, parse_peer, typed
 from quoit.cli.credentials import known
@@ -201,7 +201,7 @@ def _admin_of(node: PeerAddress) -> str:
 def _warn_if_listed_elsewhere(number: int, host: str, founders: list[PeerAddress]) -> None:
     """The founder may have moved. But the list still counts, because behind NAT only its address works."""
     listed = next((one.host for one in founders if one.id == number), host)
-    if host not in (listed, "0.0.0.0", "::"):
+    if host not in (listed, *ANYWHERE):
         write_now(
             sys.stderr,
             f"quoit: warning: host is {host}, but the other nodes look for node {number} at {listed}; if it "

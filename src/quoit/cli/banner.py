@@ -9,7 +9,7 @@ import msgspec
 from quoit.base import words
 from quoit.base.errors import QuoitError
 from quoit.base.version import VERSION
-from quoit.base.words import url_host
+from quoit.base.words import ANYWHERE, url_host
 from quoit.cli.config import ServeConfig, is_exposed
 from quoit.cli.listening import known_cluster
 from quoit.cli.securing import Protection, needs_password, plain_is_off, stored_record
@@ -127,7 +127,7 @@ def _addresses(
     tls = "s" if _prefers_tls(settings, protection, plain) else ""
     admin = f"http://{url_host(settings.admin_host)}"
     if tls and not is_loopback(settings.admin_host):
-        everywhere = settings.admin_host in ("0.0.0.0", "::")
+        everywhere = settings.admin_host in ANYWHERE
         admin = f"https://{url_host(host if everywhere else settings.admin_host)}"
     return f"redis{tls}://{url_host(host)}:{port}/0", f"{admin}:{settings.admin_port}"
 
@@ -188,7 +188,7 @@ def _next(
     settings: ServeConfig, host: str, port: int, protection: Protection, plain: bool
 ) -> tuple[str, str]:
     tls = _prefers_tls(settings, protection, plain)
-    everywhere = tls and settings.admin_host in ("0.0.0.0", "::")
+    everywhere = tls and settings.admin_host in ANYWHERE
     local = "::1" if ":" in settings.admin_host else "127.0.0.1"
     admin = f"{url_host(local if everywhere else settings.admin_host)}:{settings.admin_port}"
     if everywhere and protection.secured:

@@ -10,7 +10,7 @@ from typing import Annotated, Any
 
 import typer
 
-from quoit.base.words import url_host
+from quoit.base.words import ANYWHERE, url_host
 from quoit.cli.admin_client import AdminError, Unanswered, ask, download
 from quoit.cli.credentials import known
 from quoit.cli.password import without_password
@@ -121,9 +121,19 @@ def ask_cluster(
             )  # fmt: skip
 
 
+def _beside(first: str, other: str) -> str:
+    """The address `other`, which the node at `first` has named. Workers that listen everywhere may know each
+    other only as 0.0.0.0, which would lead to the user's own machine instead of theirs."""
+    host, _, port = other.rpartition(":")
+    if host.strip("[]") not in ANYWHERE:
+        return other
+    return f"{first.rpartition('://')[2].rpartition(':')[0]}:{port}"
+
+
 def as_safe_as(first: str, other: str) -> str:
     """The address `other`, with https:// if the user has written `first` so. Nodes name each other without a
     scheme, which means TLS only if an authority is known. Behind a proxy they may have no TLS at all."""
+    other = _beside(first, other)
     if not first.startswith("https://") or "://" in other or known.authorities():
         return other
     try:

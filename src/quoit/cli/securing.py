@@ -21,6 +21,7 @@ from typing import Any
 import msgspec
 
 from quoit.base.errors import BadRequest, QuoitError
+from quoit.base.words import ANYWHERE
 from quoit.cli.admin_client import AdminError, ask, fetch_authorities
 from quoit.cli.config import WORKER, ServeConfig, is_exposed, node_options, settled, typed
 from quoit.cli.credentials import known
@@ -51,7 +52,6 @@ __all__ = [
 ]
 
 _NAMES = ("secret", "password")
-_EVERYWHERE = ("0.0.0.0", "::")
 _SPREAD_S = 3.0
 """How long a new token may take to reach the node that is asked."""
 
@@ -251,9 +251,9 @@ def has_weak_password(config: ServeConfig) -> bool:
 
 def _open_up(values: dict[str, Any], config: ServeConfig) -> None:
     """Choose the addresses of a secured node. A machine's own name often means a loopback address to it."""
-    if config.host in _EVERYWHERE:
+    if config.host in ANYWHERE:
         values["host"] = socket.gethostname()
-    values["listen"] = config.listen or _EVERYWHERE[":" in config.host]
+    values["listen"] = config.listen or ANYWHERE[":" in config.host]
     if not config.plain:
         values.setdefault("admin_host", values["listen"])
 

@@ -93,3 +93,20 @@ def test_a_wait_for_a_lagging_voter_is_not_called_a_wait_for_a_leader(
     monkeypatch.setattr(cluster_client, "_RETRY_S", 0.0)
     cluster_client.ask_cluster("127.0.0.1:1", "/v1/nodes/n1/drain", as_json=False, by=answer)
     assert capsys.readouterr().err.startswith("still waiting for the cluster")
+
+
+@pytest.mark.parametrize(
+    ("first", "named", "followed"),
+    [
+        ("db1:7400", "0.0.0.0:7410", "db1:7410"),
+        ("http://[fd00::1]:7400/", "[::]:7410", "[fd00::1]:7410"),
+        ("db1:7400", "db2:7400", "db2:7400"),
+    ],
+)
+def test_a_worker_that_listens_everywhere_is_asked_on_its_own_machine(first, named, followed):
+    def by(at, path, body, timeout_s):
+        if at == first:
+            raise AdminError(421, {"code": "NOT_LEADER", "message": "elsewhere", "admin": named})
+        return at
+
+    assert cluster_client.ask_cluster(first, "/v1/plan", as_json=False, by=by) == followed

@@ -21,10 +21,10 @@ from zlib import crc32
 from quoit.base.limits import SLOTS
 from quoit.base.seams import Clock
 from quoit.base.slots import slot_of
+from quoit.base.words import ANYWHERE
 from quoit.data.keys import parse_cursor
 from quoit.data.slow_log import SlowLog
 from quoit.data.table import COMMANDS, Spec, keys_of
-from quoit.gateways.resp.own import ANYWHERE
 from quoit.gateways.resp.slot_map import is_online, port_of
 from quoit.gateways.resp.splice import elements
 from quoit.node.fanout import Dispatcher, await_leader, leaderless, led_here

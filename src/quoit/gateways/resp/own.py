@@ -3,7 +3,7 @@
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
-from quoit.base.words import url_host
+from quoit.base.words import ANYWHERE, url_host
 from quoit.data.errors import CommandError
 from quoit.data.table import COMMANDS, Spec
 from quoit.wire import resp
@@ -12,7 +12,6 @@ if TYPE_CHECKING:
     from quoit.gateways.resp.connection import RespConnection
 
 __all__ = [
-    "ANYWHERE",
     "OWN",
     "OwnHandler",
     "address",
@@ -32,9 +31,6 @@ OwnHandler = Callable[["RespConnection", list[bytes], int], bytes | None]
 
 OWN: dict[str, OwnHandler] = {}
 """Command name in upper case -> handler."""
-
-ANYWHERE = ("0.0.0.0", "::")
-"""The hosts that stand for all addresses of a machine."""
 
 _SHORT = frozenset(
     (

@@ -17,9 +17,10 @@ from msgspec.structs import replace
 
 from quoit.base.limits import SLOTS
 from quoit.base.slots import slot_of
+from quoit.base.words import ANYWHERE
 from quoit.cluster.status import NodeStatus, PeerStatus
 from quoit.data.commands.parse import integer_or_none
-from quoit.gateways.resp.own import ANYWHERE, host_for, own
+from quoit.gateways.resp.own import host_for, own
 from quoit.gateways.resp.slot_keys import SlotKeys
 from quoit.gateways.resp.slot_map import (
     SlotMap,

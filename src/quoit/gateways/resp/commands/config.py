@@ -27,7 +27,7 @@ _HELP = (
     "    slowlog-log-slower-than, slowlog-max-len or tcp-keepalive of this node until it is restarted,",
     "    or acl-pubsub-default, notify-keyspace-events or requirepass of all nodes.",
     "RESETSTAT",
-    "    Sets the counters of INFO commandstats, errorstats and stats to zero.",
+    "    Sets the counters of INFO commandstats and errorstats, and most of those of stats, to zero.",
     "HELP",
     "    Prints this help.",
 )
