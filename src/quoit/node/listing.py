@@ -122,10 +122,11 @@ class Listing:
             self._failed(errors)
             return
         self.until_us = 0
+        rights = decode_rights(self.item.args.rights) if self.item.args.rights else None
         for place, reply in zip(list(self.cursors), replies, strict=True):
             _, _, cursor, head, names = reply.split(b"\r\n", 4)
-            if rights := self.item.args.rights:
-                own = OwnPage(decode_rights(rights), self.item.db, 0, 0)
+            if rights is not None and not rights.reads_all:
+                own = OwnPage(rights, self.item.db, 0, 0)
                 own.add(names)
                 head, _, names = resp.bulk_array([key for _, key in own.found]).partition(b"\r\n")
             self.pages.append(names)

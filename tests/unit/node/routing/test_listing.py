@@ -4,6 +4,8 @@ import pytest
 from msgspec.structs import replace
 
 from quoit.base import limits
+from quoit.data.rights import Rights
+from quoit.data.users import Selector
 from quoit.node import listing
 from quoit.node.fanout import MOVED
 from tests.unit.node.harness import Client, Cluster
@@ -80,6 +82,17 @@ def test_too_many_names_are_refused(monkeypatch):
     cluster, client = filled()
     assert client.ask("KEYS", "*").startswith(b"-ERR the names of these keys are too large")
     assert cluster.idle()
+
+
+@pytest.mark.parametrize(("rule", "checks"), [("~*", 0), ("%R~*", 0), ("~k*", len(NAMES))])
+def test_names_are_checked_only_for_users_who_may_not_read_all_keys(monkeypatch, rule, checks):
+    """The node checks the pages of all shards at once, and serves nobody else meanwhile."""
+    _, client = filled()
+    client.session.rights = Rights("user", (Selector(("+@all", "-@admin"), (rule,)),)).encoded
+    checked = []
+    monkeypatch.setattr(Rights, "sees", lambda self, key: checked.append(key) or True)
+    assert sorted(names(client.ask("KEYS", "*"))) == sorted(NAMES)
+    assert len(checked) == checks
 
 
 def test_the_node_stops_looking_when_the_client_has_left():
