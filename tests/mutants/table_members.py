@@ -370,6 +370,17 @@ MEMBER_MUTANTS = [
         "::test_a_leader_that_wakes_up_does_not_declare_a_node_dead_that_has_returned",
     ),
     Mutant(
+        id="xAWAKE2",
+        what="a leader that wakes up repeats a split, with the id of a shard that has ended",
+        module="quoit.cluster.rebalancer",
+        function="Rebalancer._begin_split",
+        old="giver < request.child",
+        new="giver != request.child",
+        checks="test",
+        test="tests/unit/cluster/test_paused_leader.py"
+        "::test_a_leader_that_wakes_up_does_not_repeat_a_split_that_merges_have_undone",
+    ),
+    Mutant(
         id="xPART1",
         what="a removal discards the replies that wait for the removed node",
         module="quoit.cluster.record",

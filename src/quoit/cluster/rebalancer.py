@@ -229,7 +229,7 @@ class Rebalancer(Service):
         if isinstance(message, OperationRequest):
             self._begin_operation(message)
         elif isinstance(message, SplitRequest):
-            self.splitting.begin(message.shard, message.at, message.child, message.epoch)
+            self._begin_split(message)
         elif isinstance(message, MergeRequest):
             reason = self.splitting.give(message.shard, message.taker, message.epoch)
             if reason:
@@ -251,6 +251,14 @@ class Rebalancer(Service):
                     kind=request.kind, shard=request.shard, node=request.node, source=request.source
                 )
             )
+
+    def _begin_split(self, request: SplitRequest) -> None:
+        """Begin the requested split unless merges have undone it already. A deposed leader of the meta shard
+        cannot tell that from a split that has not begun, and the half would get the id of a shard that has
+        ended. Ids only rise, so the shard has then taken the slots of that half or of a later one."""
+        replica = self.shards_here.serving.get(request.shard)
+        if replica is not None and all(giver < request.child for giver in replica.state.taken):
+            self.splitting.begin(request.shard, request.at, request.child, request.epoch)
 
     # On the leader of the meta shard
 

@@ -1,9 +1,11 @@
-"""A pause of the record's leader does not count towards `dead_after_s`."""
+"""The record's leader is paused, and wakes up with an old view of the cluster."""
 
 import pytest
 
 from quoit.base.slots import META_SHARD
+from quoit.cluster.changes import BeginMerge, BeginSplit
 from tests.unit.cluster.site import Site
+from tests.unit.node.splits.test_merging import lead
 
 pytestmark = pytest.mark.slow
 
@@ -42,3 +44,52 @@ def test_a_node_has_the_rest_of_its_time_after_a_pause_of_all_others(outage):
     site.wait(5)
     assert site.state.node(node).state == "live"
     site.until(lambda: site.state.node(node).state == "dead", 10)
+
+
+@pytest.mark.parametrize("children", [(1,), (1, 2)])
+def test_a_leader_that_wakes_up_does_not_repeat_a_split_that_merges_have_undone(children):
+    """The new half would get the id of a shard that has ended, so every node would delete it."""
+    site = Site(size=6, shards=1)
+    cluster = site.cluster
+    site.settings(rebalance=False, split=False)
+    for node in (4, 5, 6):
+        site.join(node)
+        site.wait(1)
+        site.operate("move", 0, node, source=node - 3)
+    site.until(lambda: set(site.state.shard(0).replicas) == {4, 5, 6})
+    site.wait(2)
+    lead(cluster, META_SHARD, 1)
+    lead(cluster, 0, 4)
+    for other in (2, 3):
+        cluster.disconnect(6, other)  # Node 6 never hears of the record's next leader.
+
+    def propose(change):
+        cluster.members[cluster.leader(META_SHARD)].cluster.propose(change, lambda outcome: None)
+        cluster.run()
+
+    propose(BeginSplit(0))
+    paused, paused_us = cluster.members.pop(1), cluster.clock.us
+    del cluster.nodes[1]
+    for child in children:
+        site.until(lambda child=child: site.state.shard(child), 20)
+        lead(cluster, child, 4)
+        if child != children[-1]:
+            propose(BeginSplit(0))
+    for child in children:
+        propose(BeginMerge(child))
+        site.until(lambda child=child: site.state.has_ended(child), 20)
+    lead(cluster, 0, 6)
+
+    cluster.slow |= {(other, 1) for other in (2, 3, 4, 5)}
+    cluster.members[1], cluster.nodes[1] = paused, paused.node
+    paused.long_work.was_away(cluster.clock.us - paused_us, cluster.clock.us, frozen=True)
+    cluster.members[6].rebalancer.report_us = 0
+    site.wait(0.3)
+    assert paused.cluster.leads
+    assert paused.rebalancer.shards[0].leader == 6
+    cluster.release()
+    for other in (2, 3):
+        cluster.connect(6, other)
+    site.wait(2)
+    assert cluster.nodes[4].replicas[0].state.slot_high == site.state.shard(0).slot_high
+    site.check_whole()
