@@ -241,10 +241,9 @@ def _set_state(state: ClusterState, change: SetState, now_ms: int) -> ClusterSta
         return state
     if node.state == REMOVED:
         if change.state != DEAD:
-            is_unique = sum(one.name == node.name for one in state.nodes) == 1
             raise Refused(
                 f"{node.name} was removed; if its data directory still exists, take it back with: quoit node "
-                f"recommission {node.name if is_unique else node.id}"
+                f"recommission {state.word_for(node)}"
             )
         taken = {one.name for one in state.nodes if one.state != REMOVED}
         node = _replace(node, name=_free_name(node, taken))
@@ -255,14 +254,15 @@ def _set_state(state: ClusterState, change: SetState, now_ms: int) -> ClusterSta
         raise Refused(f"{node.name} is {node.state}; it becomes live when it connects")
     if change.state == DRAINING and node.state == DECOMMISSIONING:
         raise Refused(
-            f"{node.name} is being decommissioned; stop that with: quoit node recommission {node.name}"
+            f"{node.name} is being decommissioned; stop that with: "
+            f"quoit node recommission {state.word_for(node)}"
         )
     if change.state == REMOVED:
         holds = [shard.id for shard in state.shards if node.id in shard.replicas]
         if holds and node.state not in GONE:
             raise Refused(
                 f"{node.name} has replicas of {count(len(holds), 'shard')}; "
-                f"use: quoit node decommission {node.name}"
+                f"use: quoit node decommission {state.word_for(node)}"
             )
     allowed = (LIVE, DRAINING, DECOMMISSIONING, DEAD, REMOVED)
     if change.state not in allowed:
