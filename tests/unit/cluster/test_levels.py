@@ -5,7 +5,9 @@ import pytest
 from quoit.base.slots import META_SHARD
 from quoit.cluster.changes import Join, SetState
 from quoit.cluster.state import DEAD, REMOVED, NodeRecord
+from quoit.node.config import PeerAddress
 from quoit.wire.handshake import PROTOCOL
+from tests.unit.node import harness
 from tests.unit.node.harness import Cluster
 
 
@@ -31,6 +33,24 @@ def test_no_disk_is_blamed_if_the_leader_cannot_reach_a_node():
     cluster.connect(1, 3)
     cluster.pass_s(3)
     assert second.levels.wanted == PROTOCOL
+
+
+@pytest.mark.slow
+def test_the_status_names_each_of_two_namesakes_that_hold_up_an_upgrade(monkeypatch):
+    monkeypatch.setattr(
+        harness, "PeerAddress", lambda id, name: PeerAddress(id, "db" if id > 3 else name)
+    )
+    cluster = Cluster(5, meta_shard=True, sealed=PROTOCOL - 1, upgraded_us=0)
+    cluster.pass_s(1)
+    cluster.stop(4)
+    cluster.stop(5)
+    cluster.settings["hold_level"] = True
+    cluster.start(4)
+    cluster.pass_s(1)
+    assert cluster.members[1].status().upgrade.held_by == {
+        "db (node 4)": "holds the level (hold_level)",
+        "db (node 5)": "does not answer",
+    }
 
 
 def change(cluster, what):
