@@ -35,6 +35,7 @@ from quoit.cli.shared import (
     run_app,
 )
 from quoit.cluster.disks import is_almost_full
+from quoit.cluster.naming import word_for
 
 __all__ = ["idle_nodes", "main", "sentence", "state_of", "upgrade_text"]
 
@@ -146,21 +147,26 @@ def _silent_nodes(status: dict[str, Any]) -> list[str]:
     ]
 
 
+def _word_for(node: dict[str, Any], nodes: list[dict[str, Any]]) -> str:
+    return word_for(node["id"], {one["id"]: one["name"] for one in nodes})
+
+
 def _advice_about(silent: dict[str, Any], status: dict[str, Any]) -> str:
     """How to bring a node back or replace it, or how to finish if a newer node answers at its address."""
     name, address = silent["name"], itemgetter("host", "peer_port")
+    word = _word_for(silent, status["peers"])
     votes = any(silent["id"] in shard["replicas"] for shard in every_shard(status))
     if silent["state"] == "dead" and not votes:
         return (
             f"{name} does not answer, and other nodes have its data. Start it again, or if it will not "
-            f"return, run `quoit node remove {name}`."
+            f"return, run `quoit node remove {word}`."
         )
     if votes and needs_all(status):
         return (
             f"{name} does not answer. Check its process, log and network, and start it with the same data. "
             "Write-all cannot replace it. If its data are lost, build a new store with `quoit rescue`."
         )
-    finish = f"run `quoit node decommission {name}` and `quoit settings rebalance on`."
+    finish = f"run `quoit node decommission {word}` and `quoit settings rebalance on`."
     for peer in voting(status):
         if peer["id"] > silent["id"] and answers(peer) and address(peer) == address(silent):
             return (
@@ -252,7 +258,7 @@ def _drained(nodes: list[dict[str, Any]]) -> list[str]:
     """A line for each drained node. The table shows only whether a node answers."""
     return [
         f"{node['name']} is drained, so it leaves its shards to other leaders. After its maintenance, run "
-        f"`quoit node recommission {node['name']}`."
+        f"`quoit node recommission {_word_for(node, nodes)}`."
         for node in nodes
         if node.get("state") == "draining"
     ]

@@ -3,7 +3,7 @@
 from collections import Counter
 from collections.abc import Mapping
 
-__all__ = ["labels_of", "number_of"]
+__all__ = ["labels_of", "number_of", "word_for"]
 
 
 def number_of(word: str, names: Mapping[int, str]) -> int:
@@ -21,3 +21,9 @@ def labels_of(names: Mapping[int, str]) -> dict[int, str]:
         number: f"{name} (node {number})" if counts[name] > 1 else name
         for number, name in names.items()
     }
+
+
+def word_for(number: int, names: Mapping[int, str]) -> str:
+    """What to call a node in a command: its name, or its number if another node has that name, too."""
+    is_shared = sum(name == names[number] for name in names.values()) > 1
+    return str(number) if is_shared else names[number]

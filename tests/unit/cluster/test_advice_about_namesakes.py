@@ -4,6 +4,7 @@ import re
 
 import pytest
 
+from quoit.cli import status
 from quoit.node.config import PeerAddress
 from tests.unit.cluster.site import Refused, Site
 from tests.unit.node import harness
@@ -36,3 +37,16 @@ def test_the_advice_to_stop_a_decommission_names_the_node_that_is_leaving(site):
 
 def test_the_advice_to_decommission_first_names_the_node_that_should_be_removed(site):
     assert follow_advice(site, "remove", "3") == 3
+
+
+@pytest.mark.parametrize(("state", "command"), [("dead", "remove"), ("live", "decommission")])
+def test_the_status_suggests_the_number_of_a_silent_namesake(state, command):
+    peers = [
+        {"id": number, "name": "db", "host": f"h{number}", "peer_port": 1, "state": state}
+        | {"connected": False}
+        for number in (3, 4)
+    ]
+    shown = {"node_id": 1, "consensus": "raft/majority", "peers": peers, "shards": []}
+    assert f"`quoit node {command} 4`" in status._advice_about(peers[1], shown)
+    drained = [peers[0], peers[1] | {"state": "draining"}]
+    assert "`quoit node recommission 4`" in status._drained(drained)[0]

@@ -158,7 +158,7 @@ def _replicas_text(shards: list[int]) -> str:
 
 def _instead_of_remove(member: Member, state: ClusterState, record: NodeRecord) -> str:
     """How to get rid of a node that has replicas and was not declared dead."""
-    use = f"use: quoit node decommission {record.name}"
+    use = f"use: quoit node decommission {state.word_for(record)}"
     if not (too_few := _too_few(member, state, record)):
         return use
     if no_quorum := _no_quorum(member):
