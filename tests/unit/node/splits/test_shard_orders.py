@@ -131,6 +131,32 @@ def interrupt(source, target, frame):
 
 
 @pytest.mark.slow
+def test_a_learner_that_comes_while_a_split_flushes_gets_both_halves():
+    """A split looks for learners only before its flushes."""
+    cluster = Cluster(4, founders=(1, 2, 3), **SMALL_LOG)
+    write(cluster, "old")
+    leader = cluster.leader()
+    cluster.still = {cluster.follower()}
+    assert cluster.members[leader].splitting.begin(0, HALF, 1, 0) == ""
+    cluster.pass_ms(100)
+    cluster.edit = interrupt
+    begin(cluster, "add-replica", 4, shard=0)
+    cluster.pass_ms(200)
+    cluster.still = set()
+    cluster.pass_ms(500)
+    assert cluster.nodes[leader].replicas[1].state.members.learners == (4,)
+    write(cluster, "new")
+    cluster.edit = None
+    # The lost chunk is sent again at once.
+    cluster.disconnect(leader, 4)
+    cluster.connect(leader, 4)
+    cluster.pass_s(3)
+    for shard in (0, 1):
+        records = [list(cluster.nodes[one].replicas[shard].records()) for one in (leader, 4)]
+        assert records[0] == records[1]
+
+
+@pytest.mark.slow
 def test_a_merge_does_not_wait_until_a_new_replica_has_its_copy():
     """Otherwise nobody would serve the slots that one shard has given and the other has not taken."""
     cluster = Cluster(4, founders=(1, 2, 3), **SMALL_LOG)
