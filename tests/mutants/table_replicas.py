@@ -175,6 +175,17 @@ REPLICA_MUTANTS = [
         "test_it_asks_the_voters_that_were_added_since_its_engine_was_flushed",
     ),
     Mutant(
+        id="xV5Promoted",
+        what="a replaced leader heals a replica that has forgotten the third voter",
+        module="quoit.raft.election",
+        function="on_pre_vote",
+        old="not _is_adding_another_voter(core, sender)",
+        new="True",
+        checks="test",
+        test="tests/unit/node/damage/test_terms_and_changes.py::"
+        "test_a_replaced_leader_does_not_heal_it_while_the_promotion_of_a_third_voter_is_open",
+    ),
+    Mutant(
         id="xV5Everyone",
         what="a damaged replica takes the answer of a replaced leader for that of all voters",
         module="quoit.raft.election",

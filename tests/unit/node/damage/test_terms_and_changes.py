@@ -80,3 +80,22 @@ def test_a_replaced_leader_does_not_heal_it_while_the_removal_of_a_voter_is_open
     cluster.release()
     replace_leader(cluster, old, new)
     check_that_it_cannot_heal(cluster, old, ruined, [new])
+
+
+@pytest.mark.only("raft")
+def test_a_replaced_leader_does_not_heal_it_while_the_promotion_of_a_third_voter_is_open():
+    cluster = Cluster(replication_factor=2)
+    old = cluster.leader()
+    ruined, new = sorted(cluster.followers(), key=lambda node: not cluster.nodes[node].replicas)
+    assert Client(cluster, old).ask("SET", "a", "old") == OK
+    core(cluster, old).change(core(cluster, old).members.with_learner(new), cluster.clock.us)
+    cluster.pass_ms(500)
+    assert core(cluster, old).keeps_up(new)
+    flush_engine(cluster, ruined)
+    cluster.slow = {(ruined, old), (new, old)}
+    core(cluster, old).change(core(cluster, old).members.with_voter(new), cluster.clock.us)
+    cluster.run()
+    separate(cluster, [old], [ruined, new])
+    cluster.release()
+    replace_leader(cluster, old, new)
+    check_that_it_cannot_heal(cluster, old, ruined, [new])
