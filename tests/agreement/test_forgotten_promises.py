@@ -71,3 +71,18 @@ def test_with_write_all_a_removed_leader_does_not_heal_a_replica(lost):
     beat(cluster, 1, 3)
     core = cluster.core(3)
     assert core.damaged or core.last_index >= cluster.last_committed
+
+
+def test_the_log_does_not_grow_while_a_damaged_paxos_replica_cannot_apply_its_entries():
+    cluster = Cluster(3, protocol="paxos")
+    leader = cluster.elect(1)
+    cluster.propose(1, b"a merge")
+    cluster.settle()
+    lose(cluster, 3, "all")
+    cluster.core(3).hold_back(True)
+    last = leader.last_index
+    cluster.run(3 * T)
+    assert (leader.last_index, cluster.core(3).damaged) == (last, True)
+    cluster.core(3).hold_back(False)
+    cluster.run(T)
+    assert not cluster.core(3).damaged

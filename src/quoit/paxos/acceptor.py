@@ -83,11 +83,16 @@ def _ask_for_snapshot(core: Core, leader: NodeId, round_number: int) -> None:
     core.send_after_persist(leader, reply)
 
 
+def _must_apply_first(core: Core) -> bool:
+    """Whether chosen entries that this damaged replica has not applied may name other voters to ask."""
+    return healing.must_ask(core) and core.applying_index < min(core.must_reach, core.commit_index)
+
+
 def _check_healed(core: Core, heal: Index, match: Index) -> None:
     if core.keeps_promises:
         heal = match
-    if healing.must_ask(core) and core.applying_index < min(core.must_reach, core.commit_index):
-        return  # The chosen entries that it has not applied may name other voters to ask.
+    if _must_apply_first(core):
+        return
     if heal and core.must_reach <= heal <= match and healing.knows_enough(core, heal):
         healing.heal(core)
 
@@ -104,7 +109,10 @@ def on_beat(core: Core, sender: NodeId, message: Beat, now_us: int) -> None:
             # The leader may believe that this log is complete, and so send no entries.
             _ask_for_snapshot(core, sender, message.round)
     if core.damaged:
-        healing.ask(core, sender, Ask(healing.QUESTION, 0, 0, 0))
+        question = Ask(healing.QUESTION, 0, 0, 0)
+        healing.ask(core, sender, question)
+        if core.paused and _must_apply_first(core):
+            core.send(sender, question)  # Otherwise the leader would add entries in vain.
     index = core.commit_index
     reply = BeatReply(core.term, round_number, index, core.log.term(index) or 0, core.is_sound)
     # A slow disk must not cost the leader its lease.
