@@ -143,6 +143,7 @@ Where it deviates from Redis 7.2, on purpose:
     at once through another node may send no event.
   - CONFIG GET shows the flag `n` of notify-keyspace-events even beside `A`. If CONFIG SET names this setting
     twice, the last value counts. Redis refuses that.
+  - `INFO keyspace` always has `subexpiry=0`, because quoit does not count the hashes whose fields expire.
   - INFO does not wait while a shard has no leader, as for a moment during a split. It leaves out the section
     `keyspace`, and `INFO keyspace` answers CLUSTERDOWN.
   - An EXEC with arguments, or from a RESP2 subscriber, gets ERR instead of EXECABORT, and ends no MULTI.
