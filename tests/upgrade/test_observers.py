@@ -1,0 +1,41 @@
+"""An observer follows voters of another release."""
+
+import pytest
+
+from quoit.cluster.state import OBSERVERS_LEVEL
+from tests.upgrade.releases import SHORT_LOGS, cluster_of
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("observer_is_old", [True, False])
+def test_an_observer_catches_up_with_a_split_that_it_has_missed(old, new, observer_is_old):
+    if old.protocol < OBSERVERS_LEVEL:
+        pytest.skip("this release has no observers")
+    voters, observer = (new, old) if observer_is_old else (old, new)
+    # A cluster that began with the new release would have a level that keeps the old one out.
+    cluster = cluster_of(
+        dict.fromkeys((1, 2, 3, 4), old), 1 << 50, absent=(4,), founders=(1, 2, 3), **SHORT_LOGS
+    )
+    cluster.pass_ms(4000)
+    outcomes = []
+
+    def propose(change):
+        cluster.members[1].cluster.propose(change, outcomes.append)
+        cluster.pass_ms(2000)
+
+    far = old.part("cluster.state").NodeRecord(id=4, name="n4", observer=True)
+    propose(old.part("cluster.changes").Join(far))
+    cluster.start_with(4, observer)
+    cluster.pass_ms(2000)
+    cluster.power_off(4)
+    for number in (1, 2, 3):
+        cluster.replace(number, voters)
+    propose(voters.part("cluster.changes").BeginSplit(0))
+    for number in range(30):
+        assert cluster.client(1).ask("SET", f"key{number}", "v" * 3000) == b"+OK\r\n"
+    cluster.start(4)
+    cluster.check_replicas()
+    assert outcomes == ["", ""]
+    assert cluster.nodes[4].replicas.keys() == cluster.nodes[1].replicas.keys()
+    assert len(cluster.members[4].cluster.state.shards) == 2
+    assert all(one.core.members.observers == (4,) for one in cluster.nodes[1].replicas.values())
