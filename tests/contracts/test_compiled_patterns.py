@@ -1,5 +1,9 @@
 """A node reads its contracts again for each transaction over several shards, so that must be cheap."""
 
+import gc
+
+import pytest
+
 from quoit.data import glob
 from tests.contracts.shop import library
 from tests.contracts.test_batches import load
@@ -22,3 +26,20 @@ def test_a_write_to_several_shards_compiles_only_patterns_that_have_changed(monk
     assert client.ask("MSET", "a", "3", "b", "3") == b"-REFUSED closed\r\n"
     load(client, library("[ab]", "return"))
     assert client.ask("MSET", "a", "4", "b", "4") == OK
+
+
+@pytest.mark.slow
+def test_the_patterns_of_replaced_and_deleted_contracts_are_freed():
+    def compiled():
+        gc.collect()
+        globs = [one for one in gc.get_objects() if type(one) is glob.Glob]
+        return [one.pattern for one in globs if one.pattern.startswith(b"freed:")]
+
+    client = Client(Cluster(1, shards=2), 1)
+    for pattern in ("freed:old:*", "freed:new:*"):
+        load(client, library(pattern, REFUSE))
+        assert client.ask("SET", "a", "1") == client.ask("SET", "b", "1") == OK
+    assert compiled() == [b"freed:new:*"]
+    assert client.ask("FUNCTION", "FLUSH") == OK
+    assert client.ask("SET", "a", "1") == client.ask("SET", "b", "1") == OK
+    assert not compiled()

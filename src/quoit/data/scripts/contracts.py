@@ -46,10 +46,10 @@ def _work(key: bytes) -> int:
     return 1 + (len(key) >> 6)
 
 
-@lru_cache(maxsize=4)
+@lru_cache(maxsize=1)
 def _compiled(patterns: tuple[bytes, ...]) -> tuple[Glob, ...]:
     """Each transaction over several shards reads the contracts again, and compiling their patterns can take
-    much longer than the transaction."""
+    much longer than the transaction. All shards have the same ones, and earlier ones may take much memory."""
     return tuple(map(Glob, patterns))
 
 
