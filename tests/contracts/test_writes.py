@@ -15,7 +15,6 @@ from quoit.cli.main import dispatch
 from quoit.data.deadline import Overdue
 from quoit.data.table import COMMANDS
 from tests.contracts.shop import OUT, STOCK, library
-from tests.known_limits import beyond
 
 SEEN = library(
     "k*", "redis.call('RPUSH', 'seen', key .. ' ' .. tostring(old) .. ' ' .. tostring(new))"
@@ -217,7 +216,7 @@ def test_the_command_tries_a_library_on_a_copy(db, url, tmp_path, capsys):
     assert dispatch(["contract", "test", str(tmp_path / "missing.lua"), url]) == 4
 
 
-@pytest.mark.parametrize("number", [0, beyond("the copy is always in database 0", 1)])
+@pytest.mark.parametrize("number", [0, 1])
 def test_the_command_tries_a_library_in_the_database_of_its_address(number, db, url, tmp_path):
     url += f"?db={number}"
     with quoit.connect(url) as client:

@@ -145,12 +145,16 @@ def test(
         source = file.read_bytes()  # A pipe can be read only once.
     except OSError as error:
         fail(NOT_FOUND, "NOT_FOUND", f"cannot read {file}: {error.strerror}", as_json=json)
-    copy = quoit.connect(f"memory:contract-{token_hex(8)}")
+    place = f"memory:contract-{token_hex(8)}"
+    copy = quoit.connect(place)
     # A mistake in the file should show before the copy begins, but the contracts must not see the copying.
     _load(copy, file, source, json)
     call(copy, "FUNCTION", "FLUSH")
     server = Server(url, json)
     server.warn_if_new()
+    # A contract may select its own database by number.
+    db = server.client.connection_pool.connection_kwargs.get("db", 0)
+    copy = quoit.connect(f"{place}?db={db}")
     try:
         skipped = _copy(server, copy, keys)
     except redis.ResponseError as error:
