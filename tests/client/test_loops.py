@@ -16,8 +16,8 @@ import redis
 import uvloop
 
 import quoit
-from quoit.client import nodes
-from tests.client.fake import STAND_STILL, FakeNode
+from quoit.client import careful_async, nodes
+from tests.client.fake import HANG_UP, STAND_STILL, FakeNode
 from tests.real.nodes import PATIENCE_S
 
 
@@ -70,6 +70,32 @@ def test_a_command_goes_on_although_another_task_is_closing_its_connection(
     with closing(_node()) as node:
         runner.run(main(node))
         assert node.names == [b"SET", b"SET"]
+
+
+@pytest.mark.slow
+def test_a_write_goes_on_although_the_loop_of_another_thread_closes_the_client(
+    runner: asyncio.Runner, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The other thread runs just before the write is repeated, so an error would hide that it was applied."""
+    send = careful_async.send_in_parts
+
+    async def main(node: FakeNode) -> None:
+        async def close_and_send(connection: Any, chunks: Any) -> None:
+            if connection.numbers.doubt is not None and b"SET\r\n" in b"".join(chunks):
+                monkeypatch.undo()
+                with ThreadPoolExecutor(1) as thread:
+                    thread.submit(asyncio.run, db.aclose()).result()
+            await send(connection, chunks)
+
+        async with quoit.connect_async(f"redis://{node.address}") as db:
+            monkeypatch.setattr(careful_async, "send_in_parts", close_and_send)
+            assert await db.set("k", 1) is True
+            assert careful_async.send_in_parts is send
+
+    with closing(_node(HANG_UP)) as node:
+        runner.run(main(node))
+        claims = [words[2:5] for words in node.greetings if words[1] == b"ONCE"]
+        assert claims[1:] == [[*claims[0], b"AGAIN"]] * 2
 
 
 def test_a_write_keeps_its_number_if_its_rest_can_leave_after_the_time_out(

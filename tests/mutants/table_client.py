@@ -909,6 +909,17 @@ CLIENT_MUTANTS = [
         "test_a_write_survives_a_tls_transport_that_was_closed_twice",
     ),
     Mutant(
+        id="xCloop",
+        what="closing an asyncio client resets a connection in the middle of another thread's write",
+        module="quoit.client.careful_async",
+        function="AsyncCareful.disconnect",
+        old="if self._leave_to_other_thread():",
+        new="if False:",
+        checks="test",
+        test="tests/client/test_loops.py::"
+        "test_a_write_goes_on_although_the_loop_of_another_thread_closes_the_client",
+    ),
+    Mutant(
         id="xCpoll",
         what="a read whose time is over counts as a reply, so the next command gets that reply",
         module="quoit.client.careful_async",

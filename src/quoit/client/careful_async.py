@@ -176,7 +176,22 @@ class AsyncCareful(Rule, AsyncConnectionBase):
             self._start_anew()
         super()._close()
 
+    def _leave_to_other_thread(self) -> bool:
+        """If the event loop of another thread is running a command here, let that loop break the connection.
+        Returns whether so. No lock guards the fields, and the command needs them to be sent again."""
+        reader: Any = self._reader
+        writer: Any = self._writer
+        if not self.numbers.busy or has_subscriber(self) or self._is_inherited():
+            return False
+        if writer is None or not _is_of_another_loop(reader) or not reader._loop.is_running():
+            return False
+        with contextlib.suppress(RuntimeError):
+            reader._loop.call_soon_threadsafe(_abort, writer.transport)
+        return True
+
     async def disconnect(self, *args: Any, **options: Any) -> None:
+        if self._leave_to_other_thread():
+            return
         if self.check is not None:
             self.check.remove(self)
         if self._is_foreign():
