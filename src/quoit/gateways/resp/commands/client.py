@@ -232,6 +232,8 @@ def _once(connection: "RespConnection", args: list[bytes], ticket: int) -> bytes
     """
     if connection.host.commands.level < LEVEL:
         return _UPGRADE
+    if ticket < 0:
+        raise CommandError("ERR CLIENT ONCE is not possible inside a transaction")
     claim = _claim(args)
     if claim is None:
         return _SYNTAX
