@@ -186,6 +186,17 @@ REPLICA_MUTANTS = [
         "test_a_replaced_leader_does_not_heal_it_while_the_promotion_of_a_third_voter_is_open",
     ),
     Mutant(
+        id="xV5Removing",
+        what="a damaged replica does not ask a voter that an open change removes",
+        module="quoit.raft.core",
+        function="Core.possible_members",
+        old="in self.configs",
+        new="in self.configs[-1:]",
+        checks="test",
+        test="tests/unit/node/damage/test_terms_and_changes.py::"
+        "test_a_replaced_leader_does_not_heal_it_by_proposing_to_remove_its_successor",
+    ),
+    Mutant(
         id="xV5Everyone",
         what="a damaged replica takes the answer of a replaced leader for that of all voters",
         module="quoit.raft.election",

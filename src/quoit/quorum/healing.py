@@ -39,9 +39,13 @@ def voters_to_ask(core: SharedCore) -> list[NodeId]:
     """The voters that have not told this replica their terms, or none if enough have."""
     if not must_ask(core):
         return []
-    others = [voter for voter in core.members.voters if voter != core.id]
-    silent = [voter for voter in others if voter not in core.terms_told]
-    return silent if len(silent) + 1 >= quorum_size(len(others) + 1) else []
+    missing: list[NodeId] = []
+    for members in core.possible_members:
+        others = [voter for voter in members.voters if voter != core.id]
+        silent = [voter for voter in others if voter not in core.terms_told]
+        if len(silent) + 1 >= quorum_size(len(others) + 1):
+            missing += silent
+    return missing
 
 
 def ask(core: SharedCore, leader: NodeId, question: object) -> None:
@@ -80,7 +84,8 @@ def knows_enough(core: SharedCore, accepted: Index) -> bool:
         return True
     # A snapshot sets no goal, because only appends say how far the leader counts on this replica.
     has_goal = core.assumed_term == core.term
-    have_all_told = all(one == core.id or one in core.terms_told for one in core.members.voters)
+    voters = [voter for members in core.possible_members for voter in members.voters]
+    have_all_told = all(one == core.id or one in core.terms_told for one in voters)
     return has_goal and not voters_to_ask(core) and (have_all_told or accepted > core.must_reach)
 
 

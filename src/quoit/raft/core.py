@@ -82,6 +82,11 @@ class Core(SharedCore):
         """Whether no other replica has a vote."""
         return self.members.voters == (self.id,)
 
+    @property
+    def possible_members(self) -> list[Members]:
+        """Replicas that lack an open change still use the members before it."""
+        return [members for _, members in self.configs]
+
     def add_config(self, entry: Entry) -> None:
         """A CONFIG entry was appended. Use its members from now on."""
         self.configs.append((entry.index, decode_members(entry.data)))

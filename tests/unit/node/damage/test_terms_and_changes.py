@@ -99,3 +99,17 @@ def test_a_replaced_leader_does_not_heal_it_while_the_promotion_of_a_third_voter
     cluster.release()
     replace_leader(cluster, old, new)
     check_that_it_cannot_heal(cluster, old, ruined, [new])
+
+
+@pytest.mark.parametrize("is_flushed", [False, True])
+def test_a_replaced_leader_does_not_heal_it_by_proposing_to_remove_its_successor(is_flushed):
+    cluster = Cluster()
+    old, (ruined, new) = cluster.leader(), cluster.followers()
+    assert Client(cluster, old).ask("SET", "a", "old") == OK
+    cluster.pass_ms(60)
+    if is_flushed:
+        flush_engine(cluster, ruined)
+    separate(cluster, [old], [ruined, new])
+    core(cluster, old).change(core(cluster, old).members.without(new), cluster.clock.us)
+    replace_leader(cluster, old, new)
+    check_that_it_cannot_heal(cluster, old, ruined, [new])
