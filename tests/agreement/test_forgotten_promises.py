@@ -86,3 +86,19 @@ def test_the_log_does_not_grow_while_a_damaged_paxos_replica_cannot_apply_its_en
     cluster.core(3).hold_back(False)
     cluster.run(T)
     assert not cluster.core(3).damaged
+
+
+@pytest.mark.parametrize("lost", LOSSES)
+def test_a_leader_that_has_left_all_to_one_voter_does_not_heal_it(lost):
+    cluster = Cluster(2)
+    leader = cluster.elect(1)
+    cluster.change(1, leader.members.without(1))
+    exchange(cluster, 1, 2)
+    cluster.elect(2, 2)
+    cluster.propose(2, b"acknowledged")
+    cluster.settle(2)
+    leader.patient_us = cluster.now_us
+    lose(cluster, 2, lost)
+    beat(cluster, 1, 2)
+    core = cluster.core(2)
+    assert core.damaged or core.last_index >= cluster.last_committed

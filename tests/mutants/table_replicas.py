@@ -179,7 +179,7 @@ REPLICA_MUTANTS = [
         what="a replaced leader heals a replica that has forgotten the third voter",
         module="quoit.raft.election",
         function="on_pre_vote",
-        old="not _is_adding_another_voter(core, sender)",
+        old="not _may_be_replaced_unnoticed(core, sender)",
         new="True",
         checks="test",
         test="tests/unit/node/damage/test_terms_and_changes.py::"
@@ -195,6 +195,17 @@ REPLICA_MUTANTS = [
         checks="test",
         test="tests/unit/node/damage/test_terms_and_changes.py::"
         "test_a_replaced_leader_does_not_heal_it_by_proposing_to_remove_its_successor",
+    ),
+    Mutant(
+        id="xV5Left",
+        what="a leader that is being removed heals the only other voter, which has replaced it",
+        module="quoit.raft.election",
+        function="_may_be_replaced_unnoticed",
+        old=" or voters == (asker,)",
+        new="",
+        checks="test",
+        test="tests/agreement/test_forgotten_promises.py::"
+        "test_a_leader_that_has_left_all_to_one_voter_does_not_heal_it",
     ),
     Mutant(
         id="xV5Everyone",

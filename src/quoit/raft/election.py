@@ -110,17 +110,18 @@ def _up_to_date(core: Core, last_index: Index, last_term: Term) -> bool:
     return (last_term, last_index) >= (core.log.last_term, core.log.last_index)
 
 
-def _is_adding_another_voter(core: Core, asker: NodeId) -> bool:
-    """Whether this replica leads, and has not committed a new voter that a damaged `asker` may have
-    forgotten. The two may have replaced this leader, so the answers of all old voters would prove nothing."""
-    known = (asker, *core.configs[0][1].voters)
-    return core.role == LEADER and any(voter not in known for voter in core.members.voters)
+def _may_be_replaced_unnoticed(core: Core, asker: NodeId) -> bool:
+    """Whether this replica leads, and an open change lets a damaged `asker` replace it alone or with a new
+    voter that it may have forgotten. The answers of all old voters would then prove nothing."""
+    voters, committed = core.members.voters, core.configs[0][1].voters
+    is_adding = any(voter != asker and voter not in committed for voter in voters)
+    return core.role == LEADER and (is_adding or voters == (asker,))
 
 
 def on_pre_vote(core: Core, sender: NodeId, message: PreVote, now_us: int) -> None:
     """Say whether this replica would vote for the sender. Its state does not change, not even the term."""
     if message.term == healing.QUESTION:
-        if not _is_adding_another_voter(core, sender):
+        if not _may_be_replaced_unnoticed(core, sender):
             healing.answer(core, sender, PreVoteReply(core.term, False))
         return
     granted = (
