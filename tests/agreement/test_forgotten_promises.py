@@ -1,7 +1,10 @@
 """A replica has lost log records and its mark, and none of those that answer it knows its last term."""
 
+from copy import deepcopy
+
 import pytest
 
+from quoit.quorum.members import Members
 from tests.agreement.cluster import Cluster, Disk, T
 
 LOSSES = ["nothing", "all", "newest"]
@@ -102,3 +105,28 @@ def test_a_leader_that_has_left_all_to_one_voter_does_not_heal_it(lost):
     beat(cluster, 1, 2)
     core = cluster.core(2)
     assert core.damaged or core.last_index >= cluster.last_committed
+
+
+def test_a_replica_without_its_data_does_not_heal_by_the_answers_of_outdated_voters():
+    cluster = Cluster(3, voters=2, lease_enabled=False)
+    leader = cluster.elect(1)
+    cluster.start(3)
+    for change in (Members.with_learner, Members.with_voter):
+        cluster.change(1, change(leader.members, 3))
+        cluster.run(T)
+    cluster.flush(2)
+    cluster.compact(2, leader.last_index)
+    older = deepcopy(cluster.replicas[2].disk)
+    cluster.core(2).contact_us -= T
+    cluster.elect(3, 2, 3)
+    cluster.propose(3, b"acknowledged")
+    cluster.settle(2, 3)
+    cluster.crash(2)
+    older.applied, older.damaged = 0, (leader.last_index, leader.term)
+    cluster.replicas[2].disk = older
+    cluster.start(2)
+    leader.patient_us = cluster.now_us
+    for _ in range(2):
+        beat(cluster, 1, 2)
+        cluster.end_snapshots()
+    assert (cluster.core(2).leader, cluster.core(2).damaged) == (1, True)

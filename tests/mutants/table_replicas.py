@@ -208,6 +208,17 @@ REPLICA_MUTANTS = [
         "test_a_leader_that_has_left_all_to_one_voter_does_not_heal_it",
     ),
     Mutant(
+        id="xV5Outdated",
+        what="a damaged replica without its data asks only the voters that the shard had at first",
+        module="quoit.raft.core",
+        function="Core.check_healed",
+        old="not self.incomplete",
+        new="True",
+        checks="test",
+        test="tests/agreement/test_forgotten_promises.py::"
+        "test_a_replica_without_its_data_does_not_heal_by_the_answers_of_outdated_voters",
+    ),
+    Mutant(
         id="xV5Everyone",
         what="a damaged replica takes the answer of a replaced leader for that of all voters",
         module="quoit.raft.election",
