@@ -798,8 +798,18 @@ def test_a_replica_that_may_have_forgotten_its_term_tells_it_to_nobody(keeps_pro
     assert ask(cluster, PreVote(QUESTION, 0, 0)) == [PreVoteReply(0, False)] * keeps_promises
 
 
-def test_a_snapshot_alone_does_not_heal_a_damaged_replica():
+def test_a_replica_that_remembers_no_term_also_waits_for_one_more_entry():
     cluster = damaged_voter((0, 0))
+    for sender in (2, 3):
+        ask(cluster, PreVoteReply(1, False), sender)
+    ask(cluster, AppendEntries(1, 0, 0, 1, 1, [entry(1, 1)]))
+    assert cluster.core(1).damaged
+    ask(cluster, AppendEntries(1, 1, 1, 2, 1, [entry(2, 1)]))
+    assert not cluster.core(1).damaged
+
+
+def test_a_snapshot_alone_does_not_heal_a_damaged_replica():
+    cluster = damaged_voter((0, 1))
     for sender in (2, 3):
         ask(cluster, PreVoteReply(1, False), sender)
     ask(cluster, InstallSnapshot(1, SnapshotMeta(5, 1, Members((1, 2, 3)))))

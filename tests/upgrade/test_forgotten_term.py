@@ -7,6 +7,7 @@ from tests.unit.node.damage.test_forgotten_halves import ruin
 from tests.upgrade.releases import cluster_of, next_release, released
 
 _LAST_WITHOUT_EXTRA_ENTRY = "daa851ac"
+_NEEDS_ITSELF = "it waits for one more entry, which one of two Raft voters cannot commit alone"
 
 
 @pytest.mark.slow
@@ -17,7 +18,7 @@ _LAST_WITHOUT_EXTRA_ENTRY = "daa851ac"
         ("paxos", 3, True),
         ("paxos", 2, True),
         ("raft", 2, False),
-        ("raft", 2, True),
+        beyond(_NEEDS_ITSELF, "raft", 2, True),
     ],
 )
 def test_a_follower_without_a_term_heals_in_an_idle_shard(consensus, size, follower_is_new):

@@ -10,7 +10,8 @@ Replication:
 - Its goal. The leader says how many entries may rely on it.
 
 A voter that has not answered may still be a candidate that counts this replica's vote, or may lead other
-members. So unless all have answered, the others must also accept an entry beyond the goal.
+members. A replica that remembers no term at all may also have forgotten whom to ask. In both cases, the
+others must also accept an entry beyond the goal. A replaced leader gets that only by a late acknowledgement.
 
 The question is a pre-vote for term 0, which every release refuses with its own term.
 """
@@ -86,7 +87,8 @@ def knows_enough(core: SharedCore, accepted: Index) -> bool:
     has_goal = core.assumed_term == core.term
     voters = [voter for members in core.possible_members for voter in members.voters]
     have_all_told = all(one == core.id or one in core.terms_told for one in voters)
-    return has_goal and not voters_to_ask(core) and (have_all_told or accepted > core.must_reach)
+    is_confirmed = (have_all_told and core.must_term > 0) or accepted > core.must_reach
+    return has_goal and not voters_to_ask(core) and is_confirmed
 
 
 def heal(core: SharedCore) -> None:

@@ -167,7 +167,7 @@ class ShardRecovery(msgspec.Struct):
     must_reach: Index = 0
     """The greatest index that the replica may have acknowledged."""
     must_term: Term = 0
-    """The greatest term that the replica may have promised, as far as the disk still says."""
+    """The greatest term that the replica may have promised; 0 if it has forgotten even that."""
     chosen: Index = 0
     """Paxos: entries up to here are known to be chosen."""
     loaded_from: Index = 0

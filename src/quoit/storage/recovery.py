@@ -303,11 +303,15 @@ class _Recovery:
             term, vote, last = self.mark.shards.get(shard, (0, 0, 0))
             state = newer(self.hard_states.get(shard), HardState(term, vote))
             scan.hard_state = newer(scan.hard_state, state)
+            # Terms that the log has got since it forgot one may be those of replaced leaders.
+            has_forgotten = scan.damaged and not (scan.must_term or scan.keeps_promises)
             scan.damaged, scan.keeps_promises = True, False
             scan.must_reach = max(
                 scan.must_reach, self.reach.get(shard, 0), last, scan.last_index
             ) + slack  # fmt: skip
-            scan.must_term = max(scan.must_term, self.promised.get(shard, 0), scan.hard_state.term)
+            promised = max(self.promised.get(shard, 0), scan.hard_state.term)
+            if not has_forgotten or promised > scan.hard_state.term:
+                scan.must_term = max(scan.must_term, promised)
 
 
 def segment_limits(disk: Disk, numbers: list[int]) -> dict[int, int]:

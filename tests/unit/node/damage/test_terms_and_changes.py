@@ -37,6 +37,8 @@ def replace_leader(cluster, old, node):
 def check_that_it_cannot_heal(cluster, old, ruined, away):
     """Ruin a node that then reaches the replaced leader `old`, but none of the nodes `away`."""
     ruin(cluster, ruined, cluster.engines[ruined].crash(0))
+    term = core(cluster, old).term
+    core(cluster, ruined).must_term = term  # as if its older records had survived
     separate(cluster, [ruined], away)
     cluster.pass_ms(200)
     assert core(cluster, ruined).leader == old
