@@ -8,6 +8,7 @@ from quoit.sim.disk import SimDisk
 from quoit.storage.history import OldSegments
 from quoit.storage.mark import Mark
 from quoit.storage.recovery import recover
+from tests.known_limits import beyond
 from tests.unit.storage.helpers import entries, new_disk, open_log, restart, update, write
 
 
@@ -61,3 +62,15 @@ def test_giving_up_many_old_segments_passes_over_the_runs_once() -> None:
     assert [run.segment for run in old.reader(0).runs] == [49, 50]
     old.drop(lambda oldest: False)
     assert len(passes) == 1
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("starts", [4096, beyond("the history has at most 4,096 segments", 4097)])
+def test_a_small_history_outlasts_many_starts(starts: int) -> None:
+    """Each start ends a segment, and the server of a `file:` store may start every minute."""
+    old = OldSegments(new_disk())
+    old.limit(1 << 30, 0)
+    for number in range(1, starts + 1):
+        old.take(0, number, array("Q", [number << 32]))
+        old.release(number, 100)
+    assert old.reader(0).runs[0].first == 1
