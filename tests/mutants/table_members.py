@@ -360,14 +360,14 @@ MEMBER_MUTANTS = [
     ),
     Mutant(
         id="xAWAKE1",
-        what="a leader counts its own pause against a node that has returned",
+        what="a leader counts its own pause against a node that is away",
         module="quoit.cluster.rebalancer",
         function="Rebalancer.tick",
         old="self._skip_pause(now_us)",
         new="pass",
         checks="test",
         test="tests/unit/cluster/test_paused_leader.py"
-        "::test_a_leader_that_wakes_up_does_not_declare_a_node_dead_that_has_returned",
+        "::test_a_node_has_the_rest_of_its_time_after_a_pause_of_all_others",
     ),
     Mutant(
         id="xAWAKE2",
@@ -379,6 +379,50 @@ MEMBER_MUTANTS = [
         checks="test",
         test="tests/unit/cluster/test_paused_leader.py"
         "::test_a_leader_that_wakes_up_does_not_repeat_a_split_that_merges_have_undone",
+    ),
+    Mutant(
+        id="xAWAKE3",
+        what="a replaced leader takes its record for current, and stops a node that was taken back",
+        module="quoit.cluster.record",
+        function="ClusterRecord.is_current",
+        old="core.hears(core.members.voters, now_us)",
+        new="True",
+        checks="test",
+        test="tests/unit/cluster/test_replaced_leader.py"
+        "::test_it_does_not_stop_a_node_that_was_taken_back",
+    ),
+    Mutant(
+        id="xAWAKE4",
+        what="a replaced leader goes on with a job that was cancelled",
+        module="quoit.cluster.rebalancer",
+        function="Rebalancer.tick",
+        old=" and self.cluster.is_current(now_us)",
+        new="",
+        checks="test",
+        test="tests/unit/cluster/test_replaced_leader.py"
+        "::test_it_does_not_go_on_with_a_job_that_was_cancelled",
+    ),
+    Mutant(
+        id="xAWAKE5",
+        what="a replaced leader seals the directories, although a new node holds the level",
+        module="quoit.cluster.levels",
+        function="Levels.tick",
+        old=" and self.cluster.is_current(now_us)",
+        new="",
+        checks="test",
+        test="tests/unit/cluster/test_replaced_leader.py"
+        "::test_it_seals_no_directory_while_a_new_node_holds_the_level",
+    ),
+    Mutant(
+        id="xAWAKE6",
+        what="a replaced leader's record takes the place of a newer one",
+        module="quoit.cluster.record",
+        function="ClusterRecord._send_copy",
+        old="may_be_replaced or ",
+        new="",
+        checks="test",
+        test="tests/unit/cluster/test_replaced_leader.py"
+        "::test_it_does_not_bring_a_deleted_user_back_to_a_node_that_has_just_started",
     ),
     Mutant(
         id="xPART1",

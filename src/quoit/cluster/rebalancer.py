@@ -173,7 +173,7 @@ class Rebalancer(Service):
             ]
             self.report_cause = cause
             self._send(leader, self.reports.report(self.cluster.state.version))
-        if leads and now_us >= self.decide_us:
+        if leads and now_us >= self.decide_us and self.cluster.is_current(now_us):
             shards = len(self.cluster.state.shards)
             each_us = _DECIDE_IDLE_SHARD_US if self.may_rest else _DECIDE_SHARD_US
             self.decide_us = now_us + max(_DECIDE_US, each_us * shards)

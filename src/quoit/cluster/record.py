@@ -198,7 +198,7 @@ class ClusterRecord(Service):
 
     @property
     def leads(self) -> bool:
-        """Whether this node leads the meta shard. Then its copy is the record itself."""
+        """Whether this node leads the meta shard. Then its copy is the record itself, if it `is_current`."""
         return META_SHARD in self.shards.serving and bool(self.state.nodes)
 
     @property
@@ -208,8 +208,13 @@ class ClusterRecord(Service):
         return own is not None and own.state == REMOVED
 
     def is_current(self, now_us: int) -> bool:
-        """Whether this node's copy is the record itself, or was the newest a few seconds ago."""
-        return self.leads or now_us - self.confirmed_us < _CURRENT_US
+        """Whether this node's copy is the record itself, or was the newest a few seconds ago. A leader that
+        was paused still `leads` for a moment, although it may have been replaced long ago."""
+        if not self.leads:
+            return now_us - self.confirmed_us < _CURRENT_US
+        core = self.shards.serving[META_SHARD].core
+        # Leases can be switched off, and an attempt to hand over ends them for the rest of the term.
+        return core.lease_valid(now_us) or core.hears(core.members.voters, now_us)
 
     def refuses(self, peer: int) -> str:
         """Why this node must not connect with `peer`; "" if it may."""
@@ -318,7 +323,9 @@ class ClusterRecord(Service):
             self.links.send(peer, self.number, copy)
 
     def _send_copy(self, peer: int) -> None:
-        copy = RecordMessage(encode_cluster(self.state), from_file=not self.is_heard)
+        # A leader's copy replaces even a newer one from a file.
+        may_be_replaced = self.leads and not self.is_current(self.clock.now_us())
+        copy = RecordMessage(encode_cluster(self.state), may_be_replaced or not self.is_heard)
         self.links.send(peer, self.number, copy)
 
     def received(self, peer: int, payload: bytes, now_us: int) -> None:

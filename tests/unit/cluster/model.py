@@ -169,6 +169,9 @@ class Model:
             def leads(self):
                 return model.rebalancer.own == own
 
+            def is_current(self, now_us):
+                return True
+
             def propose(self, change, done):
                 model.propose(change, done)
 

@@ -70,6 +70,7 @@ def test_a_leader_that_wakes_up_does_not_repeat_a_split_that_merges_have_undone(
     propose(BeginSplit(0))
     paused, paused_us = cluster.members.pop(1), cluster.clock.us
     del cluster.nodes[1]
+    paused.cluster.is_current = lambda now_us: True  # Leaders of older releases have no doubts.
     for child in children:
         site.until(lambda child=child: site.state.shard(child), 20)
         lead(cluster, child, 4)

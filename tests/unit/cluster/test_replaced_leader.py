@@ -1,0 +1,134 @@
+"""The record's leader is frozen and replaced. When it goes on, it reaches other nodes before it hears of its
+successor."""
+
+import pytest
+
+from quoit.base.slots import META_SHARD
+from quoit.cluster.changes import BeginJob, ChangeUser, DeleteUsers, EndJob, Join, Raise, SetState
+from quoit.cluster.observed import fingerprint
+from quoit.cluster.state import DEAD, REMOVED, SECURITY_LEVEL, Job, NodeRecord
+from quoit.data.users import User
+from quoit.placement.plan import Step
+from quoit.wire.handshake import PROTOCOL
+from tests.unit.cluster.site import Site
+from tests.unit.node.damage.test_wrong_record import Remembering
+from tests.unit.node.harness import Cluster
+from tests.unit.node.splits.test_merging import lead
+
+pytestmark = pytest.mark.slow
+
+
+class Frozen:
+    """The leader of the record, whose process stands still from now on."""
+
+    def __init__(self, cluster):
+        self.cluster = cluster
+        self.number = cluster.leader(META_SHARD)
+        self.since_us = cluster.clock.us
+        self.member = cluster.members.pop(self.number)
+        del cluster.nodes[self.number]
+
+    def thaw(self, *first):
+        """The node closes its connections, and gets new ones with the `first` nodes."""
+        cluster, member, now_us = self.cluster, self.member, self.cluster.clock.us
+        cluster.members[self.number], cluster.nodes[self.number] = member, member.node
+        member.long_work.was_away(now_us - self.since_us, now_us, frozen=True)
+        for other in sorted(cluster.nodes.keys() - {self.number}):
+            cluster.disconnect(self.number, other)
+        for other in first:
+            cluster.connect(self.number, other)
+
+
+def apply(cluster, *changes):
+    outcomes = []
+    for change in changes:
+        cluster.members[cluster.leader(META_SHARD)].cluster.propose(change, outcomes.append)
+        cluster.run()
+    assert outcomes == [""] * len(changes)
+
+
+@pytest.mark.parametrize("settings", [{}, {"lease_enabled": False}, {"shards": 12}])
+@pytest.mark.parametrize("protocol", ["raft", "paxos"])
+def test_it_does_not_stop_a_node_that_was_taken_back(protocol, settings):
+    """A node whose record is current refuses removed nodes, which stops them for good."""
+    cluster = Cluster(
+        4, absent=(4,), founders=(1, 2, 3), meta_shard=True, consensus=protocol, **settings
+    )
+    cluster.pass_s(1)
+    apply(cluster, Join(NodeRecord(id=4, name="n4", peer_port=4)), SetState(4, REMOVED))
+    cluster.pass_s(4)
+    record = cluster.members[cluster.leader(META_SHARD)].cluster
+    assert record.refuses(4)
+    assert record.is_current(cluster.clock.us)
+    frozen = Frozen(cluster)
+    cluster.pass_s(6)
+    apply(cluster, SetState(4, DEAD))
+    frozen.thaw()
+    assert not record.is_current(cluster.clock.us)
+
+
+def test_it_does_not_go_on_with_a_job_that_was_cancelled():
+    site = Site(size=6, shards=1)
+    cluster = site.cluster
+    site.settings(rebalance=False, split=False)
+    for node in (4, 5, 6):
+        site.join(node)
+        site.wait(1)
+        site.operate("move", 0, node, source=node - 3)
+    site.until(lambda: set(site.state.shard(0).replicas) == {4, 5, 6})
+    site.wait(2)
+    lead(cluster, META_SHARD, 1)
+    lead(cluster, 0, 4)
+    site.wait(1)
+    cluster.stop(2)  # The job waits for this node.
+    job = Job(id=0, kind="rebalance", steps=(Step(0, 2, 5, 0),))
+    apply(cluster, BeginJob(job, placed_for=fingerprint(site.state)))
+    site.wait(1)
+    frozen = Frozen(cluster)
+    cluster.start(2)
+    site.until(lambda: any(one.cluster.leads for one in cluster.members.values()))
+    apply(cluster, EndJob(site.state.running().id, "cancelled"))
+    site.wait(5)
+    frozen.thaw(4)
+    cluster.connect(1, 2)
+    cluster.slow.add((2, 1))
+    site.wait(2)
+    assert set(site.members_of(0)) == {4, 5, 6}
+
+
+def test_it_seals_no_directory_while_a_new_node_holds_the_level():
+    cluster = Cluster(
+        5, absent=(5,), founders=(1, 2, 3, 4), meta_shard=True, sealed=PROTOCOL - 1, upgraded_us=0,
+        way_back_us=8_000_000,
+    )  # fmt: skip
+    cluster.pass_s(2)
+    frozen = Frozen(cluster)
+    cluster.pass_s(2)
+    apply(cluster, Join(NodeRecord(id=5, name="n5", peer_port=5)))
+    cluster.settings["hold_level"] = True
+    cluster.start(5)
+    cluster.pass_s(5)
+    frozen.thaw(2, 3, 4, 5)
+    for other in (2, 3, 4):
+        cluster.turn(other)
+    cluster.step()
+    cluster.pass_s(2)
+    assert {one.levels.wanted for one in cluster.members.values()} == {PROTOCOL - 1}
+
+
+def test_it_does_not_bring_a_deleted_user_back_to_a_node_that_has_just_started():
+    cluster = Remembering(4, founders=(1, 2, 3, 4))
+    cluster.pass_s(3)
+    node = next(id for id, one in cluster.nodes.items() if META_SHARD not in one.replicas)
+    apply(cluster, Raise(SECURITY_LEVEL), ChangeUser("shop", ("on",), User()))
+    frozen = Frozen(cluster)
+    cluster.pass_s(6)
+    apply(cluster, DeleteUsers(("shop",)))
+    cluster.records[node] = cluster.members[node].cluster.state
+    cluster.stop(node)
+    cluster.start(node)
+    for other in sorted(cluster.nodes.keys() - {node}):
+        cluster.disconnect(node, other)
+    frozen.thaw(node)
+    cluster.pass_s(2)
+    assert not cluster.members[node].users.all
