@@ -148,6 +148,7 @@ Where it deviates from Redis 7.2, on purpose:
     `keyspace`, and `INFO keyspace` answers CLUSTERDOWN.
   - An EXEC with arguments, or from a RESP2 subscriber, gets ERR instead of EXECABORT, and ends no MULTI.
   - RESET is answered even after CLIENT REPLY SKIP.
+  - In the first line of a script or library, only the value of an option may be in quotes.
   - INFO in a script only has the section `server`, with what is the same on every node. It is a plain string
     even after `redis.setresp(3)`. PING in a script ignores surplus arguments.
   - Scripts cannot call PUBSUB, COMMAND, SLOWLOG, CLUSTER, LOLWUT, WAIT or WAITAOF, nor MEMORY except for
