@@ -73,7 +73,7 @@ def test_a_command_goes_on_although_another_task_is_closing_its_connection(
 
 
 @pytest.mark.slow
-def test_a_write_goes_on_although_the_loop_of_another_thread_closes_the_client(
+def test_a_write_goes_on_although_the_loop_of_another_thread_closes_its_connection(
     runner: asyncio.Runner, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The other thread runs just before the write is repeated, so an error would hide that it was applied."""
@@ -84,7 +84,9 @@ def test_a_write_goes_on_although_the_loop_of_another_thread_closes_the_client(
             if connection.numbers.doubt is not None and b"SET\r\n" in b"".join(chunks):
                 monkeypatch.undo()
                 with ThreadPoolExecutor(1) as thread:
-                    thread.submit(asyncio.run, db.aclose()).result()
+                    thread.submit(asyncio.run, connection.disconnect()).result()
+                # Let the loop break the connection, or the reply could come first.
+                await asyncio.sleep(0)
             await send(connection, chunks)
 
         async with quoit.connect_async(f"redis://{node.address}") as db:

@@ -910,14 +910,14 @@ CLIENT_MUTANTS = [
     ),
     Mutant(
         id="xCloop",
-        what="closing an asyncio client resets a connection in the middle of another thread's write",
+        what="closing a connection for asyncio resets it in the middle of another thread's write",
         module="quoit.client.careful_async",
-        function="AsyncCareful.disconnect",
-        old="if self._leave_to_other_thread():",
-        new="if False:",
+        function="AsyncCareful._leave_to_other_thread",
+        old="not self.numbers.busy",
+        new="True",
         checks="test",
         test="tests/client/test_loops.py::"
-        "test_a_write_goes_on_although_the_loop_of_another_thread_closes_the_client",
+        "test_a_write_goes_on_although_the_loop_of_another_thread_closes_its_connection",
     ),
     Mutant(
         id="xCpoll",
