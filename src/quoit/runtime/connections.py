@@ -277,6 +277,9 @@ class PeerConnections:
 
     def peer_connected(self, peer: int, connected: bool) -> None:
         """The connection on which this node sends to `peer` was made or lost."""
+        dialer = self.dialers.get(peer)
+        if dialer is None or (dialer.current is not None) != connected:
+            return  # A dialer that `_hang_up` has dropped can finish its handshake before it stops.
         self._runner.run(self._on_peer, peer, connected)
 
     def _on_peer(self, peer: int, connected: bool) -> None:

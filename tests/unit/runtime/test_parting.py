@@ -12,6 +12,7 @@ from quoit.cluster.changes import SetSettings, SetState
 from quoit.cluster.record import WAS_REMOVED
 from quoit.cluster.state import REMOVED, Settings
 from quoit.runtime import connections
+from quoit.runtime.acceptor import Acceptor
 from quoit.runtime.driver import Driver
 from tests.unit.runtime.test_driver import free_ports, run, until
 from tests.unit.runtime.test_join import options
@@ -106,5 +107,39 @@ def test_the_old_connection_to_a_removed_node_does_not_leave_it_busy(
             await until(lambda: 2 not in first.connections.dialers)
             old.pause_writing()  # Its queue still goes out, and fills the socket again.
             assert not first.member.links.busy
+
+    run(main)
+
+
+@pytest.mark.slow
+def test_a_stranger_that_answers_just_when_it_is_forgotten_does_not_stop_the_node(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Unlike a removed node, a listed one that has never joined is not refused in the handshake."""
+    monkeypatch.setattr(connections, "_PART_S", 0)
+    ports = free_ports(2)
+    node = Driver(options(tmp_path, 1, ports, [1, 2], [1]))
+    stranger = Driver(options(tmp_path, 2, ports, [1, 2], [1]))
+    shake = Acceptor._shake
+
+    def welcome(acceptor: Acceptor, payload: bytes) -> None:
+        shake(acceptor, payload)
+        node.member.peers.remove(2)
+        node.member.peers.take_back(2)
+        node.connections.follow()
+
+    async def main() -> None:
+        monkeypatch.setattr(Acceptor, "_shake", welcome)
+        await stranger.start()
+        await stranger.connections.dialers[1].stop()
+        await node.start()
+        try:
+            await until(lambda: 2 not in node.connections.dialers)
+            await asyncio.sleep(0.05)
+            assert not node.failed.done(), node.failed.result()
+            assert not node.node.links.connected
+        finally:
+            await node.stop(0)
+            await stranger.stop(0)
 
     run(main)
