@@ -273,6 +273,25 @@ def test_a_link_to_another_console_keeps_what_the_view_is_about(tab):
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize(
+    ("known", "visited", "linked"),
+    [("0.0.0.0", "db1", "db1"), ("::", "[fd00::1]", "[fd00::1]"), ("fd00::2", "db1", "[fd00::2]")],
+)
+def test_a_link_to_a_worker_that_listens_everywhere_leads_to_its_machine(
+    tab, known, visited, linked
+):
+    frame = frame_at(60)
+    for node in frame.nodes:
+        node.host, node.admin_port = known, 7410
+    script = """
+    location.hostname = given.visited;
+    say(Others(prepare(given.frame)).flat().at(-1).props.href);
+    """
+    (link,) = tab(script, {"frame": frame, "visited": visited})
+    assert link.startswith(f"http://{linked}:7410/")
+
+
+@pytest.mark.slow
 def test_no_promise_about_writes_counts_as_held_while_keys_are_lost(tab):
     member = large_member(3, 2)
     member.lost = "some keys in database 0, slot 7"

@@ -45,7 +45,7 @@ def compressed_files() -> dict[str, bytes]:
 
 def _shortened(name: str, text: bytes) -> bytes:
     text = _UNNEEDED.sub(b"", text)
-    return _CSS_SPACE.sub(b"", text) if name.endswith(".css") else text
+    return _CSS_SPACE.sub(b"", text) if name.endswith(".css") else text.replace(b") => ", b")=>")
 
 
 def add_page(app: web.Application) -> None:

@@ -11,7 +11,8 @@ import { Ring, SECTORS_MAX, TRACKS_MAX, tracksOf } from './ring.js';
 const until = (events) => events.filter((e) => e.text && e.t <= moment()).reverse();
 const Filter = (hint, text) => Field('Filter', text, (filter) => edit({ filter, page: 0 }), hint);
 const urgent = (nodes) => nodes.toSorted((a, b) => a.up - b.up || (a.state === 'live') - (b.state === 'live') || a.may_stop - b.may_stop);
-const host = (n) => (n.host.includes(':') ? `[${n.host}]` : n.host);
+// A node that the cluster knows only as 0.0.0.0 runs on the machine that has served this page.
+const host = (n) => (['0.0.0.0', '::'].includes(n.host) ? location.hostname : n.host.includes(':') ? `[${n.host}]` : n.host);
 const mayStop = (n) => (n.may_stop ? 'yes' : html`<strong>no</strong>${n.stops > 0 && `, ${count(n.stops, 'shard')} would stop`}`);
 
 /** Links to the consoles of other nodes. */
