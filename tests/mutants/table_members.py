@@ -385,7 +385,7 @@ MEMBER_MUTANTS = [
         what="a replaced leader takes its record for current, and stops a node that was taken back",
         module="quoit.cluster.record",
         function="ClusterRecord.is_current",
-        old="core.hears(core.members.voters, now_us)",
+        old="now_us - asked_us <= 2 * self.config.election_timeout_us",
         new="True",
         checks="test",
         test="tests/unit/cluster/test_replaced_leader.py"

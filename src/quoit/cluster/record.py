@@ -213,8 +213,14 @@ class ClusterRecord(Service):
         if not self.leads:
             return now_us - self.confirmed_us < _CURRENT_US
         core = self.shards.serving[META_SHARD].core
-        # Leases can be switched off, and an attempt to hand over ends them for the rest of the term.
-        return core.lease_valid(now_us) or core.hears(core.members.voters, now_us)
+        if core.lease_valid(now_us):
+            return True
+        # Leases can be switched off, and an attempt to hand over ends them for the rest of the term. The time
+        # counts from the question, because an answer may have waited during the pause.
+        asked_us = core.answered_us
+        if core.silent:
+            asked_us = max(asked_us, min(one.sent_us for one in core.silent.values()))
+        return now_us - asked_us <= 2 * self.config.election_timeout_us
 
     def refuses(self, peer: int) -> str:
         """Why this node must not connect with `peer`; "" if it may."""

@@ -185,6 +185,12 @@ class Agreement(Protocol):
         ...
 
     @property
+    def answered_us(self) -> int:
+        """Leader: when the newest round began that enough voters have answered to keep it in office. The
+        answers to shared beats may be missing here while it is `silent`."""
+        ...
+
+    @property
     def is_done(self) -> bool:
         """Whether this replica leads, and has nothing to do but to say so."""
         ...

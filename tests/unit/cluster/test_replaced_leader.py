@@ -19,11 +19,11 @@ pytestmark = pytest.mark.slow
 
 
 class Frozen:
-    """The leader of the record, whose process stands still from now on."""
+    """A node, by default the leader of the record, whose process stands still from now on."""
 
-    def __init__(self, cluster):
+    def __init__(self, cluster, number=0):
         self.cluster = cluster
-        self.number = cluster.leader(META_SHARD)
+        self.number = number or cluster.leader(META_SHARD)
         self.since_us = cluster.clock.us
         self.member = cluster.members.pop(self.number)
         del cluster.nodes[self.number]
@@ -132,3 +132,64 @@ def test_it_does_not_bring_a_deleted_user_back_to_a_node_that_has_just_started()
     frozen.thaw(node)
     cluster.pass_s(2)
     assert not cluster.members[node].users.all
+
+
+@pytest.mark.parametrize("settings", [{}, {"lease_enabled": False}, {"shards": 12}])
+@pytest.mark.parametrize("protocol", ["raft", "paxos"])
+def test_answers_that_waited_during_a_short_pause_do_not_make_its_record_current(
+    protocol, settings
+):
+    """After less than five seconds, a node keeps its connections and reads what has waited in them."""
+    cluster = Cluster(
+        4, absent=(4,), founders=(1, 2, 3), meta_shard=True, consensus=protocol, **settings
+    )
+    cluster.pass_s(1)
+    apply(cluster, Join(NodeRecord(id=4, name="n4", peer_port=4)), SetState(4, REMOVED))
+    cluster.pass_s(4)
+    leader = cluster.leader(META_SHARD)
+    cluster.slow |= {(other, leader) for other in cluster.followers(META_SHARD)}
+    cluster.pass_ms(130)
+    answers, cluster.waiting = cluster.waiting, []
+    frozen = Frozen(cluster)
+    cluster.pass_s(4)
+    apply(cluster, SetState(4, DEAD))
+    member, now_us = frozen.member, cluster.clock.us
+    member.long_work.was_away(now_us - frozen.since_us, now_us)
+    for source, _, payload in answers:
+        member.node.on_frame(source, payload)
+    assert member.cluster.leads
+    assert not member.cluster.is_current(now_us)
+
+
+@pytest.mark.parametrize("protocol", ["raft", "paxos"])
+def test_a_leader_without_leases_is_current_while_its_only_follower_waits_for_a_snapshot(protocol):
+    cluster = Remembering(3, consensus=protocol, lease_enabled=False)
+    cluster.pass_s(3)
+    leader = cluster.leader(META_SHARD)
+    late, lost = cluster.followers(META_SHARD)
+    cluster.records[late] = cluster.members[late].cluster.state
+    cluster.stop(late)
+    apply(cluster, Raise(SECURITY_LEVEL), ChangeUser("shop", ("on",), User()))
+    core = cluster.nodes[leader].replicas[META_SHARD].core
+    core.compact(core.commit_index)
+    cluster.disks[late].free_bytes = lambda: 0
+    cluster.start(late)
+    cluster.stop(lost)
+    cluster.pass_s(1)
+    cluster.stop(late)
+    cluster.start(late)
+    cluster.pass_s(3)
+    assert cluster.members[leader].cluster.leads
+    assert not cluster.members[late].users.expects_news
+
+
+@pytest.mark.parametrize("settings", [{}, {"lease_enabled": False}])
+@pytest.mark.parametrize("protocol", ["raft", "paxos"])
+def test_a_leader_that_sends_only_shared_beats_is_current(protocol, settings):
+    cluster = Cluster(3, meta_shard=True, consensus=protocol, shards=12, **settings)
+    cluster.pass_s(3)
+    member = cluster.members[cluster.leader(META_SHARD)]
+    for _ in range(20):
+        cluster.pass_ms(100, tick_ms=50)
+        assert member.node.replicas[META_SHARD].core.silent
+        assert member.cluster.is_current(cluster.clock.us)
