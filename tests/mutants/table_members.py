@@ -425,6 +425,17 @@ MEMBER_MUTANTS = [
         "::test_it_does_not_bring_a_deleted_user_back_to_a_node_that_has_just_started",
     ),
     Mutant(
+        id="xAWAKE7",
+        what="a replaced leader confirms another node's old record",
+        module="quoit.cluster.record",
+        function="ClusterRecord.tick",
+        old=" and not self._may_be_replaced(now_us)",
+        new="",
+        checks="test",
+        test="tests/unit/cluster/test_replaced_leader.py"
+        "::test_it_does_not_confirm_the_record_of_a_node_that_was_frozen_with_it",
+    ),
+    Mutant(
         id="xPART1",
         what="a removal discards the replies that wait for the removed node",
         module="quoit.cluster.record",

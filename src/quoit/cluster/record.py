@@ -222,6 +222,9 @@ class ClusterRecord(Service):
             asked_us = max(asked_us, min(one.sent_us for one in core.silent.values()))
         return now_us - asked_us <= 2 * self.config.election_timeout_us
 
+    def _may_be_replaced(self, now_us: int) -> bool:
+        return self.leads and not self.is_current(now_us)
+
     def refuses(self, peer: int) -> str:
         """Why this node must not connect with `peer`; "" if it may."""
         node = self.state.node(peer)
@@ -330,7 +333,7 @@ class ClusterRecord(Service):
 
     def _send_copy(self, peer: int) -> None:
         # A leader's copy replaces even a newer one from a file.
-        may_be_replaced = self.leads and not self.is_current(self.clock.now_us())
+        may_be_replaced = self._may_be_replaced(self.clock.now_us())
         copy = RecordMessage(encode_cluster(self.state), may_be_replaced or not self.is_heard)
         self.links.send(peer, self.number, copy)
 
@@ -401,7 +404,7 @@ class ClusterRecord(Service):
             self.waiting.remove(proposal)
             proposal.end("")
         leads = META_SHARD in self.shards.serving
-        if leads and now_us >= self.announce_us:
+        if leads and now_us >= self.announce_us and not self._may_be_replaced(now_us):
             self.announce_us = now_us + _ANNOUNCE_US
             version = VersionMessage(self.state.version)
             for peer in self.links.connected:

@@ -161,6 +161,27 @@ def test_answers_that_waited_during_a_short_pause_do_not_make_its_record_current
     assert not member.cluster.is_current(now_us)
 
 
+def test_it_does_not_confirm_the_record_of_a_node_that_was_frozen_with_it():
+    """That node would stop the one that was taken back. A machine may have several nodes."""
+    cluster = Cluster(
+        5, absent=(5,), founders=(1, 2, 3, 4), meta_shard=True, election_timeout_us=1_000_000
+    )
+    cluster.pass_s(3)
+    apply(cluster, Join(NodeRecord(id=5, name="n5", peer_port=5)), SetState(5, REMOVED))
+    cluster.pass_s(2)
+    node = next(id for id, one in cluster.nodes.items() if META_SHARD not in one.replicas)
+    frozen, neighbour = Frozen(cluster), Frozen(cluster, node)
+    cluster.pass_s(6)
+    apply(cluster, SetState(5, DEAD))
+    frozen.thaw()
+    cluster.pass_ms(10)
+    neighbour.thaw(frozen.number)
+    cluster.pass_ms(1500)
+    record = neighbour.member.cluster
+    assert record.refuses(5)
+    assert not record.is_current(cluster.clock.us)
+
+
 @pytest.mark.parametrize("protocol", ["raft", "paxos"])
 def test_a_leader_without_leases_is_current_while_its_only_follower_waits_for_a_snapshot(protocol):
     cluster = Remembering(3, consensus=protocol, lease_enabled=False)
