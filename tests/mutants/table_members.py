@@ -436,6 +436,17 @@ MEMBER_MUTANTS = [
         "::test_it_does_not_confirm_the_record_of_a_node_that_was_frozen_with_it",
     ),
     Mutant(
+        id="xAWAKE8",
+        what="the record of a leader that has stepped down takes the place of a newer one",
+        module="quoit.cluster.record",
+        function="ClusterRecord.received",
+        old=" == self.announcer",
+        new="",
+        checks="test",
+        test="tests/unit/cluster/test_replaced_leader.py"
+        "::test_it_does_not_bring_a_deleted_user_back_after_it_has_stepped_down",
+    ),
+    Mutant(
         id="xPART1",
         what="a removal discards the replies that wait for the removed node",
         module="quoit.cluster.record",

@@ -144,6 +144,7 @@ class ClusterRecord(Service):
     spread_us     when this node last sent all peers the record
     confirmed_us  when the meta shard's leader last announced the version of this copy
     is_heard  whether the copy comes from the cluster in this life, and not from some node's file alone
+    announcer  the peer that has last announced a version while this copy was not `is_heard`, or 0
     users_changed  is called when the first copy arrives, and when a newer one has other users. It is told
                    whether versions were skipped
     """
@@ -184,6 +185,7 @@ class ClusterRecord(Service):
         self.found_us = 0
         self.proposed: Proposal | None = None
         self.is_heard = remembered is None
+        self.announcer = 0
         self.users_changed: Callable[[bool], None] = lambda skipped: None
         if remembered is not None:
             self.state = remembered
@@ -295,7 +297,7 @@ class ClusterRecord(Service):
     def _replace(self, state: ClusterState, *, always: bool = False, is_heard: bool = True) -> None:
         if state.version <= self.state.version and not always:
             return
-        self.is_heard = is_heard
+        self.is_heard, self.announcer = is_heard, 0
         before, self.state = self.state, state
         self.changed = True
         self._follow(before, state)
@@ -343,7 +345,8 @@ class ClusterRecord(Service):
         if isinstance(message, RecordMessage):
             state = decode_cluster(message.record)
             # Only the leader can tell that the file is ahead of the cluster. Another peer may have been away.
-            leads = peer == self.commands.leader_of(META_SHARD)
+            # A leader that has stepped down is still known as the leader, but announces nothing.
+            leads = peer == self.announcer == self.commands.leader_of(META_SHARD)
             if message.from_file:
                 # It may have newer users, so it counts until the leader has spoken.
                 if not self.leads:
@@ -354,6 +357,7 @@ class ClusterRecord(Service):
         self.refresh()
         if message.version and not self.is_heard:
             # Ask for the whole record, because this copy may differ even if it has the same version.
+            self.announcer = peer
             self.links.send(peer, self.number, VersionMessage(0))
         elif message.version < self.state.version:
             self._send_copy(peer)

@@ -182,6 +182,34 @@ def test_it_does_not_confirm_the_record_of_a_node_that_was_frozen_with_it():
     assert not record.is_current(cluster.clock.us)
 
 
+@pytest.mark.parametrize("asks", ["a backup", "a new connection"])
+def test_it_does_not_bring_a_deleted_user_back_after_it_has_stepped_down(asks):
+    """The node that has just started still takes it for the leader."""
+    cluster = Remembering(4, founders=(1, 2, 3, 4))
+    cluster.pass_s(3)
+    node = next(id for id, one in cluster.nodes.items() if META_SHARD not in one.replicas)
+    apply(cluster, Raise(SECURITY_LEVEL), ChangeUser("shop", ("on",), User()))
+    frozen = Frozen(cluster)
+    cluster.pass_s(6)
+    apply(cluster, DeleteUsers(("shop",)))
+    cluster.records[node] = cluster.members[node].cluster.state
+    cluster.stop(node)
+    cluster.start(node)
+    for other in sorted(cluster.nodes.keys() - {node}):
+        cluster.disconnect(node, other)
+    frozen.thaw(node)
+    cluster.pass_s(1)
+    assert not frozen.member.cluster.leads
+    assert not cluster.members[node].users.all
+    if asks == "a backup":
+        cluster.members[node].cluster.ask_peers()
+    else:
+        cluster.disconnect(node, frozen.number)
+        cluster.connect(node, frozen.number)
+    cluster.pass_s(1)
+    assert not cluster.members[node].users.all
+
+
 @pytest.mark.parametrize("protocol", ["raft", "paxos"])
 def test_a_leader_without_leases_is_current_while_its_only_follower_waits_for_a_snapshot(protocol):
     cluster = Remembering(3, consensus=protocol, lease_enabled=False)

@@ -149,7 +149,6 @@ def test_a_peer_that_was_away_does_not_bring_a_deleted_user_back():
 
 
 @pytest.mark.slow
-@pytest.mark.xfail(strict=True, reason="a node that is cut off believes the record's former leader")
 def test_a_former_leader_does_not_bring_a_deleted_user_back():
     """Two nodes are cut off. One of them learns of the deletion from a node that has just started."""
     cluster = Remembering(4, replication_factor=3)
