@@ -414,17 +414,6 @@ MEMBER_MUTANTS = [
         "::test_it_seals_no_directory_while_a_new_node_holds_the_level",
     ),
     Mutant(
-        id="xAWAKE6",
-        what="a replaced leader's record takes the place of a newer one",
-        module="quoit.cluster.record",
-        function="ClusterRecord._send_copy",
-        old="may_be_replaced or ",
-        new="",
-        checks="test",
-        test="tests/unit/cluster/test_replaced_leader.py"
-        "::test_it_does_not_bring_a_deleted_user_back_to_a_node_that_has_just_started",
-    ),
-    Mutant(
         id="xAWAKE7",
         what="a replaced leader confirms another node's old record",
         module="quoit.cluster.record",

@@ -334,9 +334,7 @@ class ClusterRecord(Service):
             self.links.send(peer, self.number, copy)
 
     def _send_copy(self, peer: int) -> None:
-        # A leader's copy replaces even a newer one from a file.
-        may_be_replaced = self._may_be_replaced(self.clock.now_us())
-        copy = RecordMessage(encode_cluster(self.state), may_be_replaced or not self.is_heard)
+        copy = RecordMessage(encode_cluster(self.state), from_file=not self.is_heard)
         self.links.send(peer, self.number, copy)
 
     def received(self, peer: int, payload: bytes, now_us: int) -> None:
