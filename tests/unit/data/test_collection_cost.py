@@ -5,6 +5,7 @@ from zlib import crc32
 import pytest
 from tests.unit.data.conftest import Shard
 
+from quoit.data.collections import tree
 from quoit.data.commands import introspect
 from quoit.data.view import View
 
@@ -215,3 +216,23 @@ def test_memory_usage_reads_a_whole_list_if_the_samples_miss_its_large_elements(
     shard.run("RPUSH", "list", *["small"] * 1000, *[bytes(1 << 20)] * 3)
     counted = sum(len(key) + len(page) for key, page in shard.engine.items())
     assert abs(int(shard.run("MEMORY", "USAGE", "list")[1:]) - counted) < 100
+
+
+def test_the_work_of_a_long_zadd_is_proportional_to_its_members(monkeypatch):
+    """The root gets a child for each new page until the command ends."""
+    added = []
+
+    def counted_sum(numbers):
+        added.append(len(numbers := list(numbers)))
+        return sum(numbers)
+
+    def work(count):
+        shard = Shard()
+        pairs = [part for number in range(20 + count) for part in (number, b"%0300d" % number)]
+        shard.run("ZADD", "zset", *pairs[:40])
+        added.clear()
+        assert shard.run("ZADD", "zset", *pairs[40:]) == b":%d\r\n" % count
+        return sum(added)
+
+    monkeypatch.setattr(tree, "sum", counted_sum, raising=False)
+    assert work(800) < 3 * work(400)

@@ -341,7 +341,8 @@ class Tree:
                 parent.counts[at] = _size(parts[0])
                 self._adopt(parent, at + 1, parts[0], parts[1:])
             page = parent
-        if not _size(page):
+        # Until `pack`, the root can have so many children that adding up their counts would take long.
+        if not _width(page):
             page = Leaf([])
         while isinstance(page, Inner) and len(page.numbers) == 1:
             # Replace a root with only one child by that child.
