@@ -3,6 +3,7 @@
 from zlib import crc32
 
 import pytest
+from tests.known_limits import beyond
 from tests.unit.data.conftest import Shard
 
 from quoit.data.collections import tree
@@ -236,3 +237,21 @@ def test_the_work_of_a_long_zadd_is_proportional_to_its_members(monkeypatch):
 
     monkeypatch.setattr(tree, "sum", counted_sum, raising=False)
     assert work(800) < 3 * work(400)
+
+
+@pytest.mark.parametrize("left", [200, beyond("a root is divided only when the command ends", 1)])
+def test_a_long_zadd_inserts_into_short_pages(left, monkeypatch):
+    """An insertion moves the later entries of its page, which takes long if there are 100,000s."""
+    shard = Shard()
+    pairs = [part for number in range(1200) for part in (number * 7919 % 1200, f"member{number}")]
+    shard.run("ZADD", "zset", *pairs[:400])
+    shard.run("ZREM", "zset", "missing", *pairs[2 * left + 1 : 400 : 2])
+    lengths, keep = [], tree.Tree._keep
+
+    def measured(self, path, page, *rest):
+        lengths.append(len(page.entries))
+        keep(self, path, page, *rest)
+
+    monkeypatch.setattr(tree.Tree, "_keep", measured)
+    shard.run("ZADD", "zset", *pairs[400:])
+    assert max(lengths) < 100
