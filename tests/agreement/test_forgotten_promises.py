@@ -130,3 +130,19 @@ def test_a_replica_without_its_data_does_not_heal_by_the_answers_of_outdated_vot
         beat(cluster, 1, 2)
         cluster.end_snapshots()
     assert (cluster.core(2).leader, cluster.core(2).damaged) == (1, True)
+
+
+@pytest.mark.parametrize("protocol", ["raft", "paxos"])
+def test_one_of_four_voters_heals_if_a_full_one_has_missed_its_first_question(protocol):
+    def is_left_out(message):
+        return message[1] == 4 and bool(getattr(message[2], "entries", ()))
+
+    cluster = Cluster(4, protocol=protocol)
+    cluster.elect(1)
+    cluster.forget(2, 1)
+    cluster.start(2)
+    cluster.lost = is_left_out
+    cluster.core(1).patient_us = cluster.now_us
+    beat(cluster, 1, 2, 3)
+    beat(cluster, 1, 2, 3, 4)
+    assert not cluster.core(2).damaged

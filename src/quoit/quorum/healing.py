@@ -36,6 +36,11 @@ def must_ask(core: SharedCore) -> bool:
     return _may_have_forgotten(core) and core.config.quorum != "all"
 
 
+def _silent_voters(core: SharedCore) -> list[NodeId]:
+    voters = [voter for members in core.possible_members for voter in members.voters]
+    return [voter for voter in voters if voter != core.id and voter not in core.terms_told]
+
+
 def voters_to_ask(core: SharedCore) -> list[NodeId]:
     """The voters that have not told this replica their terms, or none if enough have."""
     if not must_ask(core):
@@ -50,10 +55,14 @@ def voters_to_ask(core: SharedCore) -> list[NodeId]:
 
 
 def ask(core: SharedCore, leader: NodeId, question: object) -> None:
-    """Ask for the terms that are missing, before the reply to a heartbeat. The leader gets the question even
-    if it has answered, because it would otherwise add entries in vain (`Progress.more_empties`)."""
-    if silent := voters_to_ask(core):
-        for peer in dict.fromkeys((*silent, leader)):
+    """Ask for the terms that are missing, before the reply to a heartbeat. Even the last one matters, because
+    the others may be unable to accept an entry beyond the goal. While too few have answered, the leader gets
+    the question again, because it would otherwise add entries in vain (`Progress.more_empties`)."""
+    if must_ask(core):
+        peers = _silent_voters(core)
+        if voters_to_ask(core):
+            peers.append(leader)
+        for peer in dict.fromkeys(peers):
             core.send(peer, question)
 
 
@@ -85,8 +94,7 @@ def knows_enough(core: SharedCore, accepted: Index) -> bool:
         return True
     # A snapshot sets no goal, because only appends say how far the leader counts on this replica.
     has_goal = core.assumed_term == core.term
-    voters = [voter for members in core.possible_members for voter in members.voters]
-    have_all_told = all(one == core.id or one in core.terms_told for one in voters)
+    have_all_told = not _silent_voters(core)
     is_confirmed = (have_all_told and core.must_term > 0) or accepted > core.must_reach
     return has_goal and not voters_to_ask(core) and is_confirmed
 
