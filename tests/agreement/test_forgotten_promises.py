@@ -146,3 +146,27 @@ def test_one_of_four_voters_heals_if_a_full_one_has_missed_its_first_question(pr
     beat(cluster, 1, 2, 3)
     beat(cluster, 1, 2, 3, 4)
     assert not cluster.core(2).damaged
+
+
+def test_an_entry_that_only_its_engine_has_does_not_confirm_a_replaced_leader():
+    cluster = Cluster(4, lease_enabled=False)
+    leader = cluster.elect(1)
+    index, _ = cluster.propose(1, b"committed by the next leader")
+    [late] = [one for one in cluster.bus if one[1] == 2]
+    cluster.change(1, leader.members.without(4))
+    exchange(cluster, 1, 2, 3)
+    cluster.bus = []
+    cluster.now_us += 2 * T
+    cluster.elect(3, 2, 3)
+    cluster.propose(3, b"acknowledged")
+    cluster.settle(2, 3)
+    lose(cluster, 2, "all")
+    cluster.crash(2)
+    cluster.replicas[2].disk.applied = index
+    cluster.start(2)
+    cluster.deliver(late)
+    cluster.persist(2)
+    cluster.bus = []
+    leader.patient_us = cluster.now_us
+    beat(cluster, 1, 2, 4)
+    assert (cluster.core(2).leader, cluster.core(2).damaged) == (1, True)

@@ -261,6 +261,17 @@ REPLICA_MUTANTS = [
         test="tests/agreement/test_raft.py::test_a_snapshot_alone_does_not_heal_a_damaged_replica",
     ),
     Mutant(
+        id="xV5Applied",
+        what="a damaged replica takes an entry in its engine for one that the leader has committed since",
+        module="quoit.quorum.core",
+        function="SharedCore.__init__",
+        old="max(must_reach, self.commit_index)",
+        new="must_reach",
+        checks="test",
+        test="tests/agreement/test_forgotten_promises.py::"
+        "test_an_entry_that_only_its_engine_has_does_not_confirm_a_replaced_leader",
+    ),
+    Mutant(
         id="xV5Alone",
         what="an only voter that has lost its log and its mark goes on with what its engine has",
         module=_SHARDS,
