@@ -170,3 +170,38 @@ def test_an_entry_that_only_its_engine_has_does_not_confirm_a_replaced_leader():
     leader.patient_us = cluster.now_us
     beat(cluster, 1, 2, 4)
     assert (cluster.core(2).leader, cluster.core(2).damaged) == (1, True)
+
+
+def test_a_leader_that_steps_down_while_it_adds_a_voter_does_not_heal_by_a_late_append():
+    cluster = Cluster(3, voters=2, lease_enabled=False)
+    leader = cluster.elect(1)
+    cluster.start(3)
+    cluster.change(1, leader.members.with_learner(3))
+    cluster.run(T)
+    older = deepcopy(cluster.replicas[2].disk)
+    cluster.change(1, leader.members.with_voter(3))
+    exchange(cluster, 1, 2, 3)
+    cluster.bus = []
+    cluster.now_us += 2 * T
+    cluster.elect(3, 2, 3)
+    cluster.propose(3, b"acknowledged")
+    cluster.settle(2, 3)
+    cluster.crash(2)
+    older.applied, older.damaged = len(older.log), (len(older.log), leader.term)
+    cluster.replicas[2].disk = older
+    cluster.start(2)
+    leader.patient_us = cluster.now_us
+    cluster.tick(1)
+    for _ in range(4):
+        exchange(cluster, 1, 2)
+    [late], cluster.bus = cluster.bus, []
+    cluster.now_us += 60_000
+    cluster.tick(1)
+    cluster.now_us += 2 * T
+    cluster.tick(1)
+    assert not leader.is_leader
+    cluster.settle(1, 2)
+    cluster.deliver(late)
+    assert cluster.core(2).damaged
+    cluster.run(4 * T)
+    assert not cluster.core(2).damaged

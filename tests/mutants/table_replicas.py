@@ -272,6 +272,17 @@ REPLICA_MUTANTS = [
         "test_an_entry_that_only_its_engine_has_does_not_confirm_a_replaced_leader",
     ),
     Mutant(
+        id="xV5Resigned",
+        what="a replaced leader tells its term once it has stepped down, and its late append heals",
+        module="quoit.raft.election",
+        function="_may_be_replaced_unnoticed",
+        old="core.vote == core.id",
+        new="core.role == LEADER",
+        checks="test",
+        test="tests/agreement/test_forgotten_promises.py::"
+        "test_a_leader_that_steps_down_while_it_adds_a_voter_does_not_heal_by_a_late_append",
+    ),
+    Mutant(
         id="xV5Alone",
         what="an only voter that has lost its log and its mark goes on with what its engine has",
         module=_SHARDS,

@@ -111,11 +111,12 @@ def _up_to_date(core: Core, last_index: Index, last_term: Term) -> bool:
 
 
 def _may_be_replaced_unnoticed(core: Core, asker: NodeId) -> bool:
-    """Whether this replica leads, and an open change lets a damaged `asker` replace it alone or with a new
-    voter that it may have forgotten. The answers of all old voters would then prove nothing."""
+    """Whether this replica may have led in its term, and an open change lets a damaged `asker` replace it
+    alone or with a new voter that it may have forgotten. The answers of all old voters would then prove
+    nothing. Appends can still be on their way after it has stepped down or restarted."""
     voters, committed = core.members.voters, core.configs[0][1].voters
     is_adding = any(voter != asker and voter not in committed for voter in voters)
-    return core.role == LEADER and (is_adding or voters == (asker,))
+    return core.vote == core.id and (is_adding or voters == (asker,))
 
 
 def on_pre_vote(core: Core, sender: NodeId, message: PreVote, now_us: int) -> None:
