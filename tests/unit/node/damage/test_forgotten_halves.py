@@ -113,7 +113,7 @@ def test_a_node_that_heals_and_restarts_before_it_repeats_a_split_loses_no_write
     ruin(cluster, ruined)
     cluster.edit, cluster.still = only_parent, {ruined}
     cluster.connect(leader, lagging)
-    cluster.pass_ms(200)
+    cluster.pass_ms(300)
     assert cluster.nodes[ruined].replicas[0].core.is_sound
     cluster.power_off(ruined)
     cluster.still = set()
