@@ -41,17 +41,14 @@ def _silent_voters(core: SharedCore) -> list[NodeId]:
     return [voter for voter in voters if voter != core.id and voter not in core.terms_told]
 
 
-def voters_to_ask(core: SharedCore) -> list[NodeId]:
-    """The voters that have not told this replica their terms, or none if enough have."""
-    if not must_ask(core):
-        return []
-    missing: list[NodeId] = []
-    for members in core.possible_members:
+def _lacks_terms(core: SharedCore) -> bool:
+    """Whether this replica and the voters that have not told it their terms can have been a quorum."""
+    for members in core.possible_members if must_ask(core) else ():
         others = [voter for voter in members.voters if voter != core.id]
         silent = [voter for voter in others if voter not in core.terms_told]
         if len(silent) + 1 >= quorum_size(len(others) + 1):
-            missing += silent
-    return missing
+            return True
+    return False
 
 
 def ask(core: SharedCore, leader: NodeId, question: object) -> None:
@@ -60,7 +57,7 @@ def ask(core: SharedCore, leader: NodeId, question: object) -> None:
     the question again, because it would otherwise add entries in vain (`Progress.more_empties`)."""
     if must_ask(core):
         peers = _silent_voters(core)
-        if voters_to_ask(core):
+        if _lacks_terms(core):
             peers.append(leader)
         for peer in dict.fromkeys(peers):
             core.send(peer, question)
@@ -96,7 +93,7 @@ def knows_enough(core: SharedCore, accepted: Index) -> bool:
     has_goal = core.assumed_term == core.term
     have_all_told = not _silent_voters(core)
     is_confirmed = (have_all_told and core.must_term > 0) or accepted > core.must_reach
-    return has_goal and not voters_to_ask(core) and is_confirmed
+    return has_goal and not _lacks_terms(core) and is_confirmed
 
 
 def heal(core: SharedCore) -> None:

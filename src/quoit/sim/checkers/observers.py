@@ -9,6 +9,7 @@ from typing import Any
 
 from quoit.cluster.state import HOLDERS, ClusterState
 from quoit.paxos.messages import Ask, AskReply, Prepare, Promise
+from quoit.quorum.healing import QUESTION
 from quoit.quorum.members import Members
 from quoit.raft.messages import PreVote, PreVoteReply, RequestVote, RequestVoteReply
 
@@ -20,8 +21,9 @@ _OF_ELECTIONS = (
 
 
 def check_message(observers: Container[int], sender: int, shard: int, message: Any) -> str:
-    """What is wrong if an observer takes part in an election, or ""."""
-    if sender in observers and isinstance(message, _OF_ELECTIONS):
+    """What is wrong if an observer takes part in an election, or "". A damaged one may ask for terms."""
+    is_question = isinstance(message, PreVote | Ask) and message.term == QUESTION
+    if sender in observers and isinstance(message, _OF_ELECTIONS) and not is_question:
         return f"observer {sender} sends {type(message).__name__} in an election of shard {shard}"
     return ""
 
