@@ -29,6 +29,7 @@ Disks and directories
                    `flush` seconds for a flush of the engine.
     lie            Syncs do nothing, but report success.
     flip           One bit changes in the log, or in another `zone` of the disk.
+    ruin           The power fails, and the whole log and the mark become unreadable.
     copy           Makes a backup of the directory; `put-back`: the node restarts with it.
     wipe           The node restarts with an empty directory; `unmount`: after `seconds`, it
                    gets its own one back.
