@@ -54,6 +54,7 @@ def test_a_slot_does_not_look_empty(moving, limit, wanted):
     client, move = moving
     host = SimpleNamespace(commands=client.node.commands, kick=lambda: None)
     replies = []
-    SlotKeys(SimpleNamespace(session=client.session, host=host), SLOT, limit).start(replies.append)
+    connection = SimpleNamespace(session=client.session, host=host, rights=None)
+    SlotKeys(connection, SLOT, limit).start(replies.append)
     move()
     assert replies == [wanted]
