@@ -844,3 +844,23 @@ def test_a_damaged_follower_is_not_counted_and_is_searched_anew() -> None:
     assert 10 <= raft.commit_index < 30
     assert raft.progress[3].voting
     assert not cluster.core(3).damaged
+
+
+@pytest.mark.parametrize("hindrance", ["", "is silent", "waits for a snapshot"])
+def test_a_leader_hears_only_voters_that_answer_and_take_entries(hindrance):
+    cluster = Cluster(3)
+    raft = cluster.elect(1)
+    if hindrance == "waits for a snapshot":
+        raft.progress[2].need_snapshot()
+    later_us = 2 * T if hindrance == "is silent" else 0
+    assert raft.hears((1, 2), cluster.now_us + later_us) is (not hindrance)
+
+
+@pytest.mark.parametrize("leaves", [False, True])
+def test_a_leader_that_leaves_all_to_a_damaged_voter_does_not_tell_it_its_term(leaves):
+    cluster = Cluster(2)
+    raft = cluster.elect(1)
+    if leaves:
+        cluster.change(1, raft.members.without(1))
+    answers = ask(cluster, PreVote(QUESTION, 0, 0), 2)
+    assert (PreVoteReply(raft.term, False) in answers) is not leaves

@@ -73,7 +73,7 @@ MEMBER_MUTANTS = [
         old="one.heard_us >= oldest_us",
         new="True",
         checks="test",
-        test="tests/unit/node/members/test_membership.py::test_no_replica_becomes_a_voter_that_would_cost_the_majority",
+        test="tests/agreement/test_raft.py::test_a_leader_hears_only_voters_that_answer_and_take_entries",
     ),
     Mutant(
         id="xN7",

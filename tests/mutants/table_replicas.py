@@ -41,8 +41,8 @@ REPLICA_MUTANTS = [
         function="SharedCore.hears",
         old="one.mode is Mode.REPLICATE and ",
         new="",
-        checks="EXPECT",
-        scenario="removed-during-a-copy",
+        checks="test",
+        test="tests/agreement/test_raft.py::test_a_leader_hears_only_voters_that_answer_and_take_entries",
     ),
     Mutant(
         id="xV4",
@@ -204,8 +204,8 @@ REPLICA_MUTANTS = [
         old=" or voters == (asker,)",
         new="",
         checks="test",
-        test="tests/agreement/test_forgotten_promises.py::"
-        "test_a_leader_that_has_left_all_to_one_voter_does_not_heal_it",
+        test="tests/agreement/test_raft.py::"
+        "test_a_leader_that_leaves_all_to_a_damaged_voter_does_not_tell_it_its_term",
     ),
     Mutant(
         id="xV5Outdated",

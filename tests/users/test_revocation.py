@@ -116,10 +116,11 @@ def test_a_deleted_user_is_disconnected_everywhere_after_its_own_reply(cluster):
 def test_an_older_record_does_not_bring_a_right_back(cluster):
     cluster.add("shop", "+@all ~*")
     record = cluster.member(2).cluster
-    old = _encode(RecordMessage(encode_cluster(record.state)))
+    old = encode_cluster(record.state)
     cluster.add("shop", "-get")
-    record.received(1, old, 0)
-    assert cluster.line(2, "shop")("GET a").startswith("NOPERM")
+    for from_file in (False, True):
+        record.received(1, _encode(RecordMessage(old, from_file)), 0)
+        assert cluster.line(2, "shop")("GET a").startswith("NOPERM")
 
 
 @pytest.mark.slow
