@@ -132,7 +132,8 @@ def _beside(first: str, other: str) -> str:
 
 def as_safe_as(first: str, other: str) -> str:
     """The address `other`, with https:// if the user has written `first` so. Nodes name each other without a
-    scheme, which means TLS only if an authority is known. Behind a proxy they may have no TLS at all."""
+    scheme, which means TLS only if an authority is known. Behind a proxy they may have no TLS at all.
+    A host such as 0.0.0.0 is replaced by that of `first`."""
     other = _beside(first, other)
     if not first.startswith("https://") or "://" in other or known.authorities():
         return other

@@ -31,8 +31,8 @@ def _may_have_forgotten(core: SharedCore) -> bool:
 
 
 def must_ask(core: SharedCore) -> bool:
-    """Whether the replica needs the terms of other voters. With write-all, no entry is chosen without the
-    leader that heals it, so that leader cannot lack one."""
+    """Whether the replica needs the terms of other voters. With write-all it does not, because each voter has
+    every chosen entry."""
     return _may_have_forgotten(core) and core.config.quorum != "all"
 
 
@@ -83,8 +83,8 @@ def assume_reach(core: SharedCore, commit: Index, prev: Index) -> None:
 
 
 def knows_enough(core: SharedCore, accepted: Index) -> bool:
-    """Whether the replica's term is not below any that it has promised, and `must_reach` is its goal. Enough
-    others have the leader's entries up to `accepted`."""
+    """Whether the replica has learned its term and its goal, so that it may heal once it has reached the
+    goal. `accepted` is the last entry of the leader's log that enough other voters have."""
     if core.term < core.must_term:
         return False
     if not _may_have_forgotten(core):

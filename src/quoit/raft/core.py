@@ -84,7 +84,7 @@ class Core(SharedCore):
 
     @property
     def possible_members(self) -> list[Members]:
-        """Replicas that lack an open change still use the members before it."""
+        """The committed members and those of each open change, because a replica may lack that change."""
         return [members for _, members in self.configs]
 
     def add_config(self, entry: Entry) -> None:
