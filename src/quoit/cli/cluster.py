@@ -7,6 +7,7 @@ in /proc that the command line is that of the node.
 """
 
 import contextlib
+import math
 import os
 import signal
 import subprocess
@@ -22,6 +23,7 @@ from quoit.cli.credentials import known
 from quoit.cli.interpreter import python
 from quoit.cli.local_description import DIRECTORY, LocalDescription, NoSuchNode
 from quoit.cli.ports import in_use
+from quoit.cli.progress import say
 from quoit.cli.shared import fetch_status
 from quoit.cluster.levels import HOLDS
 from quoit.cluster.state import REMOVED, ClusterState
@@ -35,6 +37,8 @@ __all__ = ["DIRECTORY", "LocalCluster", "NoSuchNode", "NotAllStarted"]
 START_S = 60.0
 STOP_S = 15.0
 _POLL_S = 0.03
+_SILENT_S = 5.0
+"""After this time, a wait for leaders names the nodes that are missing."""
 
 
 class NotAllStarted(BadRequest):
@@ -336,6 +340,7 @@ class LocalCluster(LocalDescription):
 
     def _failure(self, node: dict[str, Any], deadline: float, *, with_record: bool) -> str:
         """Wait until clients can use the node. Returns why they cannot, or "" once they can."""
+        explain_at = time.monotonic() + _SILENT_S
         while not self._is_ready(node, with_record=with_record):
             if self.paused(node):
                 return f"{node['name']} is paused; `{self.hint('resume ' + node['name'])}` wakes it"
@@ -344,10 +349,26 @@ class LocalCluster(LocalDescription):
             if time.monotonic() > deadline:
                 return (
                     f"{node['name']} runs but still has no leader for every shard; "
-                    f"its log is {node['data']}/log.txt"
+                    f"its log is {node['data']}/log.txt{self._about_absent()}"
                 )
+            if time.monotonic() >= explain_at:
+                explain_at = math.inf
+                if absent := self._about_absent():
+                    say(f"quoit: {node['name']} runs and waits for leaders{absent}")
             time.sleep(_POLL_S)
         return ""
+
+    def _about_absent(self) -> str:
+        """The end of a message, which says how to bring back each member that is down or paused."""
+        self._refresh_nodes()
+        text = ""
+        for node in self.members:
+            name = node["name"]
+            if self.paused(node):
+                text += f"; {name} is paused ({self.hint(f'resume {name}')})"
+            elif not self.running(node):
+                text += f"; {name} is down ({self.hint(f'restart {name}')})"
+        return text
 
     def _is_ready(self, node: dict[str, Any], *, with_record: bool) -> bool:
         status = self.status(node)

@@ -441,6 +441,22 @@ def test_a_paused_node_is_shown_as_such_and_not_waited_for(
 
 
 @pytest.mark.slow
+def test_a_long_wait_for_leaders_says_once_which_nodes_are_missing(sleepers, monkeypatch, capsys):
+    first, second, _ = sleepers.nodes
+    sleepers.launch(first)
+    sleepers.launch(second)
+    sleepers.pause(second)
+    monkeypatch.setattr(module, "_SILENT_S", 0.0)
+    monkeypatch.setattr(LocalCluster, "status", lambda *_: None)
+    place = f"--dir {sleepers.directory}"
+    absent = f"; n2 is paused (quoit local resume n2 {place}); n3 is down (quoit local restart n3 {place})"
+    with pytest.raises(BadRequest) as refusal:
+        sleepers.wait_ready(["n1"], timeout_s=1.0)
+    assert str(refusal.value).endswith(absent)
+    assert capsys.readouterr().err == f"quoit: n1 runs and waits for leaders{absent}\n"
+
+
+@pytest.mark.slow
 def test_ready_means_a_leader_in_reach_for_every_shard(
     sleepers: LocalCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
