@@ -1,8 +1,10 @@
 """Libraries and their contracts beside flushes, repeated runs and damaged disks."""
 
+import tracemalloc
+
 import pytest
 
-from quoit.data.errors import CommandError
+from quoit.data.errors import TOO_MUCH, CommandError
 from quoit.data.scripts.library import libraries_range
 from quoit.data.table import COMMANDS
 from tests.contracts.shop import STOCK, library
@@ -119,3 +121,18 @@ def test_a_contract_can_compare_strings_of_several_shards():
     load(client, library(here, rule))
     assert client.ask("SET", here, "1") == OK
     assert client.ask("GET", here) == b"$3\r\ntea\r\n"
+
+
+@pytest.mark.slow
+def test_a_long_name_of_a_library_is_not_copied_for_each_contract_before_it_is_refused():
+    client = Client(Cluster(1), 1)
+    source = f"""#!lua name={"a" * (1 << 19)}
+        for n = 1, 256 do redis.register_contract{{name='c' .. n, keys='k', callback=type}} end"""
+    tracemalloc.start()
+    try:
+        reply = client.ask("FUNCTION", "LOAD", source)
+        _, peak = tracemalloc.get_traced_memory()
+    finally:
+        tracemalloc.stop()
+    assert reply == f"-{TOO_MUCH}\r\n".encode()
+    assert peak < 30 << 20

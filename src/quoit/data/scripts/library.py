@@ -14,7 +14,7 @@ been a contract, which requires level 8.
 import msgspec
 
 from quoit.data.deadline import Overdue
-from quoit.data.errors import CommandError
+from quoit.data.errors import BatchFull, CommandError
 from quoit.data.keys import generation_prefix
 from quoit.data.scripts.interpreter import Function, interpreter
 from quoit.data.table import Context
@@ -115,6 +115,9 @@ def _put_contracts(view: View, name: bytes, new: list[Contract]) -> None:
     old = contracts(view)
     every = sorted([one for one in old if one.library != name] + new, key=lambda one: one.library)
     if every != old:
+        # Each contract repeats the name of its library, so the encoded page could take gigabytes.
+        if len(name) * len(new) > view.bytes_max:
+            raise BatchFull
         view.put_page(libraries_prefix(view) + b"c", _encode(every))
 
 
