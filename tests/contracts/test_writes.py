@@ -10,6 +10,7 @@ import pytest
 import redis
 
 import quoit
+from quoit.base import limits
 from quoit.cli import contract
 from quoit.cli.main import dispatch
 from quoit.data.deadline import Overdue
@@ -272,6 +273,16 @@ def test_the_command_skips_a_key_that_takes_too_long_to_copy(
     assert dispatch(["contract", "test", str(tmp_path / "shop.lua"), url]) == 0
     said = capsys.readouterr()
     assert "0 of 1 key " in said.out and "'scores' is too large" in said.err
+
+
+def test_the_command_checks_more_keys_than_one_reply_can_list(
+    db, url, tmp_path, capsys, monkeypatch
+):
+    monkeypatch.setattr(limits, "KEYS_BYTES_MAX", 100)
+    db.mset({f"stock:{number}": number - 1 for number in range(30)})
+    (tmp_path / "shop.lua").write_text(STOCK)
+    assert dispatch(["contract", "test", str(tmp_path / "shop.lua"), url]) == 1
+    assert "1 of 30 keys " in capsys.readouterr().out
 
 
 @pytest.mark.parametrize(

@@ -163,7 +163,7 @@ def test(
     for name in map(_text, sorted(skipped)):
         print(f"quoit: {name!r} is too large to copy, and is not checked", file=sys.stderr)
     patterns = _load(copy, file, source, json)
-    checked = sorted({key for pattern in patterns for key in call(copy, "KEYS", pattern)})
+    checked = sorted({key for pattern in patterns for key in copy.scan_iter(pattern, _SCAN_COUNT)})
     refused = [(_text(key), why) for key in checked if (why := _refusal(copy, key))]
     if json:
         listed = [{"key": key, "error": why} for key, why in refused]
