@@ -4,6 +4,7 @@ import random
 
 import pytest
 
+from quoit.cli.main import dispatch
 from tests.contracts.shop import DISCARDED, OUT, STOCK, library
 
 GOODS, PIECES = 4, 10
@@ -111,3 +112,19 @@ def test_a_contract_has_all_rights_and_shows_only_its_error(cluster):
     assert found[0] == b"OK"
     assert "ACL failure" in found[1]
     assert admin("GET log") == b"3"
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("db", "rules"), [(0, "+@all -select"), (1, "+@all")])
+def test_the_command_sums_all_shards_and_selects_a_database_only_if_it_must(
+    cluster, db, rules, monkeypatch, capsys
+):
+    admin = cluster.line()
+    admin("FUNCTION", "LOAD", STOCK)
+    for number in range(12):
+        admin(f"SET stock:{number} 1")
+    cluster.add("ada", rules)
+    client = cluster.client(username="ada", password="any", db=db)
+    monkeypatch.setattr("quoit.cli.server.connect_url", lambda url: client)
+    assert dispatch(["contract", "ls"]) == 0
+    assert capsys.readouterr().out.splitlines()[1].split()[2:5] == ["stock:*", "12", "0"]

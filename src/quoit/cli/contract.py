@@ -35,6 +35,10 @@ def _text(raw: bytes) -> str:
     return raw.decode("utf-8", "backslashreplace")
 
 
+def _database(server: Server) -> int:
+    return int(server.client.connection_pool.connection_kwargs.get("db", 0))
+
+
 def _summed(rows: list[list[Any]]) -> list[dict[str, Any]]:
     """The contracts in a reply to CONTRACTS, each with the sums of all shards."""
     found: dict[bytes, dict[str, Any]] = {}
@@ -51,8 +55,9 @@ def ls(url: Url = DEFAULT_URL, json: AsJson = False) -> None:
     """List the contracts, with the calls, refusals and time that today's leaders have counted."""
     server = Server(url, json)
     server.warn_if_new()
-    # Only database 0 is in all shards.
-    server.call("SELECT", 0)
+    # Only database 0 is in all shards. Users who stay there may lack the right to SELECT.
+    if _database(server):
+        server.call("SELECT", 0)
     contracts = _summed(server.call("CONTRACTS"))
     if json:
         print_json("Contracts", contracts)
@@ -153,8 +158,7 @@ def test(
     server = Server(url, json)
     server.warn_if_new()
     # A contract may select its own database by number.
-    db = server.client.connection_pool.connection_kwargs.get("db", 0)
-    copy = quoit.connect(f"{place}?db={db}")
+    copy = quoit.connect(f"{place}?db={_database(server)}")
     try:
         skipped = _copy(server, copy, keys)
     except redis.ResponseError as error:
