@@ -1810,4 +1810,15 @@ DISK_MUTANTS = [
         test="tests/unit/storage/test_copied_spare.py"
         "::test_later_records_of_the_original_do_not_get_into_the_log_of_a_copy",
     ),
+    Mutant(
+        id="xMOVED1",
+        what="the log writes entries again that a snapshot has replaced",
+        module="quoit.storage.log",
+        function="Log.move",
+        old="known.last_index + 1",
+        new="known.base + len(known.locations) + 1",
+        checks="test",
+        test="tests/unit/storage/test_log.py"
+        "::test_entries_that_a_snapshot_replaced_in_the_same_write_do_not_move",
+    ),
 ]

@@ -575,7 +575,7 @@ class Log:
         entries, or more than `bytes_max`, or if one cannot be read. Blocks. The update must come first in the
         next write, which may not reset the shard."""
         known = self._shards[shard]
-        first, end = known.compacted[0] + 1, known.base + len(known.locations) + 1
+        first, end = known.compacted[0] + 1, known.last_index + 1
         try:
             entries = self.reader(shard).entries(first, end, bytes_max)
         except Corruption:

@@ -228,6 +228,12 @@ def test_entries_that_have_to_stay_can_move_out_of_old_segments() -> None:
         assert log.reader(1).entries(4, 9, 1 << 20) == entries(4, 9)
 
 
+def test_entries_that_a_snapshot_replaced_in_the_same_write_do_not_move() -> None:
+    log, _ = open_log(new_disk())
+    write(log, update(0, entries(1, 9)), update(0, hard=(3, 0), reset=(6, 3)))
+    assert log.move(0, 1 << 20) is None
+
+
 def test_restarts_do_not_pile_up_reserved_room() -> None:
     disk = new_disk()
     log, _ = open_log(disk)
