@@ -1821,4 +1821,15 @@ DISK_MUTANTS = [
         test="tests/unit/storage/test_log.py"
         "::test_entries_that_a_snapshot_replaced_in_the_same_write_do_not_move",
     ),
+    Mutant(
+        id="xAUDITEND1",
+        what="a start replaces the newest audit lines because it cannot read them",
+        module="quoit.runtime.audit",
+        function="Audit._recover",
+        old="if not any(map(parsed, data.splitlines())):",
+        new="if False:",
+        checks="test",
+        test="tests/unit/runtime/test_unreadable_audit_file.py"
+        "::test_newest_lines_that_cannot_be_read_are_not_replaced",
+    ),
 ]

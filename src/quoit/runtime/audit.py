@@ -55,6 +55,7 @@ DROPPED = "audit.dropped"
 
 _FILE_BYTES = 8 * 1024 * 1024
 _FILES = 8
+_BLOCK_BYTES = 4096
 _SUM_MS = 60_000
 _SUMS_MAX = 32
 """How many different events of one kind are counted in a minute. All others become one line, so that an
@@ -223,7 +224,14 @@ class Audit:
         last = None
         self._name, self._size = "", 0
         for name in reversed(self.files()):
-            data = self.read(name)
+            try:
+                data = self.read(name)
+            except OSError:
+                if last:
+                    break
+                data = _behind_damage(self.place / name)
+                if not any(map(parsed, data.splitlines())):
+                    raise  # The newest line is unknown, and the fault may pass.
             if not self._name:
                 self._name, self._size = name, len(data)
             for event in filter(None, map(parsed, reversed(data.splitlines()))):
@@ -323,6 +331,18 @@ class OptionalAudit:
     def count(self, what: str, by: str, **facts: object) -> None:
         """See `Audit.count`."""
         self._audit.count(what, by, **facts)
+
+
+def _behind_damage(path: Path) -> bytes:
+    """The whole lines of a file, with zeros up to the end of its last bad block. Raises OSError."""
+    blocks = []
+    with open(path, "rb", buffering=0) as file:
+        size = os.fstat(file.fileno()).st_size
+        with contextlib.suppress(OSError):
+            for at in reversed(range(0, size, _BLOCK_BYTES)):
+                blocks.append(os.pread(file.fileno(), _BLOCK_BYTES, at))
+    data = b"".join(reversed(blocks)).rjust(size, b"\0")
+    return data[: data.rfind(b"\n") + 1]
 
 
 def _end_of_chain(lines: bytes, digest: str) -> int:
