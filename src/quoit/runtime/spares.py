@@ -157,6 +157,8 @@ class SparedEngine(RocksEngine):
         if self._own is not None:
             self._write(_OWN, 0, msgspec.msgpack.encode(self._own))
             self._own = None
+        for name in self._copied.keys() - self._spare.list():
+            del self._copied[name]  # Another program has deleted this copy.
         for name in names:
             is_table = name.endswith(_TABLE)
             # A table never changes once it is complete.

@@ -43,6 +43,17 @@ def test_an_old_copy_is_removed_although_that_has_failed_before(
         assert tables(old.parent) == tables(tmp_path)
 
 
+def test_copies_that_somebody_has_deleted_are_made_again(tmp_path):
+    with closing(SparedEngine(str(tmp_path))) as engine:
+        engine.write([([], {b"mkey": b"value"})])
+        engine.flush()
+        names = [*tables(tmp_path), *(path.name for path in tmp_path.glob("MANIFEST-*"))]
+        for name in names:
+            (tmp_path / "spare" / name).unlink()
+        engine.keep()
+        assert all(read_copy(tmp_path, name) for name in names)
+
+
 def wait_until(is_done):
     """RocksDB deletes tables in another thread."""
     end = time.monotonic() + 30
