@@ -6,6 +6,7 @@ import pytest
 
 from quoit.quorum.members import Members
 from tests.agreement.cluster import Cluster, Disk, T
+from tests.known_limits import beyond
 
 LOSSES = ["nothing", "all", "newest"]
 
@@ -172,6 +173,19 @@ def test_an_entry_that_only_its_engine_has_does_not_confirm_a_replaced_leader():
     assert (cluster.core(2).leader, cluster.core(2).damaged) == (1, True)
 
 
+def hold_append(cluster, kind):
+    """Take leader 1's append to the damaged replica 2 off the bus: the one with the promotion, or the probe
+    that follows if that one is lost."""
+    for steps in (4,) if kind == "promotion" else (4, 2):
+        cluster.tick(1)
+        for _ in range(steps):
+            exchange(cluster, 1, 2)
+        [append], cluster.bus = cluster.bus, []
+        cluster.now_us += 60_000
+    assert bool(append[2].entries) == (kind == "promotion")
+    return append
+
+
 def test_a_leader_that_steps_down_while_it_adds_a_voter_does_not_heal_by_a_late_append():
     cluster = Cluster(3, voters=2, lease_enabled=False)
     leader = cluster.elect(1)
@@ -191,17 +205,63 @@ def test_a_leader_that_steps_down_while_it_adds_a_voter_does_not_heal_by_a_late_
     cluster.replicas[2].disk = older
     cluster.start(2)
     leader.patient_us = cluster.now_us
-    cluster.tick(1)
-    for _ in range(4):
-        exchange(cluster, 1, 2)
-    [late], cluster.bus = cluster.bus, []
-    cluster.now_us += 60_000
+    late = hold_append(cluster, "probe")
     cluster.tick(1)
     cluster.now_us += 2 * T
     cluster.tick(1)
     assert not leader.is_leader
     cluster.settle(1, 2)
     cluster.deliver(late)
+    assert cluster.core(2).damaged
+    cluster.run(4 * T)
+    assert not cluster.core(2).damaged
+
+
+@pytest.mark.parametrize("cause", ["slow disk", "power cut", "former voter"])
+@pytest.mark.parametrize(
+    "late", ["promotion", beyond("an append without the promotion names no new voter", "probe")]
+)
+def test_an_append_that_a_replaced_leaders_answer_overtakes_does_not_heal(cause, late):
+    """The leader answers because it no longer sees an open promotion. Its slow write has committed that
+    entry, or a power cut has taken it, or its engine still has the new voter as an old one."""
+    cluster = Cluster(3, voters=3 if cause == "former voter" else 2, lease_enabled=False)
+    leader = cluster.elect(1)
+    if cause == "former voter":
+        cluster.change(1, leader.members.without(3))
+        cluster.run(T)
+    else:
+        cluster.start(3)
+    cluster.change(1, leader.members.with_learner(3))
+    cluster.run(T)
+    older = deepcopy(cluster.replicas[2].disk)
+    cluster.change(1, leader.members.with_voter(3))
+    if cause == "former voter":
+        cluster.persist(1)
+    unwritten, cluster.replicas[1].writes = cluster.replicas[1].writes, []
+    exchange(cluster, 1, 2, 3)
+    if cause == "slow disk":
+        exchange(cluster, 1, 3)
+    cluster.bus = []
+    cluster.now_us += 2 * T
+    cluster.elect(3, 2, 3)
+    cluster.propose(3, b"acknowledged")
+    cluster.settle(2, 3)
+    cluster.crash(2)
+    older.applied, older.damaged = len(older.log), (len(older.log), leader.term)
+    cluster.replicas[2].disk = older
+    cluster.start(2)
+    leader.patient_us = cluster.now_us
+    append = hold_append(cluster, late)
+    cluster.tick(1)
+    if cause == "slow disk":
+        cluster.replicas[1].writes = unwritten
+        cluster.persist(1)
+    else:
+        cluster.crash(1)
+        cluster.start(1)
+    for _ in range(3):
+        exchange(cluster, 1, 2)
+    cluster.deliver(append)
     assert cluster.core(2).damaged
     cluster.run(4 * T)
     assert not cluster.core(2).damaged

@@ -182,8 +182,8 @@ REPLICA_MUTANTS = [
         old="not _may_be_replaced_unnoticed(core, sender)",
         new="True",
         checks="test",
-        test="tests/unit/node/damage/test_terms_and_changes.py::"
-        "test_a_replaced_leader_does_not_heal_it_while_the_promotion_of_a_third_voter_is_open",
+        test="tests/agreement/test_forgotten_promises.py::"
+        "test_a_leader_that_steps_down_while_it_adds_a_voter_does_not_heal_by_a_late_append",
     ),
     Mutant(
         id="xV5Removing",
@@ -210,10 +210,10 @@ REPLICA_MUTANTS = [
     Mutant(
         id="xV5Outdated",
         what="a damaged replica without its data asks only the voters that the shard had at first",
-        module="quoit.raft.core",
-        function="Core.check_healed",
-        old="not self.incomplete",
-        new="True",
+        module="quoit.raft.follower",
+        function="on_append",
+        old="_ask_for_snapshot(core, sender, message.round)",
+        new="core.damaged and core.check_healed(); _ask_for_snapshot(core, sender, message.round)",
         checks="test",
         test="tests/agreement/test_forgotten_promises.py::"
         "test_a_replica_without_its_data_does_not_heal_by_the_answers_of_outdated_voters",
@@ -281,6 +281,17 @@ REPLICA_MUTANTS = [
         checks="test",
         test="tests/agreement/test_forgotten_promises.py::"
         "test_a_leader_that_steps_down_while_it_adds_a_voter_does_not_heal_by_a_late_append",
+    ),
+    Mutant(
+        id="xV5Overtaken",
+        what="a damaged replica heals by an append before it reads which voter that append adds",
+        module="quoit.raft.follower",
+        function="on_append",
+        old="healing.assume_reach(core, message.commit, prev)",
+        new="healing.assume_reach(core, message.commit, prev); core.check_healed()",
+        checks="test",
+        test="tests/agreement/test_forgotten_promises.py::"
+        "test_an_append_that_a_replaced_leaders_answer_overtakes_does_not_heal",
     ),
     Mutant(
         id="xV5Alone",

@@ -164,11 +164,10 @@ class Core(SharedCore):
 
     def check_healed(self) -> None:
         """A damaged replica may be counted again once a leader has brought it past everything that it may
-        have acknowledged, and as far as a committed entry of that leader's own term. While it is
-        incomplete, its members may be outdated, so it does not know whose terms it needs."""
+        have acknowledged, and as far as a committed entry of that leader's own term. Do not call this
+        while it is incomplete: its members may be outdated, so it does not know whose terms it needs."""
         if (
-            not self.incomplete
-            and self.commit_index >= self.must_reach
+            self.commit_index >= self.must_reach
             and self.log.term(self.commit_index) == self.term
             and healing.knows_enough(self, self.commit_index)
         ):

@@ -43,8 +43,6 @@ def on_append(core: Core, sender: NodeId, message: AppendEntries, now_us: int) -
         return
     if core.damaged:
         healing.assume_reach(core, message.commit, prev)
-        # It may be at its goal already, and the next commit may need this replica.
-        core.check_healed()
     if core.incomplete:
         _ask_for_snapshot(core, sender, message.round)
         return
@@ -65,6 +63,10 @@ def on_append(core: Core, sender: NodeId, message: AppendEntries, now_us: int) -
         ok = False
         match_index = prev
         hint_index, hint_term = log.conflict_hint(prev - 1, message.prev_term)
+    if core.damaged:
+        # It may be at its goal already, and the next commit may need this replica. The entries come first,
+        # because they may name another voter to ask.
+        core.check_healed()
     reply = AppendEntriesReply(
         core.term, message.round, ok, match_index, hint_index, hint_term, not core.damaged
     )
