@@ -4,7 +4,10 @@ import pytest
 
 from quoit.base.slots import META_SHARD
 from quoit.cluster.changes import BeginMerge, BeginSplit
+from quoit.node.services.long_work import STILL_WORKING
+from tests.known_limits import beyond
 from tests.unit.cluster.site import Site
+from tests.unit.node.harness import Cluster
 from tests.unit.node.splits.test_merging import lead
 
 pytestmark = pytest.mark.slow
@@ -44,6 +47,48 @@ def test_a_node_has_the_rest_of_its_time_after_a_pause_of_all_others(outage):
     site.wait(5)
     assert site.state.node(node).state == "live"
     site.until(lambda: site.state.node(node).state == "dead", 10)
+
+
+def compute(cluster, number, milliseconds):
+    """The node runs one long command. Then it reads what has waited, ticks, and sends its heartbeats."""
+    member = cluster.members.pop(number)
+    del cluster.nodes[number]
+    cluster.held.add(number)
+    arrived = []
+    cluster.deliver = lambda source, target, payload: (
+        arrived.append((source, payload))
+        if target == number
+        else Cluster.deliver(cluster, source, target, payload)
+    )
+    for _ in range(0, milliseconds, 50):
+        for node in cluster.nodes.values():
+            node.on_frame(number, STILL_WORKING)
+        cluster.pass_ms(50, tick_ms=50)
+    del cluster.deliver
+    cluster.held.remove(number)
+    cluster.members[number], cluster.nodes[number] = member, member.node
+    member.long_work.was_away(milliseconds * 1000, cluster.clock.us)
+    for source, payload in arrived:
+        member.node.on_frame(source, payload)
+    if number in cluster.writes:
+        cluster.persist(number)
+    member.node.tick()
+    cluster.turn(number)
+
+
+_TOO_BUSY = (
+    "a leader acts only on answers to heartbeats that are at most two election time-outs old"
+)
+
+
+@pytest.mark.parametrize("milliseconds", [500, beyond(_TOO_BUSY, 1000)])
+def test_a_leader_that_runs_long_commands_in_a_row_declares_a_node_dead(outage, milliseconds):
+    site, node = outage
+    leader = site.cluster.leader(META_SHARD)
+    for _ in range(0, 30_000, milliseconds):
+        compute(site.cluster, leader, milliseconds)
+    assert site.cluster.leader(META_SHARD) == leader
+    assert site.state.node(node).state == "dead"
 
 
 @pytest.mark.parametrize("children", [(1,), (1, 2)])
