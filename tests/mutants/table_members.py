@@ -436,6 +436,17 @@ MEMBER_MUTANTS = [
         "::test_it_does_not_bring_a_deleted_user_back_after_it_has_stepped_down",
     ),
     Mutant(
+        id="xAWAKE9",
+        what="a new leader takes its old copy for the record, and stops a node that was taken back",
+        module="quoit.cluster.record",
+        function="ClusterRecord.replica_changed",
+        old="self.refresh()",
+        new="pass",
+        checks="test",
+        test="tests/unit/cluster/test_replaced_leader.py"
+        "::test_a_new_leader_does_not_stop_a_node_that_was_taken_back_before_its_next_tick",
+    ),
+    Mutant(
         id="xPART1",
         what="a removal discards the replies that wait for the removed node",
         module="quoit.cluster.record",

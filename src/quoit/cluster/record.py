@@ -294,6 +294,11 @@ class ClusterRecord(Service):
         if data is not None:
             self._replace(decode_cluster(data), always=must_hear)
 
+    def replica_changed(self, shard: int, now_us: int) -> None:
+        """A new leader's copy `is_current` at once, so it must not wait for the next tick."""
+        if shard == META_SHARD and shard in self.shards.serving:
+            self.refresh()
+
     def _replace(self, state: ClusterState, *, always: bool = False, is_heard: bool = True) -> None:
         if state.version <= self.state.version and not always:
             return

@@ -242,3 +242,25 @@ def test_a_leader_that_sends_only_shared_beats_is_current(protocol, settings):
         cluster.pass_ms(100, tick_ms=50)
         assert member.node.replicas[META_SHARD].core.silent
         assert member.cluster.is_current(cluster.clock.us)
+
+
+@pytest.mark.parametrize("protocol", ["raft", "paxos"])
+def test_a_new_leader_does_not_stop_a_node_that_was_taken_back_before_its_next_tick(protocol):
+    """The power fails before any node has saved its copy, so only the logs have the change."""
+    cluster = Remembering(4, absent=(4,), founders=(1, 2, 3), consensus=protocol)
+    cluster.pass_s(1)
+    apply(cluster, Join(NodeRecord(id=4, name="n4", peer_port=4)), SetState(4, REMOVED))
+    cluster.pass_s(1)
+    cluster.records = {number: one.cluster.state for number, one in cluster.members.items()}
+    apply(cluster, SetState(4, DEAD))
+    for number in (1, 2, 3):
+        cluster.power_off(number)
+    for number in (1, 2, 3):
+        cluster.start(number)
+    for _ in range(300):
+        if any(META_SHARD in node.serving for node in cluster.nodes.values()):
+            break
+        cluster.pass_ms(10)
+    record = cluster.members[cluster.leader(META_SHARD)].cluster
+    assert record.is_current(cluster.clock.us)
+    assert not record.refuses(4)
