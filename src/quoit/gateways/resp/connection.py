@@ -53,6 +53,8 @@ _LARGE = 64 * 1024
 runs."""
 _KEPT_BYTES_MAX = 1024 * 1024
 """No further command runs while the gateway's own commands that wait, such as PUBLISH, have more bytes."""
+_REPLY_BYTES = 48
+"""About what a reply that waits takes besides its own bytes."""
 _SUBSCRIBER_BYTES_MAX = 32 * 1024 * 1024
 """A subscriber with more unread messages than this is disconnected, as by Redis."""
 _KILLED_S = 10.0
@@ -346,7 +348,7 @@ class RespConnection(Outlet):
             not commands
             or self._counted
             or self.multi is not None
-            or len(data) + self._held >= COUNTED_BYTES_MIN
+            or len(data) + self._memory_of_replies() >= COUNTED_BYTES_MIN
         ):
             self._received()
 
@@ -679,9 +681,13 @@ class RespConnection(Outlet):
                 # A single command may block for ever, and only reading shows at once that the client is gone.
                 and bool(self._waiting > 1 or self._backlog or self._parser.waiting_bytes())
             )
-            or self._held > settings.held_bytes_max
+            or self._memory_of_replies() > settings.held_bytes_max
             or (self._lacks_room() and bool(self._backlog or self._parser.waiting_bytes()))
         )
+
+    def _memory_of_replies(self) -> int:
+        """About how much memory the replies take that wait for earlier ones, including suppressed replies."""
+        return self._held + _REPLY_BYTES * (len(self._slots) - self._waiting)
 
     def _lacks_room(self) -> bool:
         """Whether the next command has to wait here, and not in the node, for the replies to earlier ones."""
@@ -744,8 +750,8 @@ class RespConnection(Outlet):
             self._backlog_bytes = 0
         if self._congested:
             self._set_unread(self._transport.get_write_buffer_size())
-        size = self._parser.waiting_bytes() + self._backlog_bytes + self._held + self._unread
-        size += len(self._postponed) + self._kept.total + self._following.total
+        size = self._parser.waiting_bytes() + self._backlog_bytes + self._memory_of_replies()
+        size += self._unread + len(self._postponed) + self._kept.total + self._following.total
         size += self._large_waits.measure(self._base) + memory_of_watches(self.session)
         if self.multi is not None:
             size += self.multi.memory
