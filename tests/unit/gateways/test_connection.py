@@ -449,6 +449,17 @@ def test_silent_clients(place: Place, client: Client) -> None:
     ) == (b"+PONG\r\n")
 
 
+@pytest.mark.parametrize("others", [b"", encode("SET", "a", "1")])
+def test_a_transaction_cannot_skip_the_replies_of_other_commands(
+    client: Client, others: bytes
+) -> None:
+    replies = client.raw(
+        encode("MULTI") + others + encode("CLIENT", "REPLY", "SKIP") + encode("EXEC")
+    )
+    assert [client.run("PING") for _ in range(2)] == [b"+PONG\r\n"] * 2
+    assert replies.endswith(b"-ERR CLIENT REPLY SKIP is not possible inside a transaction\r\n")
+
+
 def test_unwatch_behind_a_watch(place: Place, client: Client) -> None:
     """UNWATCH pipelined behind its WATCH, whose versions come later."""
     client.send(encode("WATCH", "a") + encode("UNWATCH"))

@@ -179,7 +179,7 @@ def client_(connection: "RespConnection", args: list[bytes], ticket: int) -> byt
     if name == b"ONCE":
         return _once(connection, args, ticket)
     if name == b"REPLY":
-        return _reply(connection, args[2].upper())
+        return _reply(connection, args[2].upper(), ticket)
     if name == b"PAUSE":
         return _pause(connection, args)
     if name == b"UNPAUSE":
@@ -208,12 +208,14 @@ def _set_info(connection: "RespConnection", option: bytes, value: bytes) -> byte
     return resp.OK
 
 
-def _reply(connection: "RespConnection", mode: bytes) -> bytes:
+def _reply(connection: "RespConnection", mode: bytes, ticket: int) -> bytes:
     if mode == b"ON":
         connection.skip = 0
     elif mode == b"OFF":
         connection.skip = math.inf
     elif mode == b"SKIP":
+        if ticket < 0:
+            raise CommandError("ERR CLIENT REPLY SKIP is not possible inside a transaction")
         connection.skip = max(connection.skip, 2)  # This command, too, gets no reply.
     else:
         return _SYNTAX
