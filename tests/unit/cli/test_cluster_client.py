@@ -1,13 +1,16 @@
 """Commands that wait for the cluster's leader."""
 
 import json
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
+import typer
 
 from quoit.cli import admin_client, cluster_client
 from quoit.cli.admin_client import AdminError
 from quoit.cli.credentials import Credentials
+from tests.known_limits import beyond
 
 
 @pytest.mark.parametrize("as_json", [False, True])
@@ -110,3 +113,22 @@ def test_a_worker_that_listens_everywhere_is_asked_on_its_own_machine(first, nam
         return at
 
     assert cluster_client.ask_cluster(first, "/v1/plan", as_json=False, by=by) == followed
+
+
+@pytest.mark.parametrize(
+    "named", ["db1:7410", beyond("the reason is kept under another address", "0.0.0.0:7410")]
+)
+def test_the_error_says_that_the_leader_does_not_answer(named, monkeypatch, capsys):
+    asked = []
+
+    def by(at, path, body, timeout_s):
+        asked.append(at)
+        if at != "db1:7400":
+            raise ConnectionRefusedError("refused")
+        raise AdminError(421, {"code": "NOT_LEADER", "message": "elsewhere", "admin": named})
+
+    clock = SimpleNamespace(monotonic=lambda: 1e6 * (len(asked) > 2), sleep=lambda _: None)
+    monkeypatch.setattr(cluster_client, "time", clock)
+    with pytest.raises(typer.Exit):
+        cluster_client.ask_cluster("db1:7400", "/v1/plan", by=by)
+    assert "but db1:7410 does not answer: refused" in capsys.readouterr().err
