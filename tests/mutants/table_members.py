@@ -385,7 +385,7 @@ MEMBER_MUTANTS = [
         what="a replaced leader takes its record for current, and stops a node that was taken back",
         module="quoit.cluster.record",
         function="ClusterRecord.is_current",
-        old="now_us - asked_us <= 2 * self.config.election_timeout_us",
+        old="now_us - asked_us <= 2 * self.config.election_timeout_us + slack_us",
         new="True",
         checks="test",
         test="tests/unit/cluster/test_replaced_leader.py"
@@ -396,7 +396,7 @@ MEMBER_MUTANTS = [
         what="a replaced leader goes on with a job that was cancelled",
         module="quoit.cluster.rebalancer",
         function="Rebalancer.tick",
-        old=" and self.cluster.is_current(now_us)",
+        old=" and self.cluster.is_current(now_us, _BUSY_US)",
         new="",
         checks="test",
         test="tests/unit/cluster/test_replaced_leader.py"
@@ -445,6 +445,17 @@ MEMBER_MUTANTS = [
         checks="test",
         test="tests/unit/cluster/test_replaced_leader.py"
         "::test_a_new_leader_does_not_stop_a_node_that_was_taken_back_before_its_next_tick",
+    ),
+    Mutant(
+        id="xAWAKE10",
+        what="a replaced leader requests a split that its successor may have given up",
+        module="quoit.cluster.rebalancer",
+        function="Rebalancer._decide",
+        old=" if self.cluster.is_current(now_us) else ()",
+        new="",
+        checks="test",
+        test="tests/unit/cluster/test_replaced_leader.py"
+        "::test_it_requests_no_split_even_after_a_short_pause",
     ),
     Mutant(
         id="xPART1",

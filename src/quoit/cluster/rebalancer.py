@@ -44,6 +44,10 @@ _BACKOFF_US = 5_000_000
 _BACKOFF_US_MAX = 60_000_000
 _COOLED_US = 60_000_000
 _COOL_EVERY_US = 10_000_000
+_BUSY_US = limits.COMMAND_US
+"""After a long command, even the newest answers to a leader's heartbeats are that old. It must still rebuild
+lost replicas. If it was replaced meanwhile, its changes are checked against the record, and a move
+is at most needless."""
 
 
 _read = reader(OperationRequest | NodeReport | SplitRequest | MergeRequest)
@@ -173,7 +177,7 @@ class Rebalancer(Service):
             ]
             self.report_cause = cause
             self._send(leader, self.reports.report(self.cluster.state.version))
-        if leads and now_us >= self.decide_us and self.cluster.is_current(now_us):
+        if leads and now_us >= self.decide_us and self.cluster.is_current(now_us, _BUSY_US):
             shards = len(self.cluster.state.shards)
             each_us = _DECIDE_IDLE_SHARD_US if self.may_rest else _DECIDE_SHARD_US
             self.decide_us = now_us + max(_DECIDE_US, each_us * shards)
@@ -408,7 +412,8 @@ class Rebalancer(Service):
                 source=request.source,
             )
             self._send(self.shards[request.shard].leader, request)
-        for change in decision.slots:
+        # A split or merge that the record has given up must not begin.
+        for change in decision.slots if self.cluster.is_current(now_us) else ():
             self._send(self.shards[change.shard].leader, change)
 
     def _propose(self, change: Change, now_us: int) -> None:

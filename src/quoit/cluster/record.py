@@ -209,9 +209,10 @@ class ClusterRecord(Service):
         own = self.state.node(self.config.node_id)
         return own is not None and own.state == REMOVED
 
-    def is_current(self, now_us: int) -> bool:
+    def is_current(self, now_us: int, slack_us: int = 0) -> bool:
         """Whether this node's copy is the record itself, or was the newest a few seconds ago. A leader that
-        was paused still `leads` for a moment, although it may have been replaced long ago."""
+        was paused still `leads` for a moment, although it may have been replaced long ago. With `slack_us`,
+        such a pause may have lasted that much longer."""
         if not self.leads:
             return now_us - self.confirmed_us < _CURRENT_US
         core = self.shards.serving[META_SHARD].core
@@ -222,7 +223,7 @@ class ClusterRecord(Service):
         asked_us = core.answered_us
         if core.silent:
             asked_us = max(asked_us, min(one.sent_us for one in core.silent.values()))
-        return now_us - asked_us <= 2 * self.config.election_timeout_us
+        return now_us - asked_us <= 2 * self.config.election_timeout_us + slack_us
 
     def _may_be_replaced(self, now_us: int) -> bool:
         return self.leads and not self.is_current(now_us)

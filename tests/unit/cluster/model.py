@@ -169,7 +169,7 @@ class Model:
             def leads(self):
                 return model.rebalancer.own == own
 
-            def is_current(self, now_us):
+            def is_current(self, now_us, slack_us=0):
                 return True
 
             def propose(self, change, done):

@@ -5,7 +5,6 @@ import pytest
 from quoit.base.slots import META_SHARD
 from quoit.cluster.changes import BeginMerge, BeginSplit
 from quoit.node.services.long_work import STILL_WORKING
-from tests.known_limits import beyond
 from tests.unit.cluster.site import Site
 from tests.unit.node.harness import Cluster
 from tests.unit.node.splits.test_merging import lead
@@ -76,12 +75,7 @@ def compute(cluster, number, milliseconds):
     cluster.turn(number)
 
 
-_TOO_BUSY = (
-    "a leader acts only on answers to heartbeats that are at most two election time-outs old"
-)
-
-
-@pytest.mark.parametrize("milliseconds", [500, beyond(_TOO_BUSY, 1000)])
+@pytest.mark.parametrize("milliseconds", [500, 1000, 5000])
 def test_a_leader_that_runs_long_commands_in_a_row_declares_a_node_dead(outage, milliseconds):
     site, node = outage
     leader = site.cluster.leader(META_SHARD)
@@ -115,7 +109,7 @@ def test_a_leader_that_wakes_up_does_not_repeat_a_split_that_merges_have_undone(
     propose(BeginSplit(0))
     paused, paused_us = cluster.members.pop(1), cluster.clock.us
     del cluster.nodes[1]
-    paused.cluster.is_current = lambda now_us: True  # Leaders of older releases have no doubts.
+    paused.cluster.is_current = lambda *_: True  # Leaders of older releases have no doubts.
     for child in children:
         site.until(lambda child=child: site.state.shard(child), 20)
         lead(cluster, child, 4)

@@ -4,8 +4,18 @@ successor."""
 import pytest
 
 from quoit.base.slots import META_SHARD
-from quoit.cluster.changes import BeginJob, ChangeUser, DeleteUsers, EndJob, Join, Raise, SetState
+from quoit.cluster.changes import (
+    BeginJob,
+    BeginSplit,
+    ChangeUser,
+    DeleteUsers,
+    EndJob,
+    Join,
+    Raise,
+    SetState,
+)
 from quoit.cluster.observed import fingerprint
+from quoit.cluster.splits import SplitRequest
 from quoit.cluster.state import DEAD, REMOVED, SECURITY_LEVEL, Job, NodeRecord
 from quoit.data.users import User
 from quoit.placement.plan import Step
@@ -88,12 +98,28 @@ def test_it_does_not_go_on_with_a_job_that_was_cancelled():
     cluster.start(2)
     site.until(lambda: any(one.cluster.leads for one in cluster.members.values()))
     apply(cluster, EndJob(site.state.running().id, "cancelled"))
-    site.wait(5)
+    site.wait(7)
     frozen.thaw(4)
     cluster.connect(1, 2)
     cluster.slow.add((2, 1))
     site.wait(2)
     assert set(site.members_of(0)) == {4, 5, 6}
+
+
+def test_it_requests_no_split_even_after_a_short_pause():
+    site = Site(size=3, shards=1)
+    cluster = site.cluster
+    site.settings(rebalance=False, split=False)
+    site.wait(3)
+    apply(cluster, BeginSplit(0))
+    frozen = Frozen(cluster)
+    sent = []
+    frozen.member.rebalancer._send = lambda node, message: sent.append(type(message))
+    site.wait(2)
+    frozen.thaw()
+    frozen.member.rebalancer.tick(cluster.clock.us)
+    assert frozen.member.cluster.leads
+    assert SplitRequest not in sent
 
 
 def test_it_seals_no_directory_while_a_new_node_holds_the_level():
