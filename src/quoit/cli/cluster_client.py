@@ -82,7 +82,7 @@ def ask_cluster(
             return by(at, path, body, 10.0)
         except AdminError as error:
             wait = error.status in (421, 503) and time.monotonic() < deadline
-            leader = str(error.more.get("admin", ""))
+            leader = _beside(first, str(error.more.get("admin", "")))
             if not wait:
                 code, text = _CODES.get(error.status, FAILED), str(error)
                 hint = "quoit status" if code == UNAVAILABLE else ""

@@ -10,7 +10,6 @@ import typer
 from quoit.cli import admin_client, cluster_client
 from quoit.cli.admin_client import AdminError
 from quoit.cli.credentials import Credentials
-from tests.known_limits import beyond
 
 
 @pytest.mark.parametrize("as_json", [False, True])
@@ -115,9 +114,7 @@ def test_a_worker_that_listens_everywhere_is_asked_on_its_own_machine(first, nam
     assert cluster_client.ask_cluster(first, "/v1/plan", as_json=False, by=by) == followed
 
 
-@pytest.mark.parametrize(
-    "named", ["db1:7410", beyond("the reason is kept under another address", "0.0.0.0:7410")]
-)
+@pytest.mark.parametrize("named", ["db1:7410", "0.0.0.0:7410"])
 def test_the_error_says_that_the_leader_does_not_answer(named, monkeypatch, capsys):
     asked = []
 
