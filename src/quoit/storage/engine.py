@@ -84,10 +84,10 @@ class RocksEngine:
         open_max: int = 1 << 30,
     ) -> None:
         """`free_bytes` tells how much space the disk has, and `now_s` the time on a monotonic clock. With
-        `read_only`, no file of the directory is changed, damaged tables do not prevent opening, and writes
-        raise DiskFault. With `is_paced`, writes do not wait for a slow disk, so the caller has to limit how
-        much it writes between two flushes. About `open_max` tables stay open at most, besides those that
-        cursors use."""
+        `read_only`, damaged tables do not prevent opening, and writes raise DiskFault. No file of RocksDB
+        changes then, but rocksdict still writes its settings into the directory. With `is_paced`, writes do
+        not wait for a slow disk, so the caller has to limit how much it writes between two flushes. About
+        `open_max` tables stay open at most, besides those that cursors use."""
         room = free_bytes() + sum(one.stat().st_size for one in Path(path).glob("*.sst"))
         self._rocks = Rocks(path, room, read_only=read_only, is_paced=is_paced, open_max=open_max)
         self._room = Room(self._rocks, free_bytes, room)
