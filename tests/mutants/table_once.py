@@ -904,6 +904,17 @@ ONCE_MUTANTS = [
         + "test_a_leader_that_lacks_the_repetition_lets_its_push_come_again",
     ),
     Mutant(
+        id="xNewerBatch",
+        what="a repetition misses a later write in a batch in flight, and undoes it",
+        module="quoit.shard.receipts",
+        function="Receipts._newest_in",
+        old="return self._in_flight[id(kept)][1]",
+        new="return next(iter(self._in_flight.values()))[1]",
+        checks="test",
+        test="tests/unit/node/receipts/test_long_repeated_pipelines.py::"
+        + "test_a_repetition_does_not_undo_a_later_write_in_a_newer_batch_in_flight",
+    ),
+    Mutant(
         id="xSameBatch",
         what="a repetition runs behind the original of a later write in the same batch, and undoes it",
         module="quoit.shard.repeats",

@@ -110,6 +110,8 @@ class Receipts:
     _applied   engine key -> receipt, those that were written last at the end
     forgetting  decides which of them go
     _newest    engine key without the place -> the greatest number of the session
+    _in_flight  `id` of a batch's receipts -> (these receipts, so that no others get that `id`, and the
+               greatest number of each session in them). It is emptied whenever receipts are applied
     _got       engine key -> (number of the receipt, accounts of the pipelines that got its reply). None
                stands for one that got it from an earlier leader, or from a transaction. Only known if this
                node has run a blocking command, or has sent the reply once more. Receipts that list their
@@ -118,11 +120,12 @@ class Receipts:
                at the end. Only the leader knows them
     """
 
-    __slots__ = ("_applied", "_got", "_newest", "_omitted", "_prefix", "forgetting")
+    __slots__ = ("_applied", "_got", "_in_flight", "_newest", "_omitted", "_prefix", "forgetting")
 
     def __init__(self, engine: Engine, shard: int) -> None:
         self._prefix = receipts_range(shard)[0]
         self._applied: dict[bytes, bytes] = {}
+        self._in_flight: dict[int, tuple[Kept, dict[bytes, int]]] = {}
         self.forgetting = Forgetting(self._applied)
         self.load(engine.scan(*receipts_range(shard)))
 
@@ -140,6 +143,7 @@ class Receipts:
     def apply(self, changes: Kept) -> None:
         """Note what was written into the engine."""
         self.forgetting.count(changes)
+        self._in_flight.clear()
         applied, newest = self._applied, self._newest
         for key, receipt in changes.items():
             older = applied.pop(key, None)
@@ -256,11 +260,19 @@ class Receipts:
         """Whether a later command of the session has a receipt."""
         if self._newest.get(name, 0) > number:
             return True
-        return any(
-            key.startswith(name) and receipt is not None and number_of(receipt) > number
-            for kept in below
-            for key, receipt in kept.items()
-        )
+        return any(self._newest_in(kept).get(name, 0) > number for kept in below if kept)
+
+    def _newest_in(self, kept: Kept) -> dict[bytes, int]:
+        """The greatest number of each session in a batch in flight. After a fault, each of thousands of
+        commands asks for this, so the batch is read only once."""
+        if id(kept) not in self._in_flight:
+            newest: dict[bytes, int] = {}
+            for key, receipt in kept.items():
+                if receipt is not None:
+                    name = key[:NAME_END]
+                    newest[name] = max(newest.get(name, 0), number_of(receipt))
+            self._in_flight[id(kept)] = kept, newest
+        return self._in_flight[id(kept)][1]
 
     def note(
         self,
@@ -373,6 +385,7 @@ class Receipts:
         """This node does not lead the shard any more. `stamp_ms` is the last applied stamp."""
         self.forgetting.stop(stamp_ms)
         self._got.clear()
+        self._in_flight.clear()
         self._omitted.clear()
 
     def copy_for(self, shard: int) -> Kept:
