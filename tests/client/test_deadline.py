@@ -1,6 +1,7 @@
 """With `wait`, no login and no attempt begins so late that the command could take longer."""
 
 from collections.abc import Callable, Iterator
+from contextlib import suppress
 from typing import Any
 
 import pytest
@@ -12,6 +13,7 @@ from quoit.client import careful, careful_async, deadline
 from quoit.client.deadline import Deadline, Pauses
 from quoit.client.nodes import Hosts
 from tests.client.fake import HANG_UP, FakeNode
+from tests.known_limits import beyond
 
 WAIT_S = 600
 """So long that no real time-out ends. Only the clock of the tests counts."""
@@ -91,6 +93,18 @@ def test_the_first_login_counts_for_the_command_that_waits_for_it(
     with pytest.raises(quoit.OutcomeUnknown):
         connect(clock.url(*_hanging(1), node)).incr("n")
     assert node.names == [b"INCRBY"]
+
+
+@pytest.mark.parametrize(
+    "hanging", [3, beyond("the time of the last login is not reserved before it begins", 4)]
+)
+def test_a_slow_login_does_not_take_a_command_beyond_the_limit(
+    connect: Callable[..., Any], clock: Clock, hanging: int
+) -> None:
+    clock.login_s, clock.command_s = 90, 190
+    with suppress(redis.ConnectionError):
+        connect(clock.url(*_hanging(hanging), FakeNode())).get("k")
+    assert clock.monotonic() <= WAIT_S
 
 
 def test_a_login_long_ago_does_not_count(clock: Clock) -> None:
