@@ -12,6 +12,7 @@ from cryptography.hazmat.primitives.asymmetric import rsa
 
 from quoit.cli.config import ServeConfig
 from quoit.cli.logs import configure_logging
+from quoit.runtime.authority import Authority
 from quoit.runtime.certificates import Certificates, Sources
 from tests.unit.runtime.test_tls import SECRET, company, secured
 
@@ -62,3 +63,12 @@ def test_a_server_name_that_is_not_ascii_leaves_no_traceback(tmp_path, monkeypat
 
     Faulty()
     assert UnicodeDecodeError in reported
+
+
+def test_the_own_certificate_meets_apples_limit_for_its_lifetime(tmp_path):
+    """macOS and iOS apply this rule even under an authority that the user has added (Apple's HT210176)."""
+    options, now = secured(tmp_path), dt.datetime(2027, 1, 1, tzinfo=dt.UTC)
+    end_s = Certificates(options, options.tls, Sources(SECRET), int(now.timestamp())).expires_s
+    shown = x509.load_pem_x509_certificate(Authority(SECRET, "c").for_server(["db"], end_s))
+    begin, end = shown.not_valid_before_utc, shown.not_valid_after_utc
+    assert begin < dt.datetime(2019, 7, 1, tzinfo=dt.UTC) or (end - begin).days <= 825
