@@ -20,8 +20,10 @@ from quoit.gateways.admin.trust import TOKEN_HEADER, Trust
 from quoit.gateways.logins import Logins
 from quoit.gateways.passwords import at_once
 from quoit.runtime.driver import Driver
+from tests.known_limits import beyond
 from tests.unit.runtime.test_driver import Client, options
 from tests.unit.runtime.test_erasure import until
+from tests.unit.runtime.test_unreadable_audit_file import spoil
 
 
 @pytest.mark.slow
@@ -233,3 +235,31 @@ def test_a_stopping_node_is_not_accused_of_having_lost_its_log(tmp_path, capsys)
 
     asyncio.run(main())
     assert "n1: not checked" in capsys.readouterr().out
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "is_damaged", [False, beyond("the admin port serves an audit file only as a whole", True)]
+)
+def test_a_bad_block_in_old_lines_hides_no_newer_line(tmp_path, monkeypatch, capsys, is_damaged):
+    ((_, port, _),) = choose(1, 0)
+
+    async def main():
+        driver = Driver(options(tmp_path))
+        await driver.start()
+        audit = driver.audit
+        server = await serve_admin(driver, "127.0.0.1", port, audit=audit)
+        try:
+            for _ in range(10):
+                audit.record("acl.setuser", "a" * 900)
+            if is_damaged:
+                spoil(monkeypatch, audit.place / audit.files()[0], 0)
+            audit.record("acl.deluser", "ada")
+            words = ["audit", "--last", "1", "--admin", f"127.0.0.1:{port}"]
+            await asyncio.to_thread(dispatch, words)
+        finally:
+            await server.cleanup()
+            await driver.stop()
+
+    asyncio.run(main())
+    assert "ada  acl.deluser" in capsys.readouterr().out
