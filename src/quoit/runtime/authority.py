@@ -31,7 +31,8 @@ from quoit.runtime import pem
 __all__ = ["Authority", "company_chain", "fingerprint_of"]
 
 _ORDER = 0xFFFFFFFF00000000FFFFFFFFFFFFFFFFBCE6FAADA7179E84F3B9CAC2FC632551
-_BEGIN = dt.datetime(2020, 1, 1, tzinfo=dt.UTC)
+_BEGIN = dt.datetime(2019, 6, 1, tzinfo=dt.UTC)
+"""Apple's systems refuse a server's certificate that begins after June 2019 and lasts over 825 days."""
 _NEVER = dt.datetime(9999, 12, 31, 23, 59, 59, tzinfo=dt.UTC)
 """RFC 5280, 4.1.2.5: the certificate has no end."""
 _SERVER, _CLIENT = ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH
