@@ -730,7 +730,10 @@ def test_with_write_all_a_damaged_voter_that_lags_lets_nobody_heal_without_chose
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """Not even a replica that no longer knows how far its log went, and whose release does not guess it."""
-    monkeypatch.setattr("quoit.quorum.healing.assume_reach", lambda *args: None)
+    monkeypatch.setattr(
+        "quoit.quorum.healing.assume_reach",
+        lambda core, *_: setattr(core, "assumed_term", core.term),
+    )
     cluster = Cluster(3, protocol="paxos", quorum="all", append_bytes_max=1)
     cluster.elect(1)
     for _ in range(3):
