@@ -898,28 +898,6 @@ CLIENT_MUTANTS = [
         test="tests/client/test_quick.py::test_nobody_gets_the_connection_of_a_closed_subscriber",
     ),
     Mutant(
-        id="xCSINGLE1",
-        what="a thread shares its connection with the command of a client that was closed",
-        module=_RULE,
-        function="Rule.has_command",
-        old="self.numbers.busy",
-        new="False",
-        checks="test",
-        test="tests/client/test_closed_single_clients.py"
-        "::test_another_thread_does_not_get_the_connection_of_a_waiting_command",
-    ),
-    Mutant(
-        id="xCSINGLE2",
-        what="a task shares its connection with the command of a client that was closed",
-        module=_RULE,
-        function="Rule.has_command",
-        old="self.numbers.busy",
-        new="False",
-        checks="test",
-        test="tests/client/test_closed_single_clients.py"
-        "::test_another_task_does_not_get_the_connection_of_a_waiting_command",
-    ),
-    Mutant(
         id="xCTLS2",
         what="a write gets a new number although a TLS transport may still send it",
         module="quoit.client.careful_async",

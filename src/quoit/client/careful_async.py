@@ -96,7 +96,7 @@ class AsyncCareful(Rule, AsyncConnectionBase):
     messages  how many messages its subscribers have read
     has_backlog  whether the latest read has returned a message, so that the parser may have further ones
     check     what finds out whether its subscriber's node is frozen, if that is suspected
-    is_spent  whether the pool replaces the connection or has done so. Nobody else would then close it
+    is_spent  whether the pool has replaced the connection, so that nobody else would close it
     """
 
     is_spent = False

@@ -108,11 +108,6 @@ class MemoryConnection(Common, NewsReader, AbstractConnection):
         uninterrupted(self._send, command, len(command.names))
         self._sent = command.names
 
-    @property
-    def has_command(self) -> bool:
-        """Whether a thread is waiting for a reply here."""
-        return (channel := self._sock) is not None and channel.pipe.notify is not None
-
     def is_ready(self) -> bool:
         """Whether the connection can take a command at once (see quick.py)."""
         return self._sock is not None and not self._sock.is_used(self._parser._reader)

@@ -98,11 +98,6 @@ class AsyncMemoryConnection(Common, AsyncConnectionBase, AsyncAbstractConnection
         return f"memory:{self.name}"
 
     @property
-    def has_command(self) -> bool:
-        """Whether a task is waiting for a reply here."""
-        return self._writer is not None and self._channel.pipe.notify is not None
-
-    @property
     def _replies(self) -> Any:
         parser: Any = self._parser
         return parser._reader

@@ -131,14 +131,6 @@ class AsyncPool(AsyncPoolBase):
 
     async def release(self, connection: Any) -> None:
         """Put a connection back after its command."""
-        if getattr(connection, "is_spent", False):
-            await connection.disconnect(nowait=True)
-            if connection not in self._in_use_connections:
-                return
-            connection = self._successor(connection)
-        elif getattr(connection, "has_command", False):
-            connection.is_spent = True  # See QuickPool.release.
-            return
         # If Python collects a task with this pool, it clears weak references before it ends the task.
         is_collected = (
             connection not in self._in_use_connections

@@ -150,14 +150,8 @@ class QuickPool(PoolBase):
 
     def release(self, connection: Any) -> None:
         """Put a connection back after its command."""
-        inner = getattr(connection, "_conn", connection)
         if getattr(connection, "is_spent", False):
             connection = self._successor(connection)
-        elif getattr(inner, "has_command", False) and not inner.was_subscriber:
-            # A client with a single connection is being closed. The command releases the connection once
-            # more, and others that wait for the client's lock still use it after that.
-            connection.is_spent = True
-            return
         if self.quick and self.pid == _process_id:
             with self._lock:
                 if connection in self._in_use_connections and not connection.should_reconnect():

@@ -210,11 +210,6 @@ class Rule(_Connection):
         """Whether the last commands included a write."""
         return self._sent not in HARMLESS
 
-    @property
-    def has_command(self) -> bool:
-        """Whether a thread or task is running a command here."""
-        return self.numbers.busy and self.is_connected and self._unread >= 0
-
     def is_plain(self, db: Any) -> bool:
         """Whether the next command goes to the database `db`, and belongs to no transaction."""
         is_free = not self._bound and not self._queues

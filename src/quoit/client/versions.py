@@ -355,8 +355,8 @@ class _Rules:
 class ConnectionBase(_Rules, _Sync):
     """The base of synchronous connections.
 
-    is_spent   whether the pool replaces the connection when it comes back, because it has served a PubSub
-               or a closed client. Another thread may still read from it or open it again
+    is_spent   whether the pool replaces the connection when it comes back, because it has served a PubSub.
+               Another thread may still read from it or open it again
     was_subscriber  whether a PubSub is giving the connection back to the pool
     """
 
