@@ -86,9 +86,10 @@ class SparedEngine(RocksEngine):
     """A RocksDB engine that keeps its spare copies up to date. `keep` and `flush` must not run at the same
     time, so call both in the same thread.
 
-    _copied  file -> size of its original when it was copied; -1 if that was in an earlier life of the process
+    _copied  file -> size of its original when it was copied; -1 if that was in an earlier life of the
+             process. It has `own` only while that copy is up to date
     _changed  a copy was replaced, but the directory is not synced yet
-    _own     the records for the next copy of `own`, or None if it is up to date
+    _own     the records that belong into `own`
     _failure  why the last call of `keep` failed, or ""
     """
 
@@ -104,9 +105,9 @@ class SparedEngine(RocksEngine):
         self._spare = RealDisk(str(self._path / _DIRECTORY))
         self._copied = dict.fromkeys(self._spare.list(), -1)
         self._copied.pop(_PARTIAL, None)
+        self._copied.pop(_OWN, None)
         self._changed = False
         self._failure = ""
-        self._own: dict[bytes, bytes] | None
         try:
             self._own = self._read_own()
         except EngineDamaged:
@@ -123,6 +124,7 @@ class SparedEngine(RocksEngine):
         own = self._read_own()
         super().flush()
         self._own = own
+        self._copied.pop(_OWN, None)
         self.keep()
 
     def keep(self) -> None:
@@ -154,11 +156,13 @@ class SparedEngine(RocksEngine):
                 del self._copied[name]
             except DiskFault as error:
                 failure = error
-        if self._own is not None:
-            self._write(_OWN, 0, msgspec.msgpack.encode(self._own))
-            self._own = None
+        # Another program may have deleted some copies, or their directory.
+        self._spare = RealDisk(str(self._path / _DIRECTORY))
         for name in self._copied.keys() - self._spare.list():
-            del self._copied[name]  # Another program has deleted this copy.
+            del self._copied[name]
+        if _OWN not in self._copied:
+            self._write(_OWN, 0, msgspec.msgpack.encode(self._own))
+            self._copied[_OWN] = 0
         for name in names:
             is_table = name.endswith(_TABLE)
             # A table never changes once it is complete.

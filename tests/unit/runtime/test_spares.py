@@ -11,7 +11,8 @@ from quoit.runtime.disk import RealDisk
 from quoit.runtime.lost import marks_of
 from quoit.runtime.manifest import check_manifest
 from quoit.runtime.salvage import salvage
-from quoit.runtime.spares import SparedEngine, read_copy
+from quoit.runtime.spares import SparedEngine, read_copy, read_own
+from quoit.shard.state import state_key
 
 
 def tables(folder):
@@ -52,6 +53,20 @@ def test_copies_that_somebody_has_deleted_are_made_again(tmp_path):
             (tmp_path / "spare" / name).unlink()
         engine.keep()
         assert all(read_copy(tmp_path, name) for name in names)
+
+
+@pytest.mark.parametrize("with_folder", [False, True])
+def test_the_own_records_are_copied_again_as_they_were_at_the_last_flush(tmp_path, with_folder):
+    with closing(SparedEngine(str(tmp_path))) as engine:
+        engine.write([([], {state_key(0): b"flushed"})])
+        engine.flush()
+        engine.write([([], {state_key(0): b"newer"})])
+        (tmp_path / "spare" / "own").unlink()
+        if with_folder:
+            shutil.rmtree(tmp_path / "spare")
+        engine.keep()
+        assert read_own(tmp_path) == {state_key(0): b"flushed"}
+        assert tables(tmp_path / "spare") == tables(tmp_path)
 
 
 def wait_until(is_done):
