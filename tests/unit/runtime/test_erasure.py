@@ -12,7 +12,7 @@ from types import SimpleNamespace
 import pytest
 
 import quoit
-from quoit.base.errors import BadRequest
+from quoit.base.errors import BadRequest, DiskFault
 from quoit.client.simulated import SimulatedCluster
 from quoit.gateways.resp.gateway import RespGateway, RespSettings
 from quoit.node.services import snapshots
@@ -20,12 +20,14 @@ from quoit.node.services.expiry import Expiry
 from quoit.node.services.history import LOG, Question
 from quoit.runtime import erasure
 from quoit.runtime.directory import DirectoryLock
+from quoit.runtime.disk import RealDisk
 from quoit.runtime.driver import Driver
 from quoit.runtime.seams import RealClock
 from quoit.shard.history_clock import HISTORY_LEVEL
 from quoit.shard.receipts import LEVEL, Once
 from quoit.storage import rocks
 from quoit.storage.engine import RocksEngine
+from tests.known_limits import beyond
 from tests.unit.runtime.test_driver import Client, free_ports, options
 
 DAY_MS = 86_400_000
@@ -534,4 +536,37 @@ def test_the_history_has_the_first_changes_after_a_stop(tmp_path, later, monkeyp
         await driver.stop()
         assert b"just written" in reply
 
+    asyncio.run(main())
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "can_remove", [True, beyond("a round does not look at the files of the history", False)]
+)
+def test_a_round_succeeds_only_if_the_overdue_history_is_gone(
+    tmp_path, later, monkeypatch, can_remove
+):
+    word, remove = secrets.token_urlsafe(36), RealDisk.remove
+
+    def failing(disk, name):
+        if name.endswith(".old") and not can_remove:
+            raise DiskFault("Input/output error")
+        remove(disk, name)
+
+    async def main():
+        driver = Driver(options(tmp_path, 1, free_ports(1), "rocks"))
+        await driver.start()
+        client, member = Client(driver), driver.member
+        await until(lambda: member.commands.level >= HISTORY_LEVEL and 0 in member.shards.serving)
+        await log_after(driver, 0)
+        assert await client.ask("SET", "key", word) == b"+OK\r\n"
+        assert await client.ask("DEL", "key") == b":1\r\n"
+        for _ in range(2):
+            later(3.5)
+            now_ms = driver.clock.wall_ms()
+            await until(lambda ms=now_ms: driver.erasure.begun_ms >= ms or driver.erasure.problem)
+        await driver.stop()
+        assert driver.erasure.problem or not files_with(tmp_path, word)
+
+    monkeypatch.setattr(RealDisk, "remove", failing)
     asyncio.run(main())
