@@ -6,6 +6,7 @@ import pytest
 
 from quoit.gateways.resp.caching import Options
 from quoit.wire import resp
+from tests.known_limits import beyond
 from tests.unit.gateways.harness import Client, Place, encode
 from tests.unit.gateways.test_gone_while_blocked import Host
 from tests.unit.node.harness import Cluster
@@ -429,6 +430,22 @@ def test_a_stream_that_was_named_during_the_wait_is_named_again_after_the_reply(
     writer.run("XADD", "s", "1-1", "field", "value")
     again = changed(b"s", b"t") if flushes else changed(b"s")
     assert reader.taken().endswith(b"value\r\n" + again)
+
+
+@pytest.mark.parametrize(
+    "stream",
+    [b"s", beyond("no write names a stream of changes, which is not a key", b"__keyspace@0__:s")],
+)
+def test_a_client_hears_that_a_stream_which_it_has_read_has_grown(stream: bytes) -> None:
+    reader, writer = _clients_of_a_node()
+    writer.run("XADD", "s", "1-1", "field", "value")
+    reader.run("CLIENT", "TRACKING", "ON")
+    first = reader.run("XREAD", "STREAMS", stream, "0")
+    writer.run("XADD", "s", "2-1", "field", "value")
+    news = reader.taken()
+    if reader.run("XREAD", "STREAMS", stream, "0") == first:
+        pytest.fail("the stream has not grown")
+    assert changed(stream) in first + news
 
 
 def test_a_changed_key_is_not_compared_with_the_prefixes_of_each_client(place: Place) -> None:
