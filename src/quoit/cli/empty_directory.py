@@ -69,8 +69,9 @@ def _advice(node: ServeConfig, though: str) -> str:
     if node.auto_join:  # A listed node ignores `join` until the others have refused it.
         return f"{first} or the cluster is new, start the node once with --if-empty check"
     return (
-        f"{first} replace the node: quoit serve --join ANY_NODE (docs/how-to/change-a-cluster.md). To "
-        f"create a new store{though}: --if-empty create"
+        f"{first} replace the node: run `quoit settings rebalance off`, `quoit serve --join ANY_NODE`, "
+        "`quoit node decommission OLD_NODE` and `quoit settings rebalance on` "
+        f"(docs/how-to/change-a-cluster.md). To create a new store{though}: --if-empty create"
     )
 
 

@@ -90,6 +90,12 @@ def test_refuse_needs_no_caller(check):
         check(if_empty="refuse")
 
 
+def test_the_advice_switches_rebalancing_off_before_the_join(check):
+    """Otherwise the new node counts as a fourth one, and the cluster splits its data."""
+    with pytest.raises(Unusable, match=r"rebalance off.*--join.*decommission.*rebalance on"):
+        check(if_empty="refuse")
+
+
 def test_with_auto_join_refuse_does_not_advise_the_join_that_a_founder_ignores(check):
     with pytest.raises(Unusable, match="start the node once with --if-empty check") as refusal:
         check(if_empty="refuse", auto_join=True)
