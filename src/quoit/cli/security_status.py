@@ -96,6 +96,8 @@ def _plain_text(nodes: list[dict[str, Any]], silent: list[str]) -> str:
         clients.update(tls["plain_addresses"])
     found = [f"{address} ({count(number, 'client')})" for address, number in clients.most_common()]
     found += dict.fromkeys(f"node {peer}" for tls in nodes for peer in tls["plain_peers"])
+    if not (found or silent):
+        return "connections without TLS: none now. To refuse them: quoit settings plain off"
     text = f"connections without TLS: {_some(found) or 'none'}"
     if silent:
         text += f"; unknown at {_some(silent)} (run quoit status there)"

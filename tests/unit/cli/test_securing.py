@@ -101,6 +101,19 @@ def test_a_directory_cannot_lend_a_password_that_lies_elsewhere(tmp_path):
     assert found.read_directory(str(tmp_path)) and found.password == "word"
 
 
+def test_the_status_sets_a_condition_for_plain_off_only_while_it_may_be_unmet():
+    tls = {
+        "enabled": True, "missing": "", "plain": True, "plain_addresses": {}, "plain_peers": [],
+        "certificate_file": "c.pem", "expires_s": 31 * 86_400, "problem": "",
+    }  # fmt: skip
+    status = {"node_name": "n1", "tls": tls, "record_version": 5, "users_checksum": 77}
+    reports = {"n1": Report(status, {"encryption": ""})}
+    assert lines_of(reports, 0)[0] == (
+        "connections without TLS: none now. To refuse them: quoit settings plain off"
+    )
+    assert "When there are none" in lines_of({**reports, "n2": None}, 0)[0]
+
+
 def test_the_status_sums_up_what_all_nodes_report():
     def report(name, version=5, users=77, encryption="", **changes):
         tls = {
