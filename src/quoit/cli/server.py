@@ -159,6 +159,10 @@ class Server:
             return
 
     def _bad_url(self, error: Exception) -> NoReturn:
+        if self.url.startswith("memory:"):
+            fail(USAGE, "USAGE", "a store in memory exists only inside its program",
+                 "to look at the data from here, let the program use file:./data",
+                 as_json=self.as_json)  # fmt: skip
         shown = without_password(self.url)
         # The reason may quote a part of the password.
         why = f": {error}" if shown == self.url else "; check its port, password and options"

@@ -79,6 +79,11 @@ def test_a_reply_that_cannot_be_read_is_not_the_fault_of_the_address(
     assert "odd reply" in said and "may have" in said and "not an address" not in said
 
 
+def test_a_store_in_memory_is_called_unreachable_rather_than_misspelled(capsys):
+    assert dispatch(["kv", "get", "k", "--url", "memory:"]) == 2
+    assert "only inside its program" in capsys.readouterr().err
+
+
 @pytest.mark.parametrize("hosts", ["one", "one:1", "one:1,[::2]:1"])
 @pytest.mark.parametrize("password", ["a[b", "]", "[x]", "a@[b", "\N{ACCOUNT OF}", "é%5B"])
 def test_commands_read_a_password_as_programs_do(password: str, hosts: str) -> None:
