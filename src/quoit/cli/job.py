@@ -371,6 +371,8 @@ def _headline(job: dict[str, Any]) -> str:
     about = f" of {job['node']}" if job["node"] else ""
     steps = count(job["steps"], "step")
     text = f"job {job['id']} ({job['kind']}{about}): {job['state']}, {job['done']} of {steps}"
+    if job["state"] == "cancelled" and job["reason"].startswith("superseded"):
+        text += ", because the cluster has changed and needs another plan"
     return f"{text}; {_moved(job)}" if job["moved"] else text
 
 

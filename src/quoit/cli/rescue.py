@@ -26,7 +26,7 @@ app = new_app()
 def rescue(
     directories: Annotated[
         list[str],
-        typer.Argument(metavar="DIR...", help="The data directories of all remaining nodes."),
+        typer.Argument(metavar="DIR", help="The data directories of all remaining nodes."),
     ],
     into: Annotated[
         str, typer.Option(metavar="NEW", help="A new or empty directory for the store.")

@@ -166,6 +166,7 @@ def test_a_job_counts_that_begins_and_ends_between_two_looks(
     assert wait_while(served, monkeypatch, "/v1/settings", {"replication_factor": 3}) == 0
     said = capsys.readouterr().err
     assert "job 1 (rebalance): cancelled" in said and "job 2 (rebalance): done" in said
+    assert said.count("because the cluster has changed and needs another plan") == 1
 
 
 def test_a_superseded_job_without_a_successor_is_a_failure(

@@ -97,6 +97,18 @@ def test_a_new_node_gets_the_shards_of_a_dead_one_in_turn_and_in_the_stated_time
     site.check_whole()
 
 
+@pytest.mark.parametrize("settings", [{}, {"rebalance": False}, {"split": False}])
+def test_a_refused_decommissioning_says_whether_a_new_node_would_split_the_data(settings):
+    site = Site(shards=1)
+    if settings:
+        site.settings(**settings)
+    with pytest.raises(Refused, match="add a node first") as refused:
+        site.command("decommission", "n3")
+    site.join(4)
+    site.wait(20)
+    assert ("rebalance off" in str(refused.value)) == (len(site.state.shards) > 1) == (not settings)
+
+
 def test_a_refused_removal_recommends_only_what_can_work():
     site = Site()
     with pytest.raises(Refused, match=r"add a node first.*Then use: quoit node decommission n3$"):

@@ -87,9 +87,14 @@ def _too_few(member: Member, state: ClusterState, record: NodeRecord) -> str:
         return f"no other node can take the replicas of {record.name}; add a node first"
     if len(others) < factor:
         left = "is 1 node" if len(others) == 1 else f"are {len(others)} nodes"
+        settings = state.settings
+        splits = (
+            settings.rebalance and settings.split and len(state.shards) <= factor <= len(others) + 1
+        )
+        how = " (it splits the data, unless you run quoit settings rebalance off before)" * splits
         return (
             f"without {record.name} there {left} for {factor} replicas of each shard; "
-            f"add a node first, or lower the number: quoit settings replication_factor {len(others)}"
+            f"add a node first{how}, or lower the number: quoit settings replication_factor {len(others)}"
         )
     if len(others) - len(away) < factor:
         return (
