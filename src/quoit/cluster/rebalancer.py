@@ -209,8 +209,11 @@ class Rebalancer(Service):
         # A joining node has no replicas to rebuild, and would be removed while somebody repairs its port.
         if not self.leading or node.id in self.links.connected or node.state in (JOINING, REMOVED):
             return False
-        if node.id not in self.lost and self.liveness.state_of(node.id) is PeerState.SUSPECT:
-            return False  # The time of a node that has stopped begins with the detector's verdict.
+        # The time of a node that has stopped begins with the detector's verdict, unless this node is slow.
+        # The detector does not count the time of long commands, so its verdict may then take many minutes.
+        is_suspect = self.liveness.state_of(node.id) is PeerState.SUSPECT
+        if is_suspect and node.id not in self.lost and not self.liveness.health:
+            return False
         # An observer never leads, so its connection brings the node no writes.
         witnesses = self.links.connected.keys() - self.cluster.state.observers
         return not any(

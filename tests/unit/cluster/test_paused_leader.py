@@ -85,6 +85,19 @@ def test_a_leader_that_runs_long_commands_in_a_row_declares_a_node_dead(outage, 
     assert site.state.node(node).state == "dead"
 
 
+def test_a_node_that_stops_while_the_leader_runs_long_commands_is_declared_dead_in_time():
+    site = Site(founders=(1, 2, 3, 4), shards=1)
+    site.settings(dead_after_s=10, split=False)
+    site.wait(2)
+    cluster, leader = site.cluster, site.cluster.leader(META_SHARD)
+    compute(cluster, leader, 1000)
+    cluster.stop(4)
+    for state in ("live", "dead"):
+        for _ in range(9):
+            compute(cluster, leader, 1000)
+        assert site.state.node(4).state == state
+
+
 @pytest.mark.parametrize("children", [(1,), (1, 2)])
 def test_a_leader_that_wakes_up_does_not_repeat_a_split_that_merges_have_undone(children):
     """The new half would get the id of a shard that has ended, so every node would delete it."""
