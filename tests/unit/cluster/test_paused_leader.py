@@ -3,9 +3,14 @@
 import pytest
 
 from quoit.base.slots import META_SHARD
-from quoit.cluster.changes import BeginMerge, BeginSplit
+from quoit.cluster.changes import BeginMerge, BeginSplit, ChangeUser, DeleteUsers, Raise
+from quoit.cluster.state import SECURITY_LEVEL
+from quoit.data.users import User
 from quoit.node.services.long_work import STILL_WORKING
+from tests.known_limits import beyond
 from tests.unit.cluster.site import Site
+from tests.unit.cluster.test_replaced_leader import apply
+from tests.unit.node.damage.test_wrong_record import Remembering
 from tests.unit.node.harness import Cluster
 from tests.unit.node.splits.test_merging import lead
 
@@ -96,6 +101,28 @@ def test_a_node_that_stops_while_the_leader_runs_long_commands_is_declared_dead_
         for _ in range(9):
             compute(cluster, leader, 1000)
         assert site.state.node(4).state == state
+
+
+_SILENT = "a leader announces the record only while it is sure that it has not been replaced"
+
+
+@pytest.mark.parametrize("milliseconds", [500, beyond(_SILENT, 1000)])
+def test_a_node_that_returns_to_a_busy_leader_hears_of_a_deleted_user(milliseconds):
+    """While any user is left, every peer sends its copy when it connects."""
+    cluster = Remembering(4)
+    cluster.pass_s(2)
+    apply(cluster, Raise(SECURITY_LEVEL), ChangeUser("fired", ("on",), User()))
+    cluster.pass_s(8)
+    cluster.records[4] = cluster.members[4].cluster.state
+    assert "fired" in cluster.records[4].users
+    cluster.stop(4)
+    apply(cluster, DeleteUsers(("fired",)))
+    leader = cluster.leader(META_SHARD)
+    for elapsed in range(0, 8000, milliseconds):
+        if elapsed == 2000:
+            cluster.start(4)
+        compute(cluster, leader, milliseconds)
+    assert not cluster.members[4].cluster.state.users
 
 
 @pytest.mark.parametrize("children", [(1,), (1, 2)])
