@@ -458,6 +458,17 @@ MEMBER_MUTANTS = [
         "::test_it_requests_no_split_even_after_a_short_pause",
     ),
     Mutant(
+        id="xAWAKE11",
+        what="a node that returns to a busy leader keeps the last user, who was deleted",
+        module="quoit.cluster.record",
+        function="ClusterRecord.connection",
+        old=" or self._may_be_replaced(now_us)",
+        new="",
+        checks="test",
+        test="tests/unit/cluster/test_paused_leader.py"
+        "::test_a_node_that_returns_to_a_busy_leader_hears_of_a_deleted_user",
+    ),
+    Mutant(
         id="xPART1",
         what="a removal discards the replies that wait for the removed node",
         module="quoit.cluster.record",
@@ -669,7 +680,7 @@ MEMBER_MUTANTS = [
         what="a node that is taken back stops when it finds its removal in the log",
         module="quoit.cluster.record",
         function="ClusterRecord.connection",
-        old="connected and returns",
+        old="connected and (returns or self._may_be_replaced(now_us))",
         new="False",
         checks="test",
         test="tests/unit/cluster/test_replayed_removal.py"

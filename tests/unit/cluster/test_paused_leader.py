@@ -7,7 +7,6 @@ from quoit.cluster.changes import BeginMerge, BeginSplit, ChangeUser, DeleteUser
 from quoit.cluster.state import SECURITY_LEVEL
 from quoit.data.users import User
 from quoit.node.services.long_work import STILL_WORKING
-from tests.known_limits import beyond
 from tests.unit.cluster.site import Site
 from tests.unit.cluster.test_replaced_leader import apply
 from tests.unit.node.damage.test_wrong_record import Remembering
@@ -103,10 +102,7 @@ def test_a_node_that_stops_while_the_leader_runs_long_commands_is_declared_dead_
         assert site.state.node(4).state == state
 
 
-_SILENT = "a leader announces the record only while it is sure that it has not been replaced"
-
-
-@pytest.mark.parametrize("milliseconds", [500, beyond(_SILENT, 1000)])
+@pytest.mark.parametrize("milliseconds", [500, 1000])
 def test_a_node_that_returns_to_a_busy_leader_hears_of_a_deleted_user(milliseconds):
     """While any user is left, every peer sends its copy when it connects."""
     cluster = Remembering(4)
