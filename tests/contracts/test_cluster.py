@@ -115,8 +115,10 @@ def test_a_contract_has_all_rights_and_shows_only_its_error(cluster):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("db", "rules"), [(0, "+@all -select"), (1, "+@all")])
-def test_the_command_sums_all_shards_and_selects_a_database_only_if_it_must(
+@pytest.mark.parametrize(
+    ("db", "rules"), [(0, "+@all -select"), (1, "+@all"), (1, "+@all -select +select|1")]
+)
+def test_the_command_sums_all_shards_and_selects_no_database(
     cluster, db, rules, monkeypatch, capsys
 ):
     admin = cluster.line()

@@ -55,9 +55,8 @@ def ls(url: Url = DEFAULT_URL, json: AsJson = False) -> None:
     """List the contracts, with the calls, refusals and time that today's leaders have counted."""
     server = Server(url, json)
     server.warn_if_new()
-    # Only database 0 is in all shards. Users who stay there may lack the right to SELECT.
-    if _database(server):
-        server.call("SELECT", 0)
+    # Only database 0 is in all shards. A user may begin there, even without the right to SELECT it.
+    server.client.connection_pool.connection_kwargs["db"] = 0
     contracts = _summed(server.call("CONTRACTS"))
     if json:
         print_json("Contracts", contracts)
