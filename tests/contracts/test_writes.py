@@ -285,6 +285,14 @@ def test_the_command_checks_more_keys_than_one_reply_can_list(
     assert "1 of 30 keys " in capsys.readouterr().out
 
 
+def test_the_command_does_not_count_a_key_that_expires_before_its_turn(db, url, tmp_path, capsys):
+    db.mset({"stock:1": 1, "stock:2": -1})
+    body = "assert(tonumber(new) >= 0) redis.call('PEXPIREAT', 'stock:2', 1)"
+    (tmp_path / "shop.lua").write_text(library("stock:*", body))
+    assert dispatch(["contract", "test", str(tmp_path / "shop.lua"), url]) == 0
+    assert "0 of 1 key " in capsys.readouterr().out
+
+
 @pytest.mark.parametrize(
     "poll", ["XREADGROUP GROUP g c STREAMS k >", "XCLAIM k g c 0 1", "XAUTOCLAIM k g c 0 0"]
 )

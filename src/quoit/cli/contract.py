@@ -110,12 +110,11 @@ def _copy(server: Server, copy: redis.Redis, pattern: str) -> set[bytes]:
     return skipped
 
 
-def _refusal(copy: redis.Redis, key: bytes) -> str:
-    """Write a key again as it is. Returns the error if that is refused."""
-    payload, until_ms = call(copy, "DUMP", key), call(copy, "PEXPIRETIME", key)
+def _refusal(copy: redis.Redis, key: bytes, payload: bytes) -> str:
+    """Write a key again from its DUMP. Returns the error if that is refused."""
+    until_ms = call(copy, "PEXPIRETIME", key)
     try:
-        if payload is not None:
-            call(copy, "RESTORE", key, max(until_ms, 0), payload, "REPLACE", "ABSTTL")
+        call(copy, "RESTORE", key, max(until_ms, 0), payload, "REPLACE", "ABSTTL")
     except redis.ResponseError as error:
         return str(error)
     return ""
@@ -166,8 +165,13 @@ def test(
     for name in map(_text, sorted(skipped)):
         print(f"quoit: {name!r} is too large to copy, and is not checked", file=sys.stderr)
     patterns = _load(copy, file, source, json)
-    checked = sorted({key for pattern in patterns for key in copy.scan_iter(pattern, _SCAN_COUNT)})
-    refused = [(_text(key), why) for key in checked if (why := _refusal(copy, key))]
+    checked: dict[bytes, str] = {}
+    for key in sorted({key for one in patterns for key in copy.scan_iter(one, _SCAN_COUNT)}):
+        # The key may have expired, or the contracts of earlier keys may have changed it.
+        payload = call(copy, "DUMP", key)
+        if payload is not None:
+            checked[key] = _refusal(copy, key, payload)
+    refused = [(_text(key), why) for key, why in checked.items() if why]
     if json:
         listed = [{"key": key, "error": why} for key, why in refused]
         print_json("ContractTest", {"checked": len(checked), "refused": listed})
