@@ -293,6 +293,17 @@ def test_the_command_does_not_count_a_key_that_expires_before_its_turn(db, url, 
     assert "0 of 1 key " in capsys.readouterr().out
 
 
+@pytest.mark.slow
+def test_the_command_skips_a_key_that_the_contracts_have_made_too_large(db, url, tmp_path, capsys):
+    db.mset({f"shop:{number}": 1 for number in range(17)})
+    db.rpush("shop:log", "first")
+    body = "redis.call('RPUSH', 'shop:log', string.rep('x', 2 ^ 20))"
+    (tmp_path / "shop.lua").write_text(library("shop:*", body))
+    assert dispatch(["contract", "test", str(tmp_path / "shop.lua"), url]) == 6
+    said = capsys.readouterr()
+    assert "0 of 17 keys " in said.out and "'shop:log' is too large" in said.err
+
+
 @pytest.mark.parametrize(
     "poll", ["XREADGROUP GROUP g c STREAMS k >", "XCLAIM k g c 0 1", "XAUTOCLAIM k g c 0 0"]
 )

@@ -92,6 +92,11 @@ def _unless_too_large(client: redis.Redis, command: str, key: bytes, *words: Any
         raise
 
 
+def _fits(payload: Any) -> bool:
+    """Whether RESTORE can take this result of DUMP. A store closes the connection for a longer argument."""
+    return bool(payload) and len(payload) <= BULK_BYTES_DEFAULT
+
+
 def _copy(server: Server, copy: redis.Redis, pattern: str) -> set[bytes]:
     """Copy the keys that match `pattern`. Returns those that are too large for that."""
     skipped = set()
@@ -103,9 +108,9 @@ def _copy(server: Server, copy: redis.Redis, pattern: str) -> set[bytes]:
         if payload is None or left_ms == -2:
             continue
         ttl_ms = 0 if left_ms < 0 else left_ms + 1
-        # A store would answer a longer argument by closing the connection.
-        fits = payload and len(payload) <= BULK_BYTES_DEFAULT
-        if not (fits and _unless_too_large(copy, "RESTORE", key, ttl_ms, payload, "REPLACE")):
+        if not (
+            _fits(payload) and _unless_too_large(copy, "RESTORE", key, ttl_ms, payload, "REPLACE")
+        ):
             skipped.add(key)
     return skipped
 
@@ -162,15 +167,17 @@ def test(
     except redis.ResponseError as error:
         fail(FAILED, "REFUSED", f"cannot copy the keys: {error}",
              "the store must be one of quoit", as_json=json)  # fmt: skip
-    for name in map(_text, sorted(skipped)):
-        print(f"quoit: {name!r} is too large to copy, and is not checked", file=sys.stderr)
     patterns = _load(copy, file, source, json)
     checked: dict[bytes, str] = {}
     for key in sorted({key for one in patterns for key in copy.scan_iter(one, _SCAN_COUNT)}):
         # The key may have expired, or the contracts of earlier keys may have changed it.
-        payload = call(copy, "DUMP", key)
-        if payload is not None:
+        payload = _unless_too_large(copy, "DUMP", key)
+        if _fits(payload):
             checked[key] = _refusal(copy, key, payload)
+        elif payload is not None:
+            skipped.add(key)
+    for name in map(_text, sorted(skipped)):
+        print(f"quoit: {name!r} is too large to copy, and is not checked", file=sys.stderr)
     refused = [(_text(key), why) for key, why in checked.items() if why]
     if json:
         listed = [{"key": key, "error": why} for key, why in refused]
