@@ -23,6 +23,7 @@ from quoit.runtime.nodes_file import view_of, write_view
 from quoit.runtime.output import Output
 from quoit.runtime.record_file import write_record
 from quoit.storage.peer_marks import PeerMarks, write_peer_marks
+from tests.known_limits import limit
 
 
 def test_the_supervisor_ends_although_a_worker_cannot_be_killed(
@@ -428,6 +429,42 @@ def test_workers_do_not_found_an_empty_store_where_theirs_was(
     monkeypatch.setattr(workers._Process, "run", runs)
     asyncio.run(supervisor._keep(supervisor.processes[0]))
     assert (supervisor.code, len(began)) == (code, starts)
+
+
+@limit("the supervisor takes the new, empty directory of a restarted worker for data")
+def test_workers_do_not_found_an_empty_store_if_their_directories_vanish_in_turn(
+    monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    """Deleting large directories takes a while, and so does moving them to another disk."""
+    monkeypatch.setattr(workers, "BACKOFF_FIRST_S", 0.001)
+    configs = [
+        ServeConfig(name=name, data_dir=str(tmp_path / name), ready_file=f"{tmp_path / name}.ready")
+        for name in ("n1", "n2")
+    ]
+    machine = [Worker(config=config, words=[]) for config in configs]
+    supervisor = workers._Supervisor(machine, configs[0], Output(io.StringIO()))
+    first_is_back = asyncio.Event()
+    began = []
+
+    async def runs(process: Any, log_format: str) -> int:
+        directory = tmp_path / process.name
+        directory.mkdir()
+        (directory / "node.json").touch()
+        process._started(b"")
+        began.append(process.name)
+        if began.count(process.name) > 1:
+            first_is_back.set()
+            return 0
+        await (first_is_back.wait() if process.name == "n2" else asyncio.sleep(0))
+        directory.rename(tmp_path / f"moved-{process.name}")
+        return FAILED
+
+    async def run() -> None:
+        await asyncio.gather(*map(supervisor._keep, supervisor.processes))
+
+    monkeypatch.setattr(workers._Process, "run", runs)
+    asyncio.run(run())
+    assert (supervisor.code, began) == (FAILED, ["n1", "n2", "n1"])
 
 
 def supervise_script(script: str, monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> int:
