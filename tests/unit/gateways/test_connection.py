@@ -9,6 +9,7 @@ from quoit.base.errors import Corruption
 from quoit.data.table import COMMANDS
 from quoit.gateways.resp.own import OWN
 from quoit.gateways.resp.splice import elements, end_of
+from tests.known_limits import limit
 from tests.unit.gateways.harness import Client, FakeNode, Place, encode, key_of_shard
 
 OK = b"+OK\r\n"
@@ -458,6 +459,18 @@ def test_a_transaction_cannot_skip_the_replies_of_other_commands(
     )
     assert [client.run("PING") for _ in range(2)] == [b"+PONG\r\n"] * 2
     assert replies.endswith(b"-ERR CLIENT REPLY SKIP is not possible inside a transaction\r\n")
+
+
+@limit("EXEC follows the new mode only if it is answered at once")
+def test_whether_exec_is_answered_does_not_depend_on_earlier_writes(place: Place) -> None:
+    transaction = (
+        encode("MULTI")
+        + encode("PUBLISH", "news", "1")
+        + encode("CLIENT", "REPLY", "OFF")
+        + encode("EXEC")
+    )
+    alone = place.client().raw(transaction)
+    assert place.client().raw(encode("SET", "a", "1") + transaction) == b"+OK\r\n" + alone
 
 
 def test_unwatch_behind_a_watch(place: Place, client: Client) -> None:
