@@ -87,6 +87,7 @@ class _Process:
               added; the machine does without it then
     has_data  whether the worker had run before the supervisor started
     has_served  whether it has served clients since then, so that it must have data now
+    was_emptied  whether these have vanished, so that its directory may be a new one
     is_kept   whether it runs, or will be started again
     is_late   whether it has failed to join, and has not started since
     """
@@ -104,7 +105,7 @@ class _Process:
         self.shut_out = False
         self.is_kept = True
         self.is_late = False
-        self.has_served = False
+        self.has_served = self.was_emptied = False
         self.has_data = may_exist(Path(worker.config.data_dir, "node.json"))
 
     async def run(self, log_format: str) -> int:
@@ -266,9 +267,14 @@ class _Supervisor:
 
     def _has_lost_data(self) -> bool:
         """Whether the directories of all workers have vanished. They would found an empty store together."""
-        files = (Path(one.worker.config.data_dir, "node.json") for one in self.processes)
         with contextlib.suppress(OSError):  # The worker reports that.
-            return any(one.has_served for one in self.processes) and not any(map(may_exist, files))
+            has_data = False
+            for one in self.processes:
+                if not may_exist(Path(one.worker.config.data_dir, "node.json")):
+                    one.was_emptied = one.has_served
+                elif one.ready or not one.was_emptied:
+                    has_data = True
+            return any(one.has_served for one in self.processes) and not has_data
         return False
 
     async def _keep(self, process: _Process) -> None:

@@ -117,7 +117,7 @@ Where it deviates from Redis 7.2, on purpose:
     meets an expired key, the function runs again, and so changes its variables at least twice.
   - CLIENT ONCE exists only here. With it, a client names its connection and numbers its commands, so that
     nodes recognize the writes that it sends again. In a MULTI, it answers with an error, as does
-    CLIENT REPLY SKIP.
+    CLIENT REPLY SKIP. After ON or OFF there, the reply to EXEC can follow either mode.
   - MONITOR and CLIENT PAUSE concern the node to which the client is connected. A pause lasts up to 24 hours.
   - CLIENT PAUSE WRITE also holds every FUNCTION command, and EVAL, EVALSHA and FCALL of code with the flag
     `no-writes`. It does not hold PFCOUNT, and lets EVAL_RO, EVALSHA_RO and FCALL_RO publish.

@@ -23,7 +23,6 @@ from quoit.runtime.nodes_file import view_of, write_view
 from quoit.runtime.output import Output
 from quoit.runtime.record_file import write_record
 from quoit.storage.peer_marks import PeerMarks, write_peer_marks
-from tests.known_limits import limit
 
 
 def test_the_supervisor_ends_although_a_worker_cannot_be_killed(
@@ -431,7 +430,6 @@ def test_workers_do_not_found_an_empty_store_where_theirs_was(
     assert (supervisor.code, len(began)) == (code, starts)
 
 
-@limit("the supervisor takes the new, empty directory of a restarted worker for data")
 def test_workers_do_not_found_an_empty_store_if_their_directories_vanish_in_turn(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
