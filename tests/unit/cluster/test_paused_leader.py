@@ -3,10 +3,11 @@
 import pytest
 
 from quoit.base.slots import META_SHARD
-from quoit.cluster.changes import BeginMerge, BeginSplit, ChangeUser, DeleteUsers, Raise
+from quoit.cluster.changes import BeginMerge, BeginSplit, ChangeUser, DeleteUsers, Raise, SetNode
 from quoit.cluster.state import SECURITY_LEVEL
 from quoit.data.users import User
 from quoit.node.services.long_work import STILL_WORKING
+from tests.known_limits import beyond
 from tests.unit.cluster.site import Site
 from tests.unit.cluster.test_replaced_leader import apply
 from tests.unit.node.damage.test_wrong_record import Remembering
@@ -169,3 +170,20 @@ def test_a_leader_that_wakes_up_does_not_repeat_a_split_that_merges_have_undone(
     site.wait(2)
     assert cluster.nodes[4].replicas[0].state.slot_high == site.state.shard(0).slot_high
     site.check_whole()
+
+
+@pytest.mark.parametrize(
+    "milliseconds", [500, beyond("a busy leader's copy counts like one from a file", 1000)]
+)
+def test_a_node_that_reconnects_to_a_busy_leader_does_not_wait_for_users(milliseconds):
+    """While it waits, it issues no join tokens and no certificates."""
+    cluster = Remembering(3)
+    cluster.pass_s(3)
+    leader, node = cluster.leader(META_SHARD), cluster.follower(META_SHARD)
+    cluster.disconnect(node, leader)
+    apply(cluster, SetNode(leader, "a", None))
+    for elapsed in range(0, 8000, milliseconds):
+        if elapsed == 2000:
+            cluster.connect(node, leader)
+        compute(cluster, leader, milliseconds)
+    assert not cluster.members[node].users.expects_news
