@@ -98,7 +98,6 @@ class Reports(Service):
                 sync_us = max(sync_us, flushing_us)
         self.load = Load(sync_us, self.lag_us, is_full)
         self.lag_us = 0
-        left = _SAMPLES_AT_ONCE
         serving = self.shards.serving
         for shard, replica in serving.items():
             before, at_us = self.ops.get(shard, (replica.ops, now_us))
@@ -108,9 +107,10 @@ class Reports(Service):
                 smooth = self._rate_of(replica)
                 self.rates[shard] = (smooth + (rate - smooth) / _SMOOTHING, replica.state.epoch)
             self.ops[shard] = (replica.ops, now_us)
-            if left and self._is_old(replica, now_us):
-                left -= 1
-                self._sample(replica, now_us)
+        # With many shards, samples become old faster than they are renewed, so the oldest go first.
+        old = [replica for replica in serving.values() if self._is_old(replica, now_us)]
+        for replica in sorted(old, key=self._sampled_us)[:_SAMPLES_AT_ONCE]:
+            self._sample(replica, now_us)
         for known in (self.ops, self.rates, self.samples, self.epochs):
             for shard in [shard for shard in known if shard not in serving]:
                 del known[shard]
@@ -129,6 +129,11 @@ class Reports(Service):
         """The shard's sample, unless that was taken from other slots."""
         is_current = self.epochs.get(replica.id) == replica.state.epoch
         return self.samples.get(replica.id) if is_current else None
+
+    def _sampled_us(self, replica: Replica) -> int:
+        """When the shard's sample was taken; 0 if it has none."""
+        sample = self._sample_of(replica)
+        return sample.at_us if sample is not None else 0
 
     def _sample_halves(self) -> None:
         """Sample the halves of a split before their first report, which decides about the next split."""

@@ -6,6 +6,7 @@ from msgspec.structs import replace
 from quoit.base import limits
 from quoit.base.slots import META_SHARD
 from quoit.cluster import record as record_module
+from quoit.cluster import reports as reports_module
 from quoit.cluster.changes import STALE, BeginSplit, Guarded, Join, SetSettings, SetState
 from quoit.cluster.jobs import job_view
 from quoit.cluster.messages import NodeReport
@@ -547,3 +548,15 @@ def test_the_splits_end_when_a_large_database_has_its_own_shard(db):
     record = Record(cluster, split_bytes=200_000)
     cluster.pass_s(25)
     assert [one.slot_low == one.slot_high for one in record.state.shards] == [False, True, False]
+
+
+@pytest.mark.slow
+def test_a_node_that_leads_many_shards_samples_all_of_them(monkeypatch):
+    """Samples become old faster than it can take them, as with more than 240 shards."""
+    monkeypatch.setattr(reports_module, "_SAMPLE_US", 2_000_000)
+    cluster = Cluster(1, shards=16, meta_shard=True)
+    cluster.pass_s(5)
+    fill(cluster, 100)
+    cluster.pass_s(12)
+    seen = cluster.members[1].rebalancer.shards
+    assert [shard for shard in range(16) if not seen[shard].bytes] == []
