@@ -38,7 +38,7 @@ _SLOTS_MIN = 64
 _SAMPLES_AT_ONCE = 4
 """How many shards are sampled for one report, so that a node with many shards does not sample all in one
 turn."""
-_HALVES = 2
+_NEW_AT_ONCE = 2
 """How many shards without a sample of their present slots get one just before a report."""
 
 
@@ -135,11 +135,12 @@ class Reports(Service):
         sample = self._sample_of(replica)
         return sample.at_us if sample is not None else 0
 
-    def _sample_halves(self) -> None:
-        """Sample the halves of a split before their first report, which decides about the next split."""
+    def _sample_new(self) -> None:
+        """Sample the halves of a split, and shards that this node has begun to lead, before their first
+        report. The next split or plan may be based on it."""
         serving = self.shards.serving.values()
-        new = (one for one in serving if one.state.epoch and self._sample_of(one) is None)
-        for replica in islice(new, _HALVES):
+        new = (one for one in serving if self._sample_of(one) is None)
+        for replica in islice(new, _NEW_AT_ONCE):
             self._sample(replica, self.ticked_us)
 
     def _is_old(self, replica: Replica, now_us: int) -> bool:
@@ -158,7 +159,7 @@ class Reports(Service):
     def report(self, version: int) -> NodeReport:
         """The current report, for a node whose copy of the record has this version. Load and rates
         are those of the last second."""
-        self._sample_halves()
+        self._sample_new()
         shards = {
             shard: self.shard(replica)
             for shard, replica in self.shards.serving.items()

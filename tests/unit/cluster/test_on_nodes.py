@@ -560,3 +560,17 @@ def test_a_node_that_leads_many_shards_samples_all_of_them(monkeypatch):
     cluster.pass_s(12)
     seen = cluster.members[1].rebalancer.shards
     assert [shard for shard in range(16) if not seen[shard].bytes] == []
+
+
+@pytest.mark.slow
+def test_a_shard_does_not_count_as_empty_after_a_change_of_its_leader():
+    """A job that is planned in this moment keeps its estimate, as for a node that was just drained."""
+    cluster = Cluster(3, meta_shard=True)
+    fill(cluster, 20)
+    cluster.pass_s(3)
+    for _ in range(3):
+        cluster.move_leader()
+        cluster.pass_ms(50)
+        seen = cluster.members[cluster.leader(META_SHARD)].rebalancer.shards[0]
+        assert seen.leader == cluster.leader()
+        assert seen.bytes > 2000
