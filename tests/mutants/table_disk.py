@@ -533,6 +533,16 @@ DISK_MUTANTS = [
         + "test_results_are_read_only_after_the_processor_knows_that_there_are_any",
     ),
     Mutant(
+        id="xRINGWAIT1",
+        what="on XFS and Btrfs, the event loop waits for the log's sync",
+        module="quoit.runtime.ring",
+        function="Ring.write",
+        old="_LINK | _ASYNC",
+        new="_LINK",
+        checks="test",
+        test=_TEST_LOG_WRITER + "test_the_caller_never_carries_out_a_write_itself",
+    ),
+    Mutant(
         id="xE10c",
         what="the mark of a write that hangs goes into the next file that is opened",
         module="quoit.runtime.log_writer",

@@ -32,6 +32,9 @@ _SQES_AT = 0x10000000
 _OP_WRITE = 23
 _LINK = 1 << 2
 """The next operation begins only when this one has succeeded."""
+_ASYNC = 1 << 4
+"""A worker of the kernel carries out the operation. Otherwise XFS and Btrfs may write in the caller's thread,
+and let it wait for the sync."""
 _DSYNC = 2
 _sqe = struct.Struct("@BBHiQQIIQQQQ")
 _CQE_WORDS = 4
@@ -108,7 +111,7 @@ class Ring:
         Raises OSError if the kernel takes no work; then nothing is written."""
         ring = self._words
         tail = ring[self._sq_tail]
-        self._put(tail, first, _LINK, _DSYNC, FIRST)
+        self._put(tail, first, _LINK | _ASYNC, _DSYNC, FIRST)
         self._put(tail + 1, second, 0, 0, SECOND)
         ring[self._sq_tail] = tail + 2 & _WORD
         self._under_way[FIRST] = first.data

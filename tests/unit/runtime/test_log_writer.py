@@ -5,12 +5,16 @@ import ctypes
 import errno
 import fcntl
 import os
+import re
 import resource
 import runpy
 import select
 import struct
 import sys
 import threading
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing, suppress
+from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
@@ -264,6 +268,31 @@ def test_the_second_write_waits_for_the_first_one(tmp_path):
             assert found == expected
     assert (tmp_path / "a").read_bytes() == b"abcde"
     ring.close()
+
+
+def thread_names():
+    for path in Path("/proc/self/task").glob("*/comm"):
+        with suppress(OSError):  # The thread has ended.
+            yield path.read_text().strip()
+
+
+@has_ring
+def test_the_caller_never_carries_out_a_write_itself():
+    """XFS and Btrfs accept a write at once, and then let the caller wait for its sync. /dev/null also accepts
+    it at once."""
+    if tuple(map(int, re.findall(r"\d+", os.uname().release)[:2])) < (5, 15):
+        pytest.skip("the kernel may not show its workers")
+
+    def has_worker():
+        with closing(Ring.open()) as ring, open(os.devnull, "wb") as null:
+            ring.write(FileWrite(null.fileno(), 0, b"abc"), FileWrite(null.fileno(), 0, b"de"))
+            while not ring.idle:
+                ring.results()
+            # A worker names itself after the thread for which it works.
+            return f"iou-wrk-{threading.get_native_id()}" in thread_names()
+
+    with ThreadPoolExecutor(1) as fresh:
+        assert fresh.submit(has_worker).result()
 
 
 class WordsOnArm(list):
