@@ -156,10 +156,12 @@ class SparedEngine(RocksEngine):
                 del self._copied[name]
             except DiskFault as error:
                 failure = error
-        # Another program may have deleted some copies, or their directory.
-        self._spare = RealDisk(str(self._path / _DIRECTORY))
+        if self._failure:
+            # Create a missing directory only at the second attempt. Somebody may be deleting the whole store,
+            # and would fail with "Directory not empty".
+            self._spare = RealDisk(str(self._path / _DIRECTORY))
         for name in self._copied.keys() - self._spare.list():
-            del self._copied[name]
+            del self._copied[name]  # Another program has deleted this copy.
         if _OWN not in self._copied:
             self._write(_OWN, 0, msgspec.msgpack.encode(self._own))
             self._copied[_OWN] = 0

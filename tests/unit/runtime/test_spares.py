@@ -64,9 +64,20 @@ def test_the_own_records_are_copied_again_as_they_were_at_the_last_flush(tmp_pat
         (tmp_path / "spare" / "own").unlink()
         if with_folder:
             shutil.rmtree(tmp_path / "spare")
+            engine.keep()
         engine.keep()
         assert read_own(tmp_path) == {state_key(0): b"flushed"}
         assert tables(tmp_path / "spare") == tables(tmp_path)
+
+
+def test_no_folder_of_copies_appears_while_the_whole_store_is_being_deleted(tmp_path):
+    """Otherwise the deletion fails with "Directory not empty"."""
+    with closing(SparedEngine(str(tmp_path))) as engine:
+        engine.keep()
+        shutil.rmtree(tmp_path / "spare")
+        left = set(tmp_path.iterdir())
+        engine.keep()
+        assert set(tmp_path.iterdir()) == left
 
 
 def wait_until(is_done):
