@@ -119,6 +119,24 @@ def test_a_program_without_a_cache_can_turn_on_tracking(tmp_path: Path) -> None:
     asyncio.run(use())
 
 
+def test_an_asyncio_client_repeats_a_write_after_it_has_read_news() -> None:
+    """redis-py has no cache for asyncio, so a program with its own one asks for the news."""
+    _needs_redis_py(6)
+    node = FakeNode(HANG_UP, b":1\r\n")
+    node.once = b":1\r\n"
+
+    async def use() -> None:
+        async with quoit.connect_async(f"redis://{node.address}", protocol=3).client() as db:
+            for _ in range(2):
+                node.open[0].sendall(_CHANGED)
+                await db.connection.read_response(push_request=True)
+            assert await db.incr("n") == 1
+
+    with closing(node):
+        asyncio.run(use())
+    assert node.names.count(b"INCRBY") == 2
+
+
 def test_a_client_that_waits_for_an_element_hears_of_changes(tmp_path: Path) -> None:
     """A pool may use a connection for a BLPOP whose earlier replies are in the cache."""
     store = store_named(tmp_path.name)

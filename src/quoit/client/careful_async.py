@@ -416,9 +416,11 @@ class AsyncCareful(Rule, AsyncConnectionBase):
             if reply is None and self._unread > 0 and _has_passed(end_s):
                 # redis-py also returns None when the time is over, so the reply may still come.
                 return None
-            if self._selection is not None:
-                self._note_reply(reply, self._unread - 1)
-            self._unread -= 1
+            # A message answers no command, but another task of a subscriber may have sent one meanwhile.
+            if not wants_message or self._unread > 0:
+                if self._selection is not None:
+                    self._note_reply(reply, self._unread - 1)
+                self._unread -= 1
             if wants_message and reply is not None:
                 self.messages += 1
                 self.has_backlog = True
