@@ -3,6 +3,7 @@
 import pytest
 
 from quoit.shard import forgetting, pinned
+from quoit.shard.receipts import POPPED_BYTES_MAX
 from quoit.storage.log import Log
 from tests.known_limits import beyond
 from tests.unit.node.harness import Client, Cluster
@@ -76,3 +77,22 @@ def test_a_late_merge_does_not_give_a_returned_job_to_a_second_worker(monkeypatc
     merge(cluster)
     count(second, 1, again=1)
     assert second.ask("BLPOP", "b", "0") is None
+
+
+@pytest.mark.parametrize("line", ["LPOP jobs", "BLPOP jobs 0"])
+@pytest.mark.parametrize(
+    "delay_ms", [250, beyond("a node repeats its writes as soon as it knows no leader", 700)]
+)
+def test_a_large_job_reaches_its_client_if_the_leader_is_only_late(line, delay_ms):
+    cluster = Cluster()
+    leader, follower = cluster.leader(), cluster.follower()
+    job = b"x" * POPPED_BYTES_MAX
+    Client(cluster, leader).ask("RPUSH", "jobs", job)
+    client = Client(cluster, follower)
+    cluster.slow.add((leader, follower))
+    ticket = client.send(*line.split())
+    cluster.pass_ms(delay_ms)
+    cluster.release()
+    cluster.pass_ms(200)
+    assert cluster.leader() == leader
+    assert job in client.replies[ticket]
