@@ -4,6 +4,7 @@ from collections.abc import Iterable
 
 import msgspec
 
+from quoit.base.slots import META_SHARD
 from quoit.cluster.messages import Load, OperationRequest, ShardReport
 from quoit.cluster.state import ClusterState, holders
 from quoit.placement.plan import Step
@@ -74,8 +75,11 @@ class Observed(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def sizes(self) -> dict[int, int]:
-        """Shard -> estimated bytes of one replica."""
-        return {shard: seen.bytes for shard, seen in self.shards.items()}
+        """Shard -> estimated bytes of one replica. A node that takes over many shards needs seconds to sample
+        them. Until then, those with keys count as average shards."""
+        known = [one.bytes for id, one in self.shards.items() if one.bytes and id != META_SHARD]
+        mean = sum(known) // max(1, len(known))
+        return {id: one.bytes or (mean if one.keys else 0) for id, one in self.shards.items()}
 
     @property
     def full(self) -> frozenset[int]:

@@ -574,3 +574,25 @@ def test_a_shard_does_not_count_as_empty_after_a_change_of_its_leader():
         seen = cluster.members[cluster.leader(META_SHARD)].rebalancer.shards[0]
         assert seen.leader == cluster.leader()
         assert seen.bytes > 2000
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("leads_record", [False, True])
+def test_a_job_counts_the_bytes_of_many_shards_that_have_just_changed_their_leader(leads_record):
+    """Their new leaders need several reports to sample them all."""
+    cluster = Cluster(4, shards=48, meta_shard=True)
+    client = Client(cluster, 1)
+    for number in range(2_000):
+        client.send("SET", f"key{number}", "x" * 100)
+    record = Record(cluster)
+    cluster.pass_s(4)
+    leader = cluster.leader(META_SHARD)
+    node = leader if leads_record else cluster.follower(META_SHARD)
+    reports = cluster.members[leader].rebalancer.shards
+    held = sum(reports[one.id].bytes for one in record.state.shards if node in one.replicas)
+    record.change(SetState(node, "draining"))
+    record.until(lambda: not cluster.nodes[node].serving)
+    record.change(SetState(node, "decommissioning"))
+    record.until(lambda: record.state.jobs)
+    planned = sum(step.bytes for step in record.state.jobs[0].steps if step.remove == node)
+    assert planned == pytest.approx(held, rel=0.05)
