@@ -294,6 +294,28 @@ def test_the_command_does_not_count_a_key_that_expires_before_its_turn(db, url, 
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("last", ["DUMP", "PEXPIRETIME"])
+def test_the_command_does_not_count_a_key_that_expires_during_its_turn(
+    last, db, url, tmp_path, capsys, monkeypatch
+):
+    call = contract.call
+
+    def delayed(client, *words):
+        reply = call(client, *words)
+        if words == (last, b"session:2"):
+            time.sleep(0.15)
+        return reply
+
+    monkeypatch.setattr(contract, "call", delayed)
+    for key in ("session:1", "session:2"):
+        db.set(key, 1, ex=1000)
+    body = "assert(redis.call('PTTL', key) ~= -1) redis.call('PEXPIRE', 'session:2', 100)"
+    (tmp_path / "shop.lua").write_text(library("session:*", body))
+    assert dispatch(["contract", "test", str(tmp_path / "shop.lua"), url]) == 0
+    assert "0 of 1 key " in capsys.readouterr().out
+
+
+@pytest.mark.slow
 def test_the_command_skips_a_key_that_the_contracts_have_made_too_large(db, url, tmp_path, capsys):
     db.mset({f"shop:{number}": 1 for number in range(17)})
     db.rpush("shop:log", "first")

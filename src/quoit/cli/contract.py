@@ -115,14 +115,21 @@ def _copy(server: Server, copy: redis.Redis, pattern: str) -> set[bytes]:
     return skipped
 
 
-def _refusal(copy: redis.Redis, key: bytes, payload: bytes) -> str:
-    """Write a key again from its DUMP. Returns the error if that is refused."""
-    until_ms = call(copy, "PEXPIRETIME", key)
+def _refusal(copy: redis.Redis, key: bytes, payload: bytes, until_ms: int) -> str:
+    """Write a key again from its DUMP and PEXPIRETIME. Returns the error if that is refused."""
     try:
         call(copy, "RESTORE", key, max(until_ms, 0), payload, "REPLACE", "ABSTTL")
     except redis.ResponseError as error:
         return str(error)
     return ""
+
+
+def _has_passed(copy: redis.Redis, until_ms: int) -> bool:
+    """Whether the copy's clock has reached this result of PEXPIRETIME."""
+    if until_ms < 0:
+        return False
+    seconds, microseconds = call(copy, "TIME")
+    return bool(until_ms <= seconds * 1000 + microseconds // 1000)
 
 
 def _load(copy: redis.Redis, file: Path, source: bytes, as_json: bool) -> list[bytes]:
@@ -171,9 +178,13 @@ def test(
     checked: dict[bytes, str] = {}
     for key in sorted({key for one in patterns for key in copy.scan_iter(one, _SCAN_COUNT)}):
         # The key may have expired, or the contracts of earlier keys may have changed it.
+        until_ms = call(copy, "PEXPIRETIME", key)
         payload = _unless_too_large(copy, "DUMP", key)
         if _fits(payload):
-            checked[key] = _refusal(copy, key, payload)
+            why = _refusal(copy, key, payload, until_ms)
+            # If it has expired meanwhile, the contracts may have seen no write, or a deletion.
+            if not _has_passed(copy, until_ms):
+                checked[key] = why
         elif payload is not None:
             skipped.add(key)
     for name in map(_text, sorted(skipped)):
