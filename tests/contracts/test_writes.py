@@ -275,6 +275,25 @@ def test_the_command_skips_a_key_that_takes_too_long_to_copy(
     assert "0 of 1 key " in said.out and "'scores' is too large" in said.err
 
 
+def test_the_command_skips_a_key_that_takes_too_long_to_write_again(
+    db, url, tmp_path, capsys, monkeypatch
+):
+    """The contracts of earlier keys can enlarge a collection after it was copied in time."""
+    call = contract.call
+
+    def overdue(client, *words):
+        if words[:2] == ("RESTORE", b"stock:2") and "ABSTTL" in words:
+            raise redis.ResponseError(str(Overdue(5_000_000)).removeprefix("ERR "))
+        return call(client, *words)
+
+    monkeypatch.setattr(contract, "call", overdue)
+    db.mset({"stock:1": 3, "stock:2": 3})
+    (tmp_path / "shop.lua").write_text(STOCK)
+    assert dispatch(["contract", "test", str(tmp_path / "shop.lua"), url]) == 6
+    said = capsys.readouterr()
+    assert "0 of 1 key " in said.out and "'stock:2' is too large" in said.err
+
+
 def test_the_command_checks_more_keys_than_one_reply_can_list(
     db, url, tmp_path, capsys, monkeypatch
 ):

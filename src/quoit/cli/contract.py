@@ -24,11 +24,9 @@ app = new_app("List contracts, or try them on the keys. Example: quoit contract 
 
 _FIGURES = ("calls", "refusals", "time_us")
 _SCAN_COUNT = 500
-_TOO_LARGE = (
-    TOO_LONG_TO_READ.removeprefix("ERR "),
-    TOO_MUCH.removeprefix("ERR "),
-    "the command ran for too long",
-)
+_TOO_SLOW = "the command ran for too long"
+"""If a contract has taken the time, the error begins with REFUSED instead."""
+_TOO_LARGE = (TOO_LONG_TO_READ.removeprefix("ERR "), TOO_MUCH.removeprefix("ERR "), _TOO_SLOW)
 
 
 def _text(raw: bytes) -> str:
@@ -182,8 +180,10 @@ def test(
         payload = _unless_too_large(copy, "DUMP", key)
         if _fits(payload):
             why = _refusal(copy, key, payload, until_ms)
+            if why.startswith(_TOO_SLOW):
+                skipped.add(key)
             # If it has expired meanwhile, the contracts may have seen no write, or a deletion.
-            if not _has_passed(copy, until_ms):
+            elif not _has_passed(copy, until_ms):
                 checked[key] = why
         elif payload is not None:
             skipped.add(key)
