@@ -181,6 +181,9 @@ Where it deviates from Redis 7.2, on purpose:
     whose products are that large has other results. `struct` extends the sign of integers of more than 8
     bytes, aligns only to powers of 2, and unpacks at most 7,000 values. `struct.size` refuses unknown
     options.
+  - A function with four or more parameters may use `...` in ways that Redis does not compile, such as
+    `...[1]`. `cmsgpack.pack` takes more arguments than in Redis. `cjson` and `cmsgpack` take a library such
+    as `math` for an empty table.
   - `cmsgpack` unpacks unsigned integers from 2^63 on as positive numbers; Redis makes them negative.
     It also unpacks binary strings, and skips a map's entry whose key is nil. Redis refuses both.
   - `cjson` encodes a table with a numeric key from 2^31 on as an object. If the table also has small keys,
