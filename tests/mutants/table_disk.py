@@ -554,6 +554,17 @@ DISK_MUTANTS = [
         + "test_a_write_that_outlasts_the_stop_puts_its_mark_into_no_other_file",
     ),
     Mutant(
+        id="xRINGLATE1",
+        what="a record that the kernel begins late goes into the next file that is opened",
+        module="quoit.runtime.log_writer",
+        function="LogWriter._close_ring",
+        old="self._segment.abandon()",
+        new="pass",
+        checks="test",
+        test=_TEST_LOG_WRITER
+        + "test_a_write_that_outlasts_the_stop_puts_its_record_into_no_other_file",
+    ),
+    Mutant(
         id="xE11",
         what="a snapshot loses index entries whose deletion was buffered",
         module="quoit.storage.buffered",

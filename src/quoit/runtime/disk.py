@@ -177,6 +177,10 @@ class RealFile:
         with _translated(f"looking at {self._name}"):
             return os.fstat(self._fd).st_size
 
+    def abandon(self) -> None:
+        """Like `close`, but the descriptor stays open, so that no other file gets its number."""
+        self._fd = -1
+
     def close(self) -> None:
         """Release the file. Idempotent."""
         fd, self._fd = self._fd, -1

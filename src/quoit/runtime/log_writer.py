@@ -41,6 +41,7 @@ class LogWriter:
     further writes, because a failed sync is never repeated.
 
     _mark  the ring's own descriptor of the mark's file, or None before its first write
+    _segment  the file to which the ring has yet to write a record, or None
     """
 
     def __init__(
@@ -58,6 +59,7 @@ class LogWriter:
         self._next: Write | None = None
         self._begun_s = 0.0
         self._mark: int | None = None
+        self._segment: RealFile | None = None
         if self._ring is not None:
             loop.add_reader(self._ring.descriptor, self._ended)
 
@@ -94,7 +96,7 @@ class LogWriter:
             logger.warning("io_uring_failed", reason=str(error))
             self._close_ring()
             return False
-        self._write = write
+        self._write, self._segment = write, file
         self._begun_s = time.monotonic()
         return True
 
@@ -105,6 +107,8 @@ class LogWriter:
         # `done` may begin the next write while the result of this one's mark is still in the list.
         write = self._write
         for which, written in self._ring.results():
+            if which == FIRST:
+                self._segment = None
             if written == -errno.ECANCELED:
                 # The mark is only written after the record. If the record itself was cancelled, the kernel
                 # did not begin it, for example because it could not create a thread.
@@ -129,8 +133,10 @@ class LogWriter:
         if ring is not None:
             self._loop.remove_reader(ring.descriptor)
             ring.close()
-            # The kernel looks up this descriptor only when the record is durable. If the disk hangs, the
-            # number could belong to a new table by then, and the mark would overwrite a part of that.
+            # The kernel may look up a descriptor only when its write begins. If the disk hangs, the number
+            # could belong to a new table by then, and the write would overwrite a part of that.
+            if self._segment is not None:
+                self._segment.abandon()
             if self._mark is not None and ring.idle:
                 os.close(self._mark)
 

@@ -159,8 +159,8 @@ class Ring:
         self._lock.acquire()
 
     def close(self) -> None:
-        """Stop using the ring. Writes under way may still be carried out, so unless the ring is idle, the
-        descriptor of the second one must stay open."""
+        """Stop using the ring. Writes under way may still be carried out, so their descriptors must stay
+        open."""
         if self.descriptor >= 0:
             if self._under_way:
                 _abandoned.append(self._under_way)

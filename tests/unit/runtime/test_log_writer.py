@@ -207,26 +207,39 @@ def test_a_process_with_many_open_files_finishes_its_last_write(tmp_path, monkey
         resource.setrlimit(resource.RLIMIT_NOFILE, (soft, hard))
 
 
-def test_a_write_that_outlasts_the_stop_puts_its_mark_into_no_other_file(tmp_path, monkeypatch):
-    """The kernel looks up the mark's descriptor only when the record is durable."""
-    marks = []
+def writes_that_outlast_the_stop(place, monkeypatch):
+    """The record and the mark that a hanging ring still has when the log is closed."""
+    writes = []
 
     class HangingRing(FakeRing):
         def write(self, first, second):
-            marks.append(second)
+            writes.extend((first, second))
             self.idle = False
 
     async def main():
         monkeypatch.setattr(log_writer, "_STOP_S", 0)
         monkeypatch.setattr(Ring, "open", lambda: HangingRing(None))
-        writing = Writing(tmp_path / "log", monkeypatch)
+        writing = Writing(place, monkeypatch)
         writing.writer.submit(writing.log.prepare([update_of(1)]))
         await writing.stop()
 
     uvloop.run(main())
-    (mark,) = marks
-    assert os.path.samestat(os.fstat(mark.descriptor), os.stat(tmp_path / "log/synced.mark"))
+    return writes
+
+
+def test_a_write_that_outlasts_the_stop_puts_its_mark_into_no_other_file(tmp_path, monkeypatch):
+    """The kernel looks up the mark's descriptor only when the record is durable."""
+    _, mark = writes_that_outlast_the_stop(tmp_path, monkeypatch)
+    assert os.path.samestat(os.fstat(mark.descriptor), os.stat(tmp_path / "synced.mark"))
     os.close(mark.descriptor)
+
+
+def test_a_write_that_outlasts_the_stop_puts_its_record_into_no_other_file(tmp_path, monkeypatch):
+    """Some kernels, such as 6.12.100, look up the record's descriptor only when a worker begins the write."""
+    record, _ = writes_that_outlast_the_stop(tmp_path, monkeypatch)
+    (segment,) = tmp_path.glob("*.log")
+    assert os.path.samestat(os.fstat(record.descriptor), segment.stat())
+    os.close(record.descriptor)
 
 
 def unsynced_pages(descriptor):
