@@ -126,6 +126,8 @@ class SparedEngine(RocksEngine):
         self._own = own
         self._copied.pop(_OWN, None)
         self.keep()
+        if self._failure:
+            self.keep()  # Only the second attempt creates a missing directory.
 
     def keep(self) -> None:
         """Copy what is new since the last call. Blocks. If that fails, the next call tries it again."""

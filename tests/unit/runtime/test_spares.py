@@ -13,6 +13,7 @@ from quoit.runtime.manifest import check_manifest
 from quoit.runtime.salvage import salvage
 from quoit.runtime.spares import SparedEngine, read_copy, read_own
 from quoit.shard.state import state_key
+from tests.known_limits import limit
 
 
 def tables(folder):
@@ -78,6 +79,26 @@ def test_no_folder_of_copies_appears_while_the_whole_store_is_being_deleted(tmp_
         left = set(tmp_path.iterdir())
         engine.keep()
         assert set(tmp_path.iterdir()) == left
+
+
+def test_a_flush_leaves_copies_although_their_folder_was_deleted(tmp_path):
+    """The node shortens its log next, or ends."""
+    with closing(SparedEngine(str(tmp_path))) as engine:
+        shutil.rmtree(tmp_path / "spare")
+        engine.write([([], {state_key(0): b"flushed"})])
+        engine.flush()
+        assert read_own(tmp_path) == {state_key(0): b"flushed"}
+        assert tables(tmp_path / "spare") == tables(tmp_path)
+
+
+@limit("deleted copies are made again at once while their folder exists", raises=OSError)
+def test_no_copy_appears_while_its_folder_is_being_deleted(tmp_path):
+    with closing(SparedEngine(str(tmp_path))) as engine:
+        engine.keep()
+        for copy in (tmp_path / "spare").iterdir():
+            copy.unlink()
+        engine.keep()
+        (tmp_path / "spare").rmdir()
 
 
 def wait_until(is_done):
