@@ -432,12 +432,23 @@ LOAD_MUTANTS = [
         id="xGONEDIR1",
         what="workers whose directories were moved found an empty store",
         module="quoit.cli.workers",
-        function="_Supervisor._keep",
-        old="if self._has_lost_data():",
-        new="if False:",
+        function="_Supervisor._may_start",
+        old="self._has_lost_data()",
+        new="False",
         checks="test",
         test="tests/unit/cli/test_workers.py"
         "::test_workers_do_not_found_an_empty_store_where_theirs_was",
+    ),
+    Mutant(
+        id="xGONEDIR2",
+        what="workers whose directories vanish while they start again found an empty store",
+        module="quoit.cli.workers",
+        function="_Supervisor._run_once",
+        old="if not process.has_served:",
+        new="if True:",
+        checks="test",
+        test="tests/unit/cli/test_workers.py"
+        "::test_workers_do_not_found_an_empty_store_if_their_directories_vanish_while_they_start",
     ),
     Mutant(
         id="xLASTPOP1",

@@ -277,19 +277,38 @@ class _Supervisor:
             return any(one.has_served for one in self.processes) and not has_data
         return False
 
+    def _may_start(self, process: _Process) -> bool:
+        """Whether the supervisor goes on. Ends it if all data have vanished."""
+        if not self.stop.is_set() and self._has_lost_data():
+            logger.error("worker_not_started", worker=process.name, reason=_DATA_GONE)
+            self._end(FAILED)
+        return not self.stop.is_set()
+
+    async def _watch_restart(self, process: _Process) -> None:
+        """Look at the directories until the worker is ready. A slow deletion goes on while it loads its
+        program, and nobody could tell afterwards that its directory is a new one."""
+        with contextlib.suppress(OSError):  # The worker reports that.
+            while not process.ready and self._may_start(process):
+                await asyncio.sleep(_POLL_S)
+
+    async def _run_once(self, process: _Process) -> int:
+        if not process.has_served:
+            return await process.run(self.log_format)
+        watching = asyncio.create_task(self._watch_restart(process))
+        try:
+            return await process.run(self.log_format)
+        finally:
+            watching.cancel()
+
     async def _keep(self, process: _Process) -> None:
         """Run a worker and restart it after each crash, until the supervisor stops."""
         # A removed worker asks the running nodes whether `quoit node recommission` has taken it back.
         while process.shut_out and not self._are_up() and not self.stop.is_set():
             await asyncio.sleep(_POLL_S)
-        while not self.stop.is_set():
-            if self._has_lost_data():
-                logger.error("worker_not_started", worker=process.name, reason=_DATA_GONE)
-                self._end(FAILED)
-                break
+        while self._may_start(process):
             began = time.monotonic()
             try:
-                code = await process.run(self.log_format)
+                code = await self._run_once(process)
                 how = _how(code)
             except (OSError, RuntimeError) as error:
                 # The machine has too little memory, or too many processes or threads. The other workers must

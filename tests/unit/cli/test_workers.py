@@ -434,18 +434,10 @@ def test_workers_do_not_found_an_empty_store_if_their_directories_vanish_in_turn
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     """Deleting large directories takes a while, and so does moving them to another disk."""
-    monkeypatch.setattr(workers, "BACKOFF_FIRST_S", 0.001)
-    configs = [
-        ServeConfig(name=name, data_dir=str(tmp_path / name), ready_file=f"{tmp_path / name}.ready")
-        for name in ("n1", "n2")
-    ]
-    machine = [Worker(config=config, words=[]) for config in configs]
-    supervisor = workers._Supervisor(machine, configs[0], Output(io.StringIO()))
     first_is_back = asyncio.Event()
     began = []
 
-    async def runs(process: Any, log_format: str) -> int:
-        directory = tmp_path / process.name
+    async def runs(process: Any, directory: Path) -> int:
         directory.mkdir()
         (directory / "node.json").touch()
         process._started(b"")
@@ -457,12 +449,50 @@ def test_workers_do_not_found_an_empty_store_if_their_directories_vanish_in_turn
         directory.rename(tmp_path / f"moved-{process.name}")
         return FAILED
 
+    assert (keep_two(runs, monkeypatch, tmp_path), began) == (FAILED, ["n1", "n2", "n1"])
+
+
+def keep_two(runs: Any, monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> int:
+    """The exit code of a supervisor whose workers n1 and n2 are `runs(process, directory)`."""
+    monkeypatch.setattr(workers, "BACKOFF_FIRST_S", 0.001)
+    monkeypatch.setattr(workers, "_POLL_S", 0)
+    configs = [
+        ServeConfig(name=name, data_dir=str(tmp_path / name), ready_file=f"{tmp_path / name}.ready")
+        for name in ("n1", "n2")
+    ]
+    machine = [Worker(config=config, words=[]) for config in configs]
+    supervisor = workers._Supervisor(machine, configs[0], Output(io.StringIO()))
+
     async def run() -> None:
         await asyncio.gather(*map(supervisor._keep, supervisor.processes))
 
-    monkeypatch.setattr(workers._Process, "run", runs)
+    monkeypatch.setattr(workers._Process, "run", lambda one, _: runs(one, tmp_path / one.name))
     asyncio.run(run())
-    assert (supervisor.code, began) == (FAILED, ["n1", "n2", "n1"])
+    return supervisor.code
+
+
+async def take_a_while() -> None:
+    for _ in range(5):
+        await asyncio.sleep(0)
+
+
+def test_workers_do_not_found_an_empty_store_if_their_directories_vanish_while_they_start(
+    monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    """A worker stops when its file `lock` is gone, and a slow deletion reaches node.json only later."""
+
+    async def runs(process: Any, directory: Path) -> int:
+        is_restart = process.has_served
+        if is_restart:
+            (directory / "node.json").unlink()
+            await take_a_while()
+        directory.mkdir(exist_ok=True)
+        (directory / "node.json").touch()
+        process._started(b"")
+        await take_a_while()
+        return 0 if is_restart else FAILED
+
+    assert keep_two(runs, monkeypatch, tmp_path) == FAILED
 
 
 def supervise_script(script: str, monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> int:
