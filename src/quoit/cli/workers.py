@@ -87,7 +87,7 @@ class _Process:
               added; the machine does without it then
     has_data  whether the worker had run before the supervisor started
     has_served  whether it has served clients since then, so that it must have data now
-    was_emptied  whether these have vanished, so that its directory may be a new one
+    was_emptied  whether these have vanished, and it has not become ready with its new directory since
     is_kept   whether it runs, or will be started again
     is_late   whether it has failed to join, and has not started since
     """
@@ -288,7 +288,10 @@ class _Supervisor:
         """Look at the directories until the worker is ready. A slow deletion goes on while it loads its
         program, and nobody could tell afterwards that its directory is a new one."""
         with contextlib.suppress(OSError):  # The worker reports that.
-            while not process.ready and self._may_start(process):
+            while self._may_start(process):
+                if process.ready:
+                    process.was_emptied = False
+                    return
                 await asyncio.sleep(_POLL_S)
 
     async def _run_once(self, process: _Process) -> int:

@@ -495,6 +495,35 @@ def test_workers_do_not_found_an_empty_store_if_their_directories_vanish_while_t
     assert keep_two(runs, monkeypatch, tmp_path) == FAILED
 
 
+def test_workers_that_have_joined_again_with_new_directories_are_restarted_after_a_crash(
+    monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    """Their disks are replaced one after the other, and later both are killed at once."""
+    is_back = {"n1": asyncio.Event(), "n2": asyncio.Event()}
+    began = []
+
+    async def runs(process: Any, directory: Path) -> int:
+        began.append(process.name)
+        directory.mkdir(exist_ok=True)
+        (directory / "node.json").touch()
+        process.ready_file.touch()
+        process.process = object()
+        process._started(b"")
+        await take_a_while()
+        count = began.count(process.name)
+        if count == 1:
+            if process.name == "n2":
+                await is_back["n1"].wait()
+            (directory / "node.json").unlink()
+        elif count == 2:
+            is_back[process.name].set()
+            await is_back["n2"].wait()
+        process.process = None
+        return FAILED if count < 3 else 0
+
+    assert (keep_two(runs, monkeypatch, tmp_path), len(began)) == (0, 6)
+
+
 def supervise_script(script: str, monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> int:
     """The exit code of a supervisor whose worker is this shell script. It stops once that prints a line."""
     create = asyncio.create_subprocess_exec
