@@ -347,6 +347,7 @@ class RespConnection(Outlet):
         if (
             not commands
             or self._counted
+            or self._backlog
             or self.multi is not None
             or len(data) + self._memory_of_replies() >= COUNTED_BYTES_MIN
         ):
@@ -729,6 +730,8 @@ class RespConnection(Outlet):
             self._run(backlog)
             self._send()
         self._settle()
+        if self._counted:
+            self._report()
 
     def _take_turn(self) -> None:
         """Go on with the backlog, which has waited for the pipelines of other clients."""

@@ -1,0 +1,32 @@
+"""What a client holds counts for `maxmemory-clients`, however it has arrived."""
+
+from quoit.gateways.resp.room import COUNTED_BYTES_MIN
+from tests.unit.gateways.harness import Place, encode
+
+GETS = encode("GET", "a") * 700
+
+
+def test_a_short_pipeline_counts_with_the_memory_of_its_commands_while_it_waits() -> None:
+    place = Place()
+    place.host.commands.free = 1
+    client = place.client()
+    assert len(GETS) < COUNTED_BYTES_MIN - 1000
+    client.send(encode("SET", "a", "1") + GETS)
+    assert place.gateway.room.total > 100_000
+
+    place.host.turn()
+    assert client.taken() == b"+OK\r\n" + b"$1\r\n1\r\n" * 700
+    assert not place.gateway.room.total
+
+
+def test_a_paused_pipeline_counts_until_it_has_run() -> None:
+    place = Place()
+    place.gateway.events.later = lambda delay, call: object()
+    operator, client = place.client(), place.client()
+    operator.run("CLIENT", "PAUSE", 1000)
+    client.send(GETS)
+    assert place.gateway.room.total > 100_000
+
+    operator.run("CLIENT", "UNPAUSE")
+    assert client.taken() == b"$-1\r\n" * 700
+    assert not place.gateway.room.total
