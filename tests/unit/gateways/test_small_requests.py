@@ -30,3 +30,13 @@ def test_a_paused_pipeline_counts_until_it_has_run() -> None:
     operator.run("CLIENT", "UNPAUSE")
     assert client.taken() == b"$-1\r\n" * 700
     assert not place.gateway.room.total
+
+
+def test_a_part_of_a_request_counts_although_it_arrives_behind_a_single_command() -> None:
+    place = Place()
+    client = place.client()
+    client.send(encode("GET", "a") + encode("SET", "a", "x" * 200_000)[:-2])
+    assert place.gateway.room.total > 200_000
+
+    assert client.raw(b"\r\n") == b"$-1\r\n+OK\r\n"
+    assert not place.gateway.room.total

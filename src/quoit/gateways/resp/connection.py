@@ -316,7 +316,7 @@ class RespConnection(Outlet):
         commands = parser.feed(data)
         idle = not (self._slots or self._special or parser.error)
         if len(commands) == 1 and idle and self._run_one(commands[0]):
-            if self._counted:
+            if self._counted or len(data) >= COUNTED_BYTES_MIN:
                 self._report()
             return
         if self.completing or ((self._backlog or self._lacks_room()) and not self.guest):
