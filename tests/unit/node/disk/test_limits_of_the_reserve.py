@@ -12,6 +12,7 @@ from quoit.storage.tight import give_room
 from tests.known_limits import beyond
 from tests.unit.node.disk.test_full_disk import fill
 from tests.unit.node.harness import Client, Cluster
+from tests.unit.node.held_letters import key_in
 from tests.unit.storage.helpers import new_disk
 
 pytestmark = pytest.mark.slow
@@ -160,3 +161,32 @@ def test_renewals_that_arrive_together_leave_room_for_deletions(monkeypatch, cou
         client.send("EXPIRE", key, "1000")
     cluster.pass_s(1)
     assert client.ask("DEL", keys[0]) == b":1\r\n"
+
+
+@pytest.mark.parametrize(
+    "line",
+    ["GET {}", beyond("a read that locks its keys writes to the log", "EVAL_RO return(1) 1 {}")],
+)
+def test_reads_of_several_shards_leave_room_for_deletions(monkeypatch, line):
+    monkeypatch.setattr(Log, "scarce_bytes", 1 << 15)
+    cluster = Cluster(1, shards=2, segment_bytes=1 << 16)
+    client, keys = Client(cluster, 1), [key_in(cluster, shard) for shard in (0, 1)]
+    client.ask("SET", keys[0], "v")
+    fill(cluster)
+    for _ in range(100):
+        client.transact(*map(line.format, keys))
+        cluster.pass_ms(10)
+    assert client.ask("DEL", keys[0]) == b":1\r\n"
+
+
+@pytest.mark.parametrize("full", [0, beyond("only a transaction's home recognizes renewals", 1)])
+def test_renewals_on_several_shards_leave_room_for_deletions(monkeypatch, full):
+    monkeypatch.setattr(Log, "scarce_bytes", 1 << 15)
+    cluster = Cluster(2, shards=2, replication_factor=1, segment_bytes=1 << 17)
+    client, keys = Client(cluster, cluster.leader(0)), [key_in(cluster, shard) for shard in (0, 1)]
+    client.ask("SET", keys[full], "v" * 500)
+    fill(cluster, cluster.leader(full))
+    for _ in range(100):
+        client.transact(*[f"EXPIRE {key} 1000" for key in keys])
+        cluster.pass_ms(10)
+    assert client.ask("DEL", keys[full]) == b":1\r\n"
