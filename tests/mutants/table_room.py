@@ -6,6 +6,7 @@ __all__ = ["ROOM_MUTANTS"]
 
 _SPACE = "quoit.node.space"
 _SPLITTING = "quoit.node.services.splitting"
+_TEST_FORGETTING = "tests/unit/node/receipts/test_room_for_forgetting.py::"
 _TEST_MERGES = "tests/unit/node/disk/test_room_for_merges.py::"
 _TEST_REWRITES = "tests/unit/storage/test_failed_rewrites.py::"
 _TEST_SPLITS = "tests/unit/node/disk/test_room_for_splits.py::"
@@ -520,5 +521,26 @@ ROOM_MUTANTS = [
         checks="test",
         test="tests/unit/node/agreement/test_self_elected.py"
         "::test_an_observer_does_not_name_the_voter_with_which_it_is_cut_off",
+    ),
+    Mutant(
+        id="xGforget1",
+        what="the deletions of old receipts ignore the size of their entry",
+        module="quoit.shard.repeats",
+        function="receipts_of",
+        old="_first_within(old, room // 4)",
+        new="_first_within(old, on_disk)",
+        checks="test",
+        test=_TEST_FORGETTING
+        + "test_a_batch_that_fills_its_entry_leaves_old_receipts_to_later_ones",
+    ),
+    Mutant(
+        id="xGforget2",
+        what="the deletions of old receipts ignore the room in the log",
+        module="quoit.shard.repeats",
+        function="receipts_of",
+        old="_first_within(old, room // 4)",
+        new="_first_within(old, limits.ENTRY_BYTES_MAX - replica.runner.size)",
+        checks="test",
+        test=_TEST_FORGETTING + "test_old_receipts_do_not_take_the_room_for_a_flush_on_a_full_disk",
     ),
 ]

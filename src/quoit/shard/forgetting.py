@@ -113,9 +113,10 @@ class Forgetting:
         self, now_ms: int, now_us: int, below: list[Kept], *, has_room: bool = True
     ) -> Kept:
         """The deletions of receipts that nobody needs any more, and of large replies if there are too many.
-        The next entry of the log must contain them. `now_us` is the node's monotonic clock. This leaves out
-        the places that the batches in flight change, because they may have newer receipts there. Unless the
-        disk `has_room`, pinned receipts keep short replies, which leaves the log's reserve to deletions."""
+        They hold only for the next entry of the log. If it takes just the first ones, a later call finds the
+        rest. `now_us` is the node's monotonic clock. This leaves out the places that the batches in flight
+        change, because they may have newer receipts there. Unless the disk `has_room`, pinned receipts keep
+        short replies, which leaves the log's reserve to deletions."""
         old: Kept = {}
         if max(self._large_bytes) > LARGE_BYTES_MAX:
             self._drop_large(old, set().union(*below))

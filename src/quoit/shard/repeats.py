@@ -2,12 +2,15 @@
 already. After the batch, it chooses the receipts for the entry. receipts.py stores them.
 """
 
+from bisect import bisect_right
 from collections.abc import Iterable
+from itertools import accumulate, islice
 from typing import TYPE_CHECKING
 
 from quoit.base import limits
 from quoit.data.effects import HEAD_BYTES_MAX
 from quoit.data.errors import DISK_FULL
+from quoit.data.layers import item_bytes
 from quoit.data.table import decode_nothing, is_nothing
 from quoit.shard.account import Account
 from quoit.shard.batch import STOPPED, pops, waits_on
@@ -245,13 +248,22 @@ def receipts_of(
         now_ms, now_us, below, has_room=replica.host.has_room
     )
     room = limits.ENTRY_BYTES_MAX - replica.runner.size
-    if prepares:
-        old |= replica.receipts.owed(min(room, on_disk) // (2 * _RECEIPT_BYTES), now_ms, below)
+    owed_max = min(room, on_disk) // (2 * _RECEIPT_BYTES)
     if on_disk < limits.ENTRY_BYTES_MAX:
         # The disk is nearly full. Large replies would use up the room that its log keeps for deletions.
         room = min(room, on_disk // 16)
+    if old:
+        old = _first_within(old, room // 4)
+    if prepares:
+        old |= replica.receipts.owed(owed_max, now_ms, below)
     noted = old | void | replica.receipts.note(kept, now_ms, below, room, popped)
     return noted | _pins(replica, repeated, now_ms) if repeated else noted
+
+
+def _first_within(old: Kept, room: int) -> Kept:
+    """The first of these changes, as many as fit into `room` bytes of an entry."""
+    count = bisect_right(list(accumulate(map(item_bytes, old, old.values()))), room)
+    return dict(islice(old.items(), count))
 
 
 def _ends_its_number(once: Once, reply: bytes) -> bool:
