@@ -99,8 +99,8 @@ variables with which Kubernetes describes services, such as `QUOIT_SERVICE_HOST`
 - **"At creation"** marks settings that count only when the cluster starts for the first time. Nodes that
   join later get them from the cluster.
 - **Timing.** Give all nodes the same `election_timeout_ms`, `heartbeat_ms` and `drift_ppm`. If the network
-  is slow, raise the first two together. Nodes tick every 10 ms, so a shorter time-out may leave shards without a leader.
-  Deleting `election_timeout_ms` does not bring its default back: the
+  is slow, raise the first two together. Nodes tick every 10 ms, so a shorter time-out may leave shards
+  without a leader. Deleting `election_timeout_ms` does not bring its default back: the
   node keeps the value of its last start. A node that has joined also keeps `heartbeat_ms` and `lease`, and
   begins with all three values of the node at `join`. To undo a change, set the former value.
 - **Without a restart** you can change only what `CONFIG HELP` names, with `CONFIG SET`. The change ends
