@@ -57,3 +57,16 @@ def test_old_receipts_do_not_take_the_room_for_a_flush_on_a_full_disk(monkeypatc
     assert client.ask("FLUSHALL") == OK
     assert settled(cluster)
     assert client.ask("DBSIZE") == b":0\r\n"
+
+
+@pytest.mark.parametrize("size", [1, 197_900])
+def test_a_repeated_command_that_was_too_large_gets_its_error_whatever_ran_before(
+    monkeypatch, size
+):
+    monkeypatch.setattr(limits, "ENTRY_BYTES_MAX", 200_000)
+    cluster = Cluster(1)
+    assert Client(cluster, 1).ask("SET", "other", "v" * size) == OK
+    for again in (0, 2):
+        client = Client(cluster, 1)
+        client.session.numbering = Counted(Claim(b"pipeline", 1, 2, again), 1)
+        assert client.ask("SET", "k", "v" * 200_000).startswith(b"-ERR too much would change")
