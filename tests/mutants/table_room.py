@@ -527,8 +527,8 @@ ROOM_MUTANTS = [
         what="the deletions of old receipts ignore the size of their entry",
         module="quoit.shard.repeats",
         function="receipts_of",
-        old="_first_within(old, room // 4)",
-        new="_first_within(old, on_disk)",
+        old="(most if replica.host.has_room else room) // 4",
+        new="on_disk",
         checks="test",
         test=_TEST_FORGETTING
         + "test_a_batch_that_fills_its_entry_leaves_old_receipts_to_later_ones",
@@ -538,9 +538,20 @@ ROOM_MUTANTS = [
         what="the deletions of old receipts ignore the room in the log",
         module="quoit.shard.repeats",
         function="receipts_of",
-        old="_first_within(old, room // 4)",
-        new="_first_within(old, limits.ENTRY_BYTES_MAX - replica.runner.size)",
+        old="(most if replica.host.has_room else room) // 4",
+        new="limits.ENTRY_BYTES_MAX - replica.runner.size",
         checks="test",
         test=_TEST_FORGETTING + "test_old_receipts_do_not_take_the_room_for_a_flush_on_a_full_disk",
+    ),
+    Mutant(
+        id="xGforget3",
+        what="a small disk gets receipts faster than it forgets them",
+        module="quoit.shard.repeats",
+        function="receipts_of",
+        old="(most if replica.host.has_room else room) // 4",
+        new="room // 4",
+        checks="test",
+        test=_TEST_FORGETTING
+        + "test_receipts_go_as_fast_as_they_come_on_a_small_disk_that_takes_writes",
     ),
 ]

@@ -248,14 +248,15 @@ def receipts_of(
         now_ms, now_us, below, has_room=replica.host.has_room
     )
     room = limits.ENTRY_BYTES_MAX - replica.runner.size
-    owed_max = min(room, on_disk) // (2 * _RECEIPT_BYTES)
+    most = min(room, on_disk)
     if on_disk < limits.ENTRY_BYTES_MAX:
         # The disk is nearly full. Large replies would use up the room that its log keeps for deletions.
         room = min(room, on_disk // 16)
     if old:
-        old = _first_within(old, room // 4)
+        # As long as the disk takes new writes, receipts must go as fast as they come.
+        old = _first_within(old, (most if replica.host.has_room else room) // 4)
     if prepares:
-        old |= replica.receipts.owed(owed_max, now_ms, below)
+        old |= replica.receipts.owed(most // (2 * _RECEIPT_BYTES), now_ms, below)
     noted = old | void | replica.receipts.note(kept, now_ms, below, room, popped)
     return noted | _pins(replica, repeated, now_ms) if repeated else noted
 

@@ -5,6 +5,7 @@ import pytest
 from quoit.base import limits
 from quoit.node.numbering import Claim, Counted
 from quoit.shard import forgetting
+from quoit.sim.disk import SimDisk
 from tests.unit.node.disk.test_full_disk import OK, fill
 from tests.unit.node.harness import Client, Cluster
 from tests.unit.node.held_letters import key_in
@@ -70,3 +71,21 @@ def test_a_repeated_command_that_was_too_large_gets_its_error_whatever_ran_befor
         client = Client(cluster, 1)
         client.session.numbering = Counted(Claim(b"pipeline", 1, 2, again), 1)
         assert client.ask("SET", "k", "v" * 200_000).startswith(b"-ERR too much would change")
+
+
+@pytest.mark.slow
+def test_receipts_go_as_fast_as_they_come_on_a_small_disk_that_takes_writes(monkeypatch):
+    monkeypatch.setattr(forgetting, "LARGE_BYTES_MAX", 100_000)
+    monkeypatch.setattr(SimDisk, "free_bytes", lambda self: limits.DISK_RESERVE_BYTES + (3 << 20))
+    cluster = Cluster(1)
+    assert Client(cluster, 1).ask("SET", "k", "v" * 1050) == OK
+    for number in range(4):
+        client = Client(cluster, 1)
+        client.session.numbering = Counted(Claim(b"%8d" % number, 1, 301), 1)
+        client.send("INCR", "counter")
+        for _ in range(300):
+            client.send("GET", "k")
+        cluster.run()
+    assert cluster.nodes[1].disk.space.has_room
+    sizes = [len(receipt) for _, receipt in cluster.engines[1].scan(b"r", b"s")]
+    assert 300 <= sum(size > 1050 for size in sizes) <= 400
