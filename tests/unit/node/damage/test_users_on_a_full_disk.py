@@ -11,9 +11,14 @@ from tests.unit.node.damage.test_wrong_record import Remembering
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("consensus", ["raft", "paxos"])
 @pytest.mark.parametrize(
-    "is_saved", [True, beyond("the users of record.json count until the log is replayed", False)]
+    ("consensus", "is_saved"),
+    [
+        ("raft", True),
+        ("raft", False),
+        ("paxos", True),
+        beyond("the users of record.json count until the log is replayed", "paxos", False),
+    ],
 )
 def test_a_deleted_user_is_gone_when_a_restarted_node_serves_keys(consensus, is_saved):
     cluster = Remembering(1, consensus=consensus, sealed=PROTOCOL)
