@@ -4,7 +4,7 @@
 
 It starts three real nodes and sends them commands of all types on a fixed set of keys: caches whose keys
 expire, sessions that are renewed all the time, scripts, transactions, and clients that come and vanish in the
-middle of a command. Each minute it prints what every node uses.
+middle of a command. Each minute it prints what every node has used on average.
 
 The exit status is 1 if a command failed, or if a node used more in the last third of the time than in the
 third before. The log is counted apart from the other files, because it grows and shrinks by whole segments.
@@ -61,6 +61,8 @@ LEDGERS = 3
 LEDGER_RATE = 6
 """Writes per second of each ledger."""
 AUDIT_S = 15.0
+SAMPLE_S = 7.0
+"""A node gives memory back once a minute. Samples at that rate would all meet the same phase."""
 
 Client = redis.Redis
 Step = Callable[[Client, random.Random, int], object]
@@ -160,17 +162,18 @@ def soak(
     errors: Counter[str] = Counter()
     samples: list[list[dict[str, int]]] = []
     began = time.monotonic()
-    turn = 0
+    turn = minute = printed = 0
     print("min     turns  each node: " + ", ".join([*GROWTH, *BOUNDS]), flush=True)
     while not over():
         now_s = time.monotonic() - began
-        if now_s >= 60 * len(samples):
+        if now_s >= SAMPLE_S * len(samples):
             try:
                 samples.append([_used(node) for node in measured])
             except (OSError, KeyError):
                 return [*_listed(errors), "a node has stopped by itself"]
-            columns = "   ".join(" ".join(f"{n:4}" for n in one.values()) for one in samples[-1])
-            print(f"{now_s / 60:3.0f} {turn:9,}  {columns}", flush=True)
+            if now_s >= 60 * minute:
+                print(f"{minute:3} {turn:9,}  {_means(samples[printed:])}", flush=True)
+                minute, printed = minute + 1, len(samples)
         if turn > now_s * rate:
             time.sleep(1 / rate)
             continue
@@ -181,6 +184,14 @@ def soak(
         with _counting(errors):
             rng.choice(STEPS)(client, rng, turn)
     return [*_listed(errors), *_grown(samples)]
+
+
+def _means(samples: list[list[dict[str, int]]]) -> str:
+    """The columns of the table for these samples."""
+    return "   ".join(
+        " ".join(f"{mean(one[what] for one in own):4.0f}" for what in own[0])
+        for own in zip(*samples, strict=True)
+    )
 
 
 @contextlib.contextmanager
