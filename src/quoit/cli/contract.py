@@ -14,7 +14,17 @@ from quoit.base.limits import BULK_BYTES_DEFAULT
 from quoit.cli.clients import call
 from quoit.cli.columns import aligned
 from quoit.cli.server import DEFAULT_URL, AsJson, Server, Url
-from quoit.cli.shared import FAILED, NOT_FOUND, UNHEALTHY, USAGE, fail, new_app, print_json, run_app
+from quoit.cli.shared import (
+    FAILED,
+    NOT_FOUND,
+    UNHEALTHY,
+    USAGE,
+    fail,
+    new_app,
+    print_json,
+    print_line,
+    run_app,
+)
 from quoit.data.errors import TOO_LONG_TO_READ, TOO_MUCH
 from quoit.data.glob import Glob
 
@@ -67,7 +77,8 @@ def ls(url: Url = DEFAULT_URL, json: AsJson = False) -> None:
              f"{one['time_us'] / 1000:,.1f} ms")
             for one in contracts
         ]  # fmt: skip
-        print("\n".join(aligned("<<<>>>", rows)))
+        for line in aligned("<<<>>>", rows):
+            print_line(line)
 
 
 def _keys(server: Server, pattern: str) -> Iterator[bytes]:
@@ -195,7 +206,7 @@ def test(
         print_json("ContractTest", {"checked": len(checked), "refused": listed})
     else:
         for key, why in refused:
-            print(f"{key}: {why}")
+            print_line(f"{key}: {why}")
         total = "1 key" if len(checked) == 1 else f"{len(checked):,} keys"
         print(f"{len(refused):,} of {total} with a contract would be refused")
     if refused:

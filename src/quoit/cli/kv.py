@@ -14,6 +14,7 @@ from quoit.cli.shared import (
     finite,
     new_app,
     print_json,
+    print_line,
     run_app,
 )
 
@@ -108,7 +109,7 @@ def scan(
             if json:
                 shown.append(text)
             else:
-                print(text)
+                print_line(text)
         if int(cursor) == 0 or (limit and count >= limit):
             break
     if json:

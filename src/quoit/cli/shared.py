@@ -13,7 +13,7 @@ from quoit.cli.password import without_password
 __all__ = [
     "AUTH", "CONFLICT", "CONNECT", "FAILED", "NOT_FOUND", "OK", "UNAVAILABLE",
     "UNHEALTHY", "USAGE", "fail", "fetch_status", "finite", "how_to_reach", "new_app", "print_json",
-    "run_app", "warn_if_address",
+    "print_line", "run_app", "warn_if_address",
 ]  # fmt: skip
 
 # docs/reference/cli.md publishes these numbers, so their meaning must not change.
@@ -30,6 +30,7 @@ INTERRUPTED = 130
 
 API_VERSION = "quoit/v1"
 _RETRYABLE = (CONNECT, UNAVAILABLE)
+_CONTROL = re.compile(r"[\x00-\x1f\x7f-\x9f]")
 _ADDRESS = re.compile(r"(?i)\b\w+:(?=//|\S*(?:@|password=))\S*?(?=[')]?[.:]?(?:\s|$))")
 _AS_PATH = re.compile(r"\b(rediss?):/(?!/)((?:.*@)?\S*[^\s:'])")
 """An address that was given in the place of a file. As a path, it has lost one of its two slashes."""
@@ -123,6 +124,14 @@ def warn_if_address(name: str, what: str, instead: str) -> None:
             f"{without_password(name)} is taken as the name of {what}, not as an address; {instead}"
         )
         print(f"quoit: warning: {text}", file=sys.stderr)
+
+
+def print_line(text: str) -> None:
+    """Print a line with names that clients have chosen. They cannot steer a terminal or fake another line
+    there. Pipes and files get the text as it is."""
+    if sys.stdout.isatty():
+        text = _CONTROL.sub(lambda found: repr(found[0])[1:-1], text)
+    print(text)
 
 
 def print_json(kind: str, data: Any) -> None:
