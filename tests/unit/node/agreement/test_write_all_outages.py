@@ -36,3 +36,29 @@ def test_a_read_does_not_fail_with_a_later_write_of_its_connection():
     client.send("SET", "other", "1")
     cluster.pass_s(5)
     assert client.replies[ticket] == ONE
+
+
+def test_old_receipts_open_no_write_while_a_replica_is_away():
+    """Each node calls `drop_replies` once a minute, so this needs no client and no operator."""
+    cluster = Cluster(quorum="all")
+    leader, (away, survivor) = cluster.leader(), cluster.followers()
+    client = Client(cluster, survivor)
+    client.ask("SET", "k", "1")
+    client.ask("GETSET", "k", "1")
+    cluster.pass_s(1)
+    cluster.stop(away)
+    cluster.pass_s(1)
+    assert cluster.nodes[leader].replicas[0].drop_replies(0, cluster.clock.us)
+    cluster.pass_ms(100)
+    cluster.stop(leader)
+    ticket = client.send("GET", "k")
+    cluster.pass_s(6)
+    assert client.replies[ticket] == ONE
+
+    cluster.start(leader)
+    cluster.start(away)
+    cluster.pass_s(3)
+    replica = cluster.nodes[cluster.leader()].replicas[0]
+    assert replica.drop_replies(0, cluster.clock.us)
+    cluster.pass_ms(100)
+    assert not replica.drop_replies(0, cluster.clock.us)
