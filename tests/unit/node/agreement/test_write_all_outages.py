@@ -2,6 +2,8 @@
 
 import pytest
 
+from quoit.wire.handshake import PROTOCOL
+from tests.known_limits import beyond
 from tests.unit.node.harness import Client, Cluster
 
 pytestmark = [pytest.mark.slow, pytest.mark.only("paxos")]
@@ -62,3 +64,45 @@ def test_old_receipts_open_no_write_while_a_replica_is_away():
     assert replica.drop_replies(0, cluster.clock.us)
     cluster.pass_ms(100)
     assert not replica.drop_replies(0, cluster.clock.us)
+
+
+@pytest.mark.parametrize("place", ["$", beyond("the feed writes a mark, which stays open", "+")])
+def test_a_reader_of_changes_opens_no_write_while_a_replica_is_away(place):
+    cluster = Cluster(quorum="all", meta_shard=True, sealed=PROTOCOL)
+    cluster.pass_s(3)
+    leader, (away, survivor) = cluster.leader(), cluster.followers()
+    client = Client(cluster, survivor)
+    client.ask("SET", "k", "1")
+    cluster.pass_s(1)
+    cluster.stop(away)
+    cluster.pass_s(3)
+    client.send("XREAD", "STREAMS", "__keyspace@0__:*", place)
+    cluster.pass_s(12)
+    cluster.stop(leader)
+    ticket = client.send("GET", "k")
+    cluster.pass_s(8)
+    assert client.replies[ticket] == ONE
+
+
+@pytest.mark.parametrize("merges", [False, beyond("only the taker's voters must be there", True)])
+def test_a_merge_opens_no_write_while_a_replica_of_the_giver_is_away(merges):
+    cluster = Cluster(size=5, shards=5, quorum="all")
+    leader = cluster.leader(1)
+    voters = cluster.nodes[leader].replicas[1].core.members.voters
+    takers = cluster.nodes[cluster.leader(0)].replicas[0].core.members.voters
+    away = next(one for one in voters if one != leader and one not in takers)
+    survivor = next(one for one in voters if one not in (leader, away))
+    router = cluster.nodes[leader].shards.router
+    key = next(key for key in map(str, range(99)) if router.shard(0, key.encode()) == 1)
+    client = Client(cluster, survivor)
+    client.ask("SET", key, "1")
+    cluster.pass_s(1)
+    cluster.stop(away)
+    cluster.pass_s(3)
+    if merges:
+        cluster.members[leader].splitting.give(1, 0, 0)
+    cluster.pass_s(3)
+    cluster.stop(leader)
+    ticket = client.send("GET", key)
+    cluster.pass_s(8)
+    assert client.replies[ticket] == ONE
