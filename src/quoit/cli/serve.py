@@ -110,8 +110,8 @@ def serve(
             options.shown = partial(shown_settings, settings, tuple(flags), tuple(named))
     except (QuoitError, OSError) as error:
         write_now(sys.stderr, f"quoit: {error}\n")
-        if isinstance(error, NotNow) and WORKER in os.environ:
-            return CONNECT  # The supervisor may try again.
+        if isinstance(error, NotNow):
+            return CONNECT  # A supervisor or a script may try again.
         return FAILED if isinstance(error, Unusable | OSError) else USAGE
     if settings.workers > 1:
         from quoit.cli.workers import run_workers

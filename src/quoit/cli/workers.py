@@ -27,7 +27,7 @@ from quoit.cli.join import is_shut_out
 from quoit.cli.logs import configure_logging
 from quoit.cli.ready import NOTIFY, remove_ready_file, say_ready, say_stopping
 from quoit.cli.securing import Protection
-from quoit.cli.shared import CONNECT, FAILED, OK, USAGE
+from quoit.cli.shared import CONNECT, FAILED, OK
 from quoit.cli.worker_settings import Worker, remember_workers
 from quoit.runtime.disk import RealDisk
 from quoit.runtime.nodes_file import read_view
@@ -337,7 +337,7 @@ class _Supervisor:
                 break
             if code > 0 and (process.shut_out or not process.up.is_set()):
                 # The worker has printed the reason, and a restart would fail in the same way.
-                self._end(USAGE if code == CONNECT else code)
+                self._end(code)
                 break
             if time.monotonic() - began >= STEADY_S:
                 process.wait_s = BACKOFF_FIRST_S
