@@ -20,6 +20,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
+from typing import BinaryIO
 
 import msgspec
 
@@ -31,12 +32,24 @@ __all__ = ["ChronicleFiles", "has_chronicle"]
 _FOLDER = "chronicle"
 _MARK = b"\xc1QC1"
 _HEAD = struct.Struct("<4sII")
+_BLOCK_BYTES = 4096
 
 
 def _bytes_max(series: str) -> int:
     if series == "scenes":
         return limits.CHRONICLE_SCENE_BYTES_MAX
     return limits.CHRONICLE_FILE_BYTES_MAX
+
+
+def _content(file: BinaryIO, bytes_max: int) -> bytes:
+    """The beginning of a file, without the blocks that the disk cannot read."""
+    with suppress(OSError):
+        return file.read(bytes_max) or b""
+    blocks = []
+    for at in range(0, min(os.fstat(file.fileno()).st_size, bytes_max), _BLOCK_BYTES):
+        with suppress(OSError):
+            blocks.append(os.pread(file.fileno(), _BLOCK_BYTES, at))
+    return b"".join(blocks)
 
 
 def _records(data: bytes, kind: type[Record]) -> Iterator[Record]:
@@ -76,7 +89,7 @@ class ChronicleFiles:
         for series, kind in SERIES.items():
             for path in (f"{_FOLDER}/{series}.old", f"{_FOLDER}/{series}"):
                 with suppress(OSError), open(path, "rb", opener=self._opener) as file:
-                    for record in _records(file.read(_bytes_max(series)) or b"", kind):
+                    for record in _records(_content(file, _bytes_max(series)), kind):
                         chronicle.add(record)
         return chronicle
 
