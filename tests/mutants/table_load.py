@@ -429,6 +429,17 @@ LOAD_MUTANTS = [
         "::test_a_pipeline_of_scripts_waits_instead_of_filling_the_queue",
     ),
     Mutant(
+        id="xSLOWREST",
+        what="the rest of a pipeline no longer counts once its slow client has read something",
+        module="quoit.gateways.resp.connection",
+        function="RespConnection.measure",
+        old="self._backlog or self._running",
+        new="self._backlog",
+        checks="test",
+        test="tests/unit/gateways/test_small_requests.py"
+        "::test_the_rest_of_a_pipeline_still_counts_after_a_slow_client_has_read_something",
+    ),
+    Mutant(
         id="xGONEDIR1",
         what="workers whose directories were moved found an empty store",
         module="quoit.cli.workers",

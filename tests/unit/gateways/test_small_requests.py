@@ -40,3 +40,22 @@ def test_a_part_of_a_request_counts_although_it_arrives_behind_a_single_command(
 
     assert client.raw(b"\r\n") == b"$-1\r\n+OK\r\n"
     assert not place.gateway.room.total
+
+
+def test_the_rest_of_a_pipeline_still_counts_after_a_slow_client_has_read_something() -> None:
+    place = Place(unread_bytes_max=100_000)
+    client = place.client()
+    client.run("SET", "a", "x" * 1000)
+    client.transport.jammed = True
+    client.send(GETS * 4)
+    before = place.gateway.room.total
+    assert before > 600_000
+
+    client.transport.buffer = 0
+    client.connection.resume_writing()
+    assert client.connection.commands_received - client.connection.next_ticket > 2500
+    assert place.gateway.room.total > 0.9 * before
+
+    client.transport.unjam()
+    assert client.taken().count(b"$1000\r\n") == 2800
+    assert not place.gateway.room.total

@@ -749,7 +749,7 @@ class RespConnection(Outlet):
         """About how much memory this client holds."""
         if self._phase == CLOSED:
             return 0
-        if not self._backlog:
+        if not (self._backlog or self._running):  # `_run` may give back most of the backlog.
             self._backlog_bytes = 0
         if self._congested:
             self._set_unread(self._transport.get_write_buffer_size())
