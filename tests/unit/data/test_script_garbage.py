@@ -1,6 +1,7 @@
 """What the garbage of one script costs the next ones."""
 
 import itertools
+import tracemalloc
 
 import pytest
 from tests.known_limits import beyond
@@ -60,3 +61,19 @@ def test_a_refused_library_does_not_slow_down_scripts(size):
     reply = shard.run("FUNCTION", "LOAD", "#!lua name=second\n" + body.format(size))
     assert reply == b"-ERR Function f already exists\r\n"
     assert looks_at_the_clock(shard) < 10 * before
+
+
+@pytest.mark.slow
+def test_the_long_names_of_deleted_libraries_are_freed():
+    shard = Shard()
+    shard.run("EVAL", "return 1", 0)
+    tracemalloc.start()
+    try:
+        for number in range(20):
+            name = f"{'a' * 100_000}{number}"
+            shard.run("FUNCTION", "LOAD", f"#!lua name={name}\nredis.register_function('f', type)")
+            assert shard.run("FUNCTION", "DELETE", name) == b"+OK\r\n"
+        kept, _ = tracemalloc.get_traced_memory()
+    finally:
+        tracemalloc.stop()
+    assert kept < 1_000_000
