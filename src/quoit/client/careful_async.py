@@ -416,8 +416,9 @@ class AsyncCareful(Rule, AsyncConnectionBase):
             if reply is None and self._unread > 0 and _has_passed(end_s):
                 # redis-py also returns None when the time is over, so the reply may still come.
                 return None
-            # A message answers no command, but another task of a subscriber may have sent one meanwhile.
-            if not wants_message or self._unread > 0:
+            # A message answers no command, but another task may have sent one meanwhile.
+            # A subscriber's count has to fall below 0 even without channels, which marks it as listening.
+            if not wants_message or self._unread != 0 or has_subscriber(self):
                 if self._selection is not None:
                     self._note_reply(reply, self._unread - 1)
                 self._unread -= 1
