@@ -119,15 +119,17 @@ def test_a_child_that_ends_its_parents_pipeline_leaves_the_keys_watched(
     db, key = connect(url), secrets.token_hex(4)
     pipeline = db.pipeline()
     pipeline.watch(key)
+    connection = (pipeline._target if isinstance(pipeline, Plain) else pipeline).connection
     child = os.fork()
     if not child:
         try:
             if isinstance(pipeline, Plain):
                 pipeline = Plain(pipeline._target, asyncio.Runner().run)
             pipeline.reset()
+            os._exit(int(connection.is_connected))
         finally:
-            os._exit(0)
-    os.waitpid(child, 0)
+            os._exit(2)
+    assert os.waitpid(child, 0)[1] == 0, "the child needs no connection of its own for this"
     db.set(key, "newer")
     pipeline.multi()
     pipeline.set(key, "older")

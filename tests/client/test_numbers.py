@@ -173,7 +173,9 @@ def test_a_pipeline_in_a_transaction_of_single_commands_gets_its_own_replies(db:
     pipeline.rpush("list", 1)
     pipeline.rpush("list", 2)
     assert pipeline.execute() == [b"QUEUED"] * 2
-    assert db.execute_command("EXEC") == [1, 2]
+    pipeline.rpush("list", 3)
+    pipeline.execute_command("EXEC")
+    assert pipeline.execute() == [b"QUEUED", [1, 2, 3]]
     assert db.echo("hello") == b"hello"
 
 

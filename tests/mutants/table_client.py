@@ -216,7 +216,7 @@ CLIENT_MUTANTS = [
     ),
     Mutant(
         id="xA1u",
-        what="a forked child sends UNWATCH on its parent's connection",
+        what="a forked child connects only to send UNWATCH for its parent's pipeline",
         module=_RULE,
         function="Rule._is_for_nobody",
         old="if self._bound and self._is_foreign():",

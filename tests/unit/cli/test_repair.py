@@ -121,6 +121,7 @@ def test_files_from_before_a_repair_do_not_contain_later_writes(directory: Path)
     with segment.open("r+b") as file:
         file.seek(end)
         file.write(b"later")
+    assert not any(b"later" in one.read_bytes() for one in directory.glob("before-repair/log/*"))
     (directory / "log").rename(directory / "unwanted")
     (directory / "before-repair" / "log").rename(directory / "log")
     assert main.dispatch(repair) == 0
