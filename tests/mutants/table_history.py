@@ -489,4 +489,15 @@ HISTORY_MUTANTS = [
         test="tests/unit/node/backups/test_backup_users.py::"
         "test_a_store_that_is_replaced_before_its_users_are_read_gets_no_backup",
     ),
+    Mutant(
+        id="xBkM1",
+        what="a full backup is dropped if an incremental one has taken its moment",
+        module="quoit.backup.archive",
+        function="Archive.add",
+        old="is_new or backup.previous",
+        new="True",
+        checks="test",
+        test="tests/unit/node/backups/test_runs_at_one_moment.py::"
+        "test_a_full_backup_is_stored_although_an_incremental_one_has_taken_its_moment",
+    ),
 ]

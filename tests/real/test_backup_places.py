@@ -414,7 +414,7 @@ def test_a_full_backup_is_continued_although_another_run_has_overtaken_it(tmp_pa
         def add(self, made):
             for _ in range(0 if made.previous else 3):
                 backup("create", tmp_path)
-            super().add(made)
+            return super().add(made)
 
     backup("create", tmp_path)
     next(tmp_path.glob("0/part-*")).write_bytes(b"")

@@ -262,15 +262,21 @@ class Archive:
 
     # Backups
 
-    def add(self, backup: Backup) -> None:
-        """Complete a backup. If another run has one with the same moment, either will do. Raises BackupError
-        if something that it needs was removed during the run."""
+    def add(self, backup: Backup) -> bool:
+        """Complete a backup. If another run has one with the same moment, either will do, unless only ours is
+        a full one. That may replace a damaged chain, so this returns False then. Raises BackupError if
+        something that it needs was removed during the run."""
         needed = [one.name for piece in backup.pieces for one in piece.objects]
         for name in [*needed, _name(backup.previous)] if backup.previous else needed:
             if not self.place.has(name):
                 raise BackupError(f"no backup was made: {name} was removed meanwhile; try again")
         name = _name(backup.moment)
-        self.place.create(name, self._packed(name, msgspec.msgpack.encode(backup)))
+        is_new = self.place.create(name, self._packed(name, msgspec.msgpack.encode(backup)))
+        if is_new or backup.previous:
+            return True
+        with suppress(Damaged):
+            return not self.backup(backup.moment).previous
+        return False
 
     def remove(self, moment: int) -> None:
         """Remove a backup, but not the objects that it names."""

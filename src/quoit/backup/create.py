@@ -240,8 +240,8 @@ class _Run:
             _check_not_replaced(earlier, heads)
 
     def finish(self, moment: int, heads: list[Head]) -> Backup | None:
-        """Write the backup with this moment, unless it could restore nothing. Raises BackupError if the
-        store is no longer the one that gave these heads."""
+        """Write the backup with this moment, unless it could restore nothing or needs a later moment. Raises
+        BackupError if the store is no longer the one that gave these heads."""
         previous, spans = self.previous, self._all_spans()
         restores = covered(spans, previous.moment + 1 if previous else 1, moment)
         if not restores:
@@ -266,7 +266,8 @@ class _Run:
             users=record.users,
             settings=record.settings,
         )
-        self.archive.add(backup)
+        if not self.archive.add(backup):
+            return None
         self.progress(1.0, self.size)
         return backup
 
