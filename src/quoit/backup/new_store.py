@@ -12,6 +12,7 @@ import tempfile
 import time
 from collections import Counter
 from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from itertools import islice
 from pathlib import Path
@@ -65,7 +66,7 @@ def build_store(
     directory.parent.mkdir(parents=True, exist_ok=True)
     building = _create_beside(directory)
     try:
-        shard = asyncio.run(_run_node(building))
+        shard = _run_node(building)
         with closing(
             SparedEngine(str(building / "data"), RealDisk(str(building)).free_bytes)
         ) as engine:
@@ -85,7 +86,7 @@ def build_store(
             engine.write([([], {state_key(shard): encode_state(state)})])
             write_record(RealDisk(str(building)), _restore_record(engine, old))
             engine.flush()
-        asyncio.run(_run_node(building))  # This lets the log begin after that entry.
+        _run_node(building)  # This lets the log begin after that entry.
         building.rename(directory)
     finally:
         shutil.rmtree(building, ignore_errors=True)
@@ -113,9 +114,16 @@ def _create_beside(directory: Path) -> Path:
         ) from error
 
 
-async def _run_node(directory: Path) -> int:
+def _run_node(directory: Path) -> int:
     """Run the directory's node, or a new one, until it serves at a level that allows moments and users.
     Returns the id of its shard."""
+    # Signals interrupt only the main thread, which then waits here. A node that was interrupted itself would
+    # go on creating files while its directory is removed.
+    with ThreadPoolExecutor(1) as thread:
+        return thread.submit(asyncio.run, _start_and_stop(directory)).result()
+
+
+async def _start_and_stop(directory: Path) -> int:
     config = NodeConfig(node_id=1, cluster_id="local", nodes=(PeerAddress(1, "n1"),))
     driver = Driver(NodeOptions(node=config, secret=b"", data_dir=str(directory), peer_port=0))
     await driver.start()
