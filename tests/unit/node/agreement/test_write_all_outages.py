@@ -66,6 +66,41 @@ def test_old_receipts_open_no_write_while_a_replica_is_away():
     assert not replica.drop_replies(0, cluster.clock.us)
 
 
+@pytest.mark.parametrize("drops", [False, beyond("a quiet leader sees no hanging disk", True)])
+def test_old_receipts_open_no_write_while_a_disk_hangs(drops):
+    cluster = Cluster(quorum="all")
+    leader, (slow, survivor) = cluster.leader(), cluster.followers()
+    client = Client(cluster, survivor)
+    client.ask("SET", "k", "1")
+    client.ask("GETSET", "k", "1")
+    cluster.pass_s(1)
+    cluster.held = {slow}
+    cluster.pass_s(1)
+    if drops:
+        cluster.nodes[leader].replicas[0].drop_replies(0, cluster.clock.us)
+    cluster.pass_s(1)
+    cluster.stop(leader)
+    ticket = client.send("GET", "k")
+    cluster.pass_s(7)
+    assert client.replies[ticket] == ONE
+
+
+def test_wrong_counts_open_no_write_while_a_replica_is_away():
+    cluster = Cluster(quorum="all")
+    leader, (away, survivor) = cluster.leader(), cluster.followers()
+    client = Client(cluster, survivor)
+    client.ask("SET", "k", "1")
+    cluster.pass_s(1)
+    cluster.stop(away)
+    cluster.pass_s(1)
+    cluster.nodes[leader].replicas[0].correct_counts({0: 1}, cluster.clock.us)
+    cluster.pass_s(1)
+    cluster.stop(leader)
+    ticket = client.send("GET", "k")
+    cluster.pass_s(7)
+    assert client.replies[ticket] == ONE
+
+
 @pytest.mark.parametrize("place", ["$", beyond("the feed writes a mark, which stays open", "+")])
 def test_a_reader_of_changes_opens_no_write_while_a_replica_is_away(place):
     cluster = Cluster(quorum="all", meta_shard=True, sealed=PROTOCOL)
