@@ -930,6 +930,17 @@ CLIENT_MUTANTS = [
         test=_TEST_CAREFUL + "test_nobody_gets_the_reply_to_a_read_whose_own_time_was_over",
     ),
     Mutant(
+        id="xCvirtual",
+        what="a simulated read whose time is over counts as a reply, so the next command gets that reply",
+        module="quoit.client.simulated_lines",
+        function="AsyncSimulatedConnection._has_timed_out",
+        old="return self.is_late",
+        new="return False",
+        checks="test",
+        test="tests/client/test_simulated_races.py::"
+        "test_nobody_gets_the_reply_to_a_read_whose_virtual_time_was_over",
+    ),
+    Mutant(
         id="xCstay",
         what="a subscriber connects again and loses messages because another connection was closed",
         module="quoit.client.nodes",

@@ -379,6 +379,10 @@ class AsyncCareful(Rule, AsyncConnectionBase):
                 self._wait_as_usual()
         self._sent = sending
 
+    def _has_timed_out(self, end_s: float | None) -> bool:
+        """Whether the latest read may have ended because its own time was over at `end_s`."""
+        return _has_passed(end_s)
+
     async def read_response(
         self, disable_decoding: bool = False, timeout: float | None = None, **kwargs: Any
     ) -> Any:
@@ -413,7 +417,7 @@ class AsyncCareful(Rule, AsyncConnectionBase):
             end_s = None if timeout is None else _now_s() + timeout - _TIMER_SLACK_S
             self.has_backlog = False
             reply = await super().read_response(disable_decoding, timeout=timeout, **kwargs)
-            if reply is None and self._unread > 0 and _has_passed(end_s):
+            if reply is None and self._unread > 0 and self._has_timed_out(end_s):
                 # redis-py also returns None when the time is over, so the reply may still come.
                 return None
             # A message answers no command, but another task may have sent one meanwhile.

@@ -217,6 +217,7 @@ class _Stream(asyncio.StreamReader):
         end_us = channel.end_us(self.connection.read_s)
         while not channel.arrives(slice_us := min(end_us, channel.end_us(_SLICE_S))):
             if slice_us == end_us:
+                self.connection.is_late = True
                 break
             await asyncio.sleep(0)
         return channel.read(size, 0)
@@ -249,11 +250,13 @@ class _Stream(asyncio.StreamReader):
 class _AsyncSimulated(AsyncConnection):
     """Like _Simulated, for asyncio.
 
-    read_s  how much virtual time the present read may take
+    read_s   how much virtual time the present read may take
+    is_late  whether that time has ended the latest read
     """
 
     cluster: "SimulatedCluster"
     read_s: float | None = None
+    is_late = False
     _logs_in: bool
 
     async def _connect(self) -> None:
@@ -269,6 +272,7 @@ class _AsyncSimulated(AsyncConnection):
     ) -> Any:
         usual_s = self.socket_timeout
         self.read_s = usual_s if timeout is None else timeout
+        self.is_late = False
         # redis-py measures its time-outs in real time, so they would depend on the speed of the machine.
         # It ignores this one if there is a `timeout`, and the login of another task would put the None back.
         if timeout is None:
@@ -282,7 +286,8 @@ class _AsyncSimulated(AsyncConnection):
         finally:
             if timeout is None:
                 self.socket_timeout = usual_s
-        _lose(self, reply)
+        if reply is not None or not self.is_late:
+            _lose(self, reply)
         return reply
 
 
@@ -292,6 +297,10 @@ class AsyncSimulatedConnection(AsyncNodeConnection, _AsyncSimulated):
     def __init__(self, cluster: "SimulatedCluster", **options: Any) -> None:
         self.cluster = cluster
         super().__init__(**options)
+
+    def _has_timed_out(self, end_s: float | None) -> bool:
+        # `end_s` is on the event loop's clock, which virtual time does not move.
+        return self.is_late
 
 
 class _Pause(AbstractBackoff):
