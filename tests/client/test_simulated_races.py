@@ -36,3 +36,24 @@ def test_a_read_that_times_out_leaves_the_loss_to_the_reply() -> None:
                 await connection.read_response(timeout=30)
 
     asyncio.run(main())
+
+
+def test_a_restarted_node_runs_nothing_that_was_sent_to_its_earlier_process(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    cluster = SimulatedCluster(nodes=1)
+    send = cluster.send
+
+    def send_late(*args: Any) -> None:
+        """Another thread restarts the node while this one waits for the cluster's lock."""
+        monkeypatch.setattr(cluster, "send", send)
+        cluster.kill(1)
+        cluster.restart(1)
+        send(*args)
+
+    db = cluster.client()
+    with db.pubsub() as subscriber:
+        subscriber.subscribe("first")
+        monkeypatch.setattr(cluster, "send", send_late)
+        subscriber.subscribe("news")
+    assert db.publish("news", "hello") == 0

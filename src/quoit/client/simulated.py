@@ -190,8 +190,11 @@ class SimulatedCluster:
             return self.served[node].connect(pipe)
 
     def send(self, node: int, connection: "Connection", data: bytes) -> None:
-        """Deliver commands to the node."""
+        """Deliver commands to the node, unless the connection has ended."""
         with self._lock:
+            # Another thread may have restarted the node since the caller looked at its pipe.
+            if connection not in self.served[node].pipes:
+                return
             self._work(self._world.machines[node].post, connection.data_received, data)
 
     def hang_up(self, node: int, connection: "Connection") -> None:
