@@ -440,6 +440,17 @@ LOAD_MUTANTS = [
         "::test_the_rest_of_a_pipeline_still_counts_after_a_slow_client_has_read_something",
     ),
     Mutant(
+        id="xSLOWDONE",
+        what="the commands of a pipeline that have run count until its last one has",
+        module="quoit.gateways.resp.connection",
+        function="RespConnection.measure",
+        old="min(len(self._backlog), len(self._backlog_bytes) - 1)",
+        new="-1",
+        checks="test",
+        test="tests/unit/gateways/test_small_requests.py"
+        "::test_a_large_write_that_has_run_does_not_count_while_the_rest_of_its_pipeline_waits",
+    ),
+    Mutant(
         id="xGONEDIR1",
         what="workers whose directories were moved found an empty store",
         module="quoit.cli.workers",

@@ -35,7 +35,14 @@ from quoit.gateways.resp.nowhere import Nowhere
 from quoit.gateways.resp.outlet import CLOSED, DRAINING, LINGERING, OPEN, REFUSING, Outlet
 from quoit.gateways.resp.own import full_name, may_be_long, unknown_command, wrong_arity
 from quoit.gateways.resp.room import COUNTED_BYTES_MIN
-from quoit.gateways.resp.sizes import LargeWaits, Sizes, memory_of, memory_of_watches
+from quoit.gateways.resp.sizes import (
+    NO_COMMANDS,
+    LargeWaits,
+    Sizes,
+    memory_of,
+    memory_of_tails,
+    memory_of_watches,
+)
 from quoit.gateways.resp.subscriptions import Subscriptions
 from quoit.gateways.resp.traffic import SAMPLE_NS, is_timed
 from quoit.gateways.resp.transaction import Transaction
@@ -91,7 +98,7 @@ class RespConnection(Outlet):
     _large_waits  the large commands that may block
     _crowded  whether the client has to wait before it sends more, because all clients hold too much memory
     _counted  the bytes that this client holds, as far as the gateway knows
-    _backlog_bytes  about how much memory the backlog takes
+    _backlog_bytes  number of commands -> about how much memory so many take at the end of the backlog
     _postponed  input that has to wait for the next pass of the event loop (intake.py), or for a log-in
     """
 
@@ -130,7 +137,7 @@ class RespConnection(Outlet):
             guest=self.guest,
         )
         self._backlog: deque[list[bytes]] = deque()
-        self._backlog_bytes = 0
+        self._backlog_bytes = NO_COMMANDS
         self._later: list[Callable[[], None]] = []
         self._running = self._wants_turn = False
         self._ordered: deque[tuple[int, Callable[[], bytes]]] = deque()
@@ -355,7 +362,7 @@ class RespConnection(Outlet):
 
     def _received(self) -> None:
         """Count what the client has sent, and stop reading if there is no room for more."""
-        self._backlog_bytes = sum(map(memory_of, self._backlog))
+        self._backlog_bytes = memory_of_tails(self._backlog)
         self._report()
         # Do not stop a client between two commands, because an EXEC would make room.
         if (
@@ -730,7 +737,7 @@ class RespConnection(Outlet):
             self._run(backlog)
             self._send()
         self._settle()
-        if self._counted:
+        if self._counted or self._backlog:
             self._report()
 
     def _take_turn(self) -> None:
@@ -750,10 +757,12 @@ class RespConnection(Outlet):
         if self._phase == CLOSED:
             return 0
         if not (self._backlog or self._running):  # `_run` may give back most of the backlog.
-            self._backlog_bytes = 0
+            self._backlog_bytes = NO_COMMANDS
         if self._congested:
             self._set_unread(self._transport.get_write_buffer_size())
-        size = self._parser.waiting_bytes() + self._backlog_bytes + self._memory_of_replies()
+        # The commands of the present read are not in `_backlog_bytes` until `_received`.
+        size = self._backlog_bytes[min(len(self._backlog), len(self._backlog_bytes) - 1)]
+        size += self._parser.waiting_bytes() + self._memory_of_replies()
         size += self._unread + len(self._postponed) + self._kept.total + self._following.total
         size += self._large_waits.measure(self._base) + memory_of_watches(self.session)
         if self.multi is not None:

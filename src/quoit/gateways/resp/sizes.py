@@ -1,11 +1,25 @@
 """Estimates the memory that the commands of one client hold. room.py limits the sum for all clients."""
 
+from array import array
+from collections import deque
+from collections.abc import Sequence
+from itertools import accumulate
+
 from quoit.data.table import Spec
 from quoit.node.session import Session
 from quoit.wire.requests import ARGUMENT_BYTES
 
-__all__ = ["LargeWaits", "Sizes", "memory_of", "memory_of_watches"]
+__all__ = [
+    "NO_COMMANDS",
+    "LargeWaits",
+    "Sizes",
+    "memory_of",
+    "memory_of_tails",
+    "memory_of_watches",
+]
 
+NO_COMMANDS: Sequence[int] = (0,)
+"""The result of `memory_of_tails` for an empty queue."""
 _COMMAND_BYTES = 150
 """About what a command that waits here takes besides its arguments."""
 _WATCHED_BYTES = 300
@@ -18,6 +32,13 @@ _BLOCKING_BYTES_MIN = 64 * 1024
 def memory_of(args: list[bytes]) -> int:
     """About how much memory a command takes."""
     return _COMMAND_BYTES + ARGUMENT_BYTES * len(args) + sum(map(len, args))
+
+
+def memory_of_tails(commands: deque[list[bytes]]) -> Sequence[int]:
+    """At index n, about how much memory the last n commands take."""
+    if not commands:
+        return NO_COMMANDS
+    return array("q", accumulate(map(memory_of, reversed(commands)), initial=0))
 
 
 def memory_of_watches(session: Session) -> int:
