@@ -52,6 +52,16 @@ def _content(file: BinaryIO, bytes_max: int) -> bytes:
     return b"".join(blocks)
 
 
+def _cut_unreadable_end(descriptor: int) -> None:
+    """The kernel cannot write a part of an unreadable block, so nothing could ever follow it."""
+    size = os.fstat(descriptor).st_size
+    if rest := size % _BLOCK_BYTES:
+        try:
+            os.pread(descriptor, 1, size - 1)
+        except OSError:
+            os.ftruncate(descriptor, size - rest)
+
+
 def _records(data: bytes, kind: type[Record]) -> Iterator[Record]:
     decode = msgspec.msgpack.Decoder(kind).decode
     view = memoryview(data)
@@ -116,5 +126,6 @@ class ChronicleFiles:
         with suppress(FileNotFoundError):
             if os.stat(path, dir_fd=here).st_size + len(data) > most:
                 os.replace(path, f"{path}.old", src_dir_fd=here, dst_dir_fd=here)
-        with open(path, "ab", opener=self._opener) as file:
+        with open(path, "a+b", opener=self._opener) as file:
+            _cut_unreadable_end(file.fileno())
             file.write(data[-most:])

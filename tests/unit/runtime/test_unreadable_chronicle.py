@@ -31,3 +31,28 @@ def test_an_unreadable_block_costs_only_its_records(files, tmp_path, monkeypatch
     spoil(monkeypatch, path, start)
     monkeypatch.setattr(chronicle_files, "open", Unreadable, raising=False)
     assert ids(files.read()) == others
+
+
+class ReadsBeforeWriting(io.FileIO):
+    """The kernel has to read a block to write only a part of it."""
+
+    def write(self, data):
+        size = os.fstat(self.fileno()).st_size
+        if size % BLOCK_BYTES:
+            with open(f"/proc/self/fd/{self.fileno()}", "rb") as file:
+                os.pread(file.fileno(), 1, size - 1)
+        return super().write(data)
+
+
+def test_a_series_goes_on_although_its_last_block_is_unreadable(files, tmp_path, monkeypatch):
+    files.append([note(number) for number in range(1, 401)])
+    path = tmp_path / "chronicle" / "events"
+    size = path.stat().st_size
+    with monkeypatch.context() as patch:
+        spoil(patch, path, size - 1)
+        patch.setattr(chronicle_files, "open", Unreadable, raising=False)
+        readable = ids(files.read())
+        assert 1 in readable and 400 not in readable
+        patch.setattr(chronicle_files, "open", ReadsBeforeWriting)
+        files.append([note(401)])
+    assert ids(files.read()) == [*readable, 401]
