@@ -40,6 +40,7 @@ from quoit.wire.handshake import join_proof, secrets_in
 __all__ = [
     "NotNow",
     "check_new",
+    "failure_kind",
     "find_others",
     "is_removed",
     "is_shut_out",
@@ -64,6 +65,14 @@ logger = structlog.get_logger("quoit")
 
 class NotNow(BadRequest):
     """The node could not join, because no node answered or the cluster's record had no leader."""
+
+
+def failure_kind(error: AdminError | OSError | ValueError) -> type[BadRequest]:
+    """The exception to raise for a failed request to the node at `--join`: NotNow if the same settings may
+    work later. They cannot after a refusal, or with a malformed address."""
+    if isinstance(error, AdminError):
+        return NotNow if error.status in (503, 504) else BadRequest
+    return BadRequest if isinstance(error, PermissionError | ValueError) else NotNow
 
 
 def joined(config: ServeConfig, given: Collection[str] = ()) -> ServeConfig:
@@ -422,10 +431,9 @@ def _ask_for_number(config: ServeConfig) -> tuple[ClusterView, str]:
         raise BadRequest(str(error)) from None
     except AdminError as error:
         # After an unknown outcome (504), the stored nonce gives the next attempt the same number.
-        kind = NotNow if error.status in (503, 504) else BadRequest
-        raise kind(f"the cluster does not let this node join: {error}") from None
+        raise failure_kind(error)(f"the cluster does not let this node join: {error}") from None
     except (OSError, ValueError) as error:
-        raise NotNow(
+        raise failure_kind(error)(
             f"no node of a cluster answers at {without_password(config.join)}: {error}; give --join the "
             "admin address of a running node, such as 127.0.0.1:7400"
         ) from None

@@ -25,6 +25,7 @@ from quoit.base.words import ANYWHERE
 from quoit.cli.admin_client import AdminError, ask, fetch_authorities
 from quoit.cli.config import WORKER, ServeConfig, is_exposed, node_options, settled, typed
 from quoit.cli.credentials import known
+from quoit.cli.join import failure_kind
 from quoit.cli.listening import first_known, known_cluster
 from quoit.cli.password import without_password
 from quoit.cli.serve_config import HOST_PLACEHOLDER
@@ -281,9 +282,9 @@ def _from_cluster(
     except AdminError as error:
         if error.code == "TOKEN_USED" and len(stored) == len(missing):
             return {}  # This node may have used it, and missed the answer.
-        raise BadRequest(f"the cluster does not let this node join: {error}") from None
+        raise failure_kind(error)(f"the cluster does not let this node join: {error}") from None
     except (OSError, ValueError) as error:
-        raise BadRequest(
+        raise failure_kind(error)(
             f"no node of a cluster answers with TLS at {without_password(config.join)}: {error}; give "
             "--join the admin address of a running node, as `quoit node token` prints it"
         ) from None

@@ -6,7 +6,7 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 
-from quoit.cli import join, serve, workers
+from quoit.cli import join, securing, serve, workers
 from quoit.cli.admin_client import AdminError
 from quoit.cli.config import ServeConfig
 from quoit.cli.credentials import known
@@ -15,7 +15,20 @@ from quoit.cli.worker_settings import Worker
 from quoit.runtime.output import Output
 
 
+@pytest.fixture
+def start(tmp_path, monkeypatch):
+    """`quoit serve` with these flags and without ports; returns its exit code."""
+    for name in list(vars(known)):
+        monkeypatch.setattr(known, name, "")
+    monkeypatch.setattr(serve, "open_ports", lambda settings, values: (settings, {}))
+    return lambda *flags: serve.main(["--data-dir", str(tmp_path), *flags])
+
+
+with_and_without_a_token = pytest.mark.parametrize("token", [(), ("--token", "text.fingerprint")])
+
+
 @pytest.mark.slow
+@with_and_without_a_token
 @pytest.mark.parametrize(
     ("failure", "code"),
     [
@@ -27,13 +40,18 @@ from quoit.runtime.output import Output
     ],
 )
 def test_a_node_that_may_join_later_does_not_blame_its_settings(
-    failure, code, tmp_path, monkeypatch
+    failure, code, token, start, monkeypatch
 ):
-    for name in list(vars(known)):
-        monkeypatch.setattr(known, name, "")
-    monkeypatch.setattr(serve, "open_ports", lambda settings, values: (settings, {}))
     monkeypatch.setattr(join, "ask", Mock(side_effect=failure))
-    assert serve.main(["--data-dir", str(tmp_path), "--join", "127.0.0.1:1"]) == code
+    monkeypatch.setattr(securing, "fetch_authorities", Mock(side_effect=failure))
+    assert start("--join", "127.0.0.1:1", *token) == code
+
+
+@pytest.mark.slow
+@with_and_without_a_token
+@pytest.mark.parametrize("address", ["127.0.0.1", "127.0.0.1:70000", "me:secret@127.0.0.1:1"])
+def test_a_malformed_address_is_a_wrong_setting(address, token, start):
+    assert start("--join", address, *token) == USAGE
 
 
 @pytest.mark.parametrize("code", [CONNECT, USAGE])
