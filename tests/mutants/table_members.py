@@ -697,4 +697,15 @@ MEMBER_MUTANTS = [
         test="tests/unit/cluster/test_closed_port.py"
         "::test_it_is_dead_although_an_observer_reaches_it",
     ),
+    Mutant(
+        id="xOPENVOTE",
+        what="with write-all, a dead learner can be removed although its promotion waits for it",
+        module="quoit.node.services.announcements",
+        function="Announcements._being_promoted",
+        old="entry.kind == CONFIG",
+        new="False",
+        checks="test",
+        test="tests/unit/cluster/test_open_promotion.py"
+        "::test_a_dead_learner_is_not_removed_while_its_promotion_is_open",
+    ),
 ]

@@ -35,15 +35,9 @@ def _there(member: Member) -> list[int]:
 
 def _short(member: Member, without: int) -> str:
     """The reason why some shard in which `without` votes could not accept writes without that node, or ""."""
-    lost = losses(member.status(), without)
-    return next(
-        (
-            why
-            for shard, why in lost.items()
-            if without in member.announcements.members_of(shard).voters
-        ),
-        "",
-    )
+    status = member.status()
+    voting = {shard.id for shard in status.every_shard if without in shard.replicas}
+    return next((why for shard, why in losses(status, without).items() if shard in voting), "")
 
 
 def check_drain(member: Member, state: ClusterState, record: NodeRecord) -> None:

@@ -6,7 +6,7 @@ announce only members that are committed and applied. They also name the voters 
 node can tell an operator whether another one may stop.
 """
 
-from collections.abc import Container
+from collections.abc import Container, Iterable
 
 import msgspec
 
@@ -16,9 +16,9 @@ from quoit.node.links import Links
 from quoit.node.service import Service, reader
 from quoit.node.shards import Shards
 from quoit.placement.shard_map import ShardRange
-from quoit.quorum.agreement import Agreement
+from quoit.quorum.agreement import CONFIG, EMPTY, Agreement
 from quoit.quorum.majority import quorum_size
-from quoit.quorum.members import Members
+from quoit.quorum.members import Members, decode_members
 from quoit.shard.replica import Replica
 
 __all__ = ["Announcements", "Leading"]
@@ -57,7 +57,8 @@ class Leading(msgspec.Struct, frozen=True, array_like=True):
     epoch: int
     """When the shard got these slots (shard/state.py)."""
     behind: tuple[int, ...] = ()
-    """The voters that are known not to keep up. Older releases neither send nor read this."""
+    """The voters that are known not to keep up. With write-all, a learner counts as one while the entry that
+    promotes it is open. Older releases neither send nor read this."""
 
 
 _read = reader(Leading)
@@ -87,11 +88,18 @@ class _Pace:
         self.news = 0
         self.is_calm = False
 
-    def look(self, core: Agreement, connected: Container[int], patience: int, now_us: int) -> None:
+    def look(
+        self,
+        core: Agreement,
+        voters: Iterable[int],
+        connected: Container[int],
+        patience: int,
+        now_us: int,
+    ) -> None:
         """Judge each voter. One that has not reached its goal after `patience` looks is late."""
         behind, goals = [], {}
         next_goal = min(core.commit_index + 1, core.last_index)
-        for peer in core.members.voters:
+        for peer in voters:
             if peer == core.leader:
                 continue
             if peer not in connected:
@@ -300,10 +308,31 @@ class Announcements(Service):
             if replica.core.is_unconfirmed:
                 # It has waited in vain before, and will step down too soon to name anybody.
                 patience = 0
-            pace.look(replica.core, self.links.connected, patience, now_us)
+            voters = (*replica.core.members.voters, *self._being_promoted(replica))
+            pace.look(replica.core, voters, self.links.connected, patience, now_us)
         # Even without news, because a late announcement of an earlier leader may have replaced it.
         self.behind[replica.id] = pace.behind
         return pace
+
+    def _being_promoted(self, replica: Replica) -> list[int]:
+        """With write-all, the learners that an open change makes voters. They have to accept it, so the shard
+        stores no write without them."""
+        core = replica.core
+        if (
+            self.shards.config.quorum != "all"
+            or not core.members.learners
+            or core.takes_proposals()
+        ):
+            return []
+        # Only empty entries can follow an open change.
+        for index in range(core.last_index, core.commit_index, -1):
+            (entry,) = core.entries_between(index, index + 1, 0)
+            if entry.kind == CONFIG:
+                voters = decode_members(entry.data).voters
+                return [node for node in core.members.learners if node in voters]
+            if entry.kind != EMPTY:
+                break
+        return []
 
     def _led(self) -> list[Replica]:
         """The shards to announce. The first members of a new shard were agreed on by the shard from which it
