@@ -2,6 +2,7 @@
 
 import signal
 from collections.abc import Callable
+from contextlib import suppress
 from pathlib import Path
 from typing import Annotated, Any
 
@@ -9,6 +10,7 @@ import typer
 
 from quoit.base.errors import BadRequest
 from quoit.base.words import count
+from quoit.cli.admin_client import AdminError, ask
 from quoit.cli.cluster import DIRECTORY, LocalCluster, NoSuchNode, NotAllStarted
 from quoit.cli.cluster_client import DEFAULT
 from quoit.cli.columns import aligned
@@ -208,9 +210,16 @@ def _about_idle_nodes(cluster: LocalCluster, asked: dict[str, Any]) -> str:
     idle = idle_nodes({**status, "peers": peers})
     if not idle:
         return ""
+    fact = f"\n{', '.join(idle)} {'has' if len(idle) == 1 else 'have'} no data yet"
+    with suppress(OSError, ValueError, AdminError):
+        if not ask(asked["admin"], "/v1/settings", timeout_s=2.0)["rebalance"]:
+            return (
+                f"{fact}, and `rebalance` is off. If you are replacing a node, run `quoit node "
+                "decommission` for the old one first. To let data move, run `quoit settings rebalance on`."
+            )
     return (
-        f"\n{', '.join(idle)} {'has' if len(idle) == 1 else 'have'} no data yet; in some seconds, the "
-        "cluster will copy data there, unless the setting `split` or `rebalance` prevents it (quoit job wait)"
+        f"{fact}; in some seconds, the cluster will copy data there, unless the setting `split` or "
+        "`rebalance` prevents it (quoit job wait)"
     )
 
 
