@@ -144,4 +144,15 @@ EXPIRY_MUTANTS = [
         checks="test",
         test="tests/unit/node/expiry/test_expiry.py::test_many_overdue_keys_of_a_shard_without_a_quorum_delay_no_other_shard",
     ),
+    Mutant(
+        id="xFieldsInReserve",
+        what="expired fields use up the room that the log keeps for deletions",
+        module="quoit.node.services.expiry",
+        function="Expiry._read_due",
+        old="self.shards.disk.space.can_renew",
+        new="True",
+        checks="test",
+        test="tests/unit/node/expiry/test_expiry_on_full_disks.py::"
+        + "test_expired_fields_leave_room_for_deletions",
+    ),
 ]

@@ -158,7 +158,9 @@ class Expiry(Service):
             is_productive = self._step(now_us - self.next_us)
             self.under_way = True
             self.begun_us = now_us
-            self.next_us = now_us + (0 if self.cursor and is_productive else _PERIOD_US)
+            # Without room in the log, reads delete nothing, and the same keys would keep the node busy.
+            goes_on = self.cursor and is_productive and self.shards.disk.space.can_delete
+            self.next_us = now_us + (0 if goes_on else _PERIOD_US)
 
     def _sweep(self, now_us: int) -> None:
         """Delete the next few index entries that are left over, whether they are due or not."""
@@ -244,6 +246,8 @@ class Expiry(Service):
         most = min(max(_READS_MIN, late_us * _READS_PER_MS // 1000), _READS_MAX)
         until_us = self.clock.now_us() + max(_LOOKING_US_MIN, late_us // _LOOKING_SHARE)
         slot_to_shard = self.commands.router.slot_to_shard
+        # Removing a field writes its neighbours again. Like a renewal, it must leave room for deletions.
+        may_rewrite = self.shards.disk.space.can_renew
         stale: dict[bytes, bytes | None] = {}
         keys: dict[tuple[int, int], list[bytes]] = {}
         hashes: list[tuple[int, int, bytes]] = []
@@ -265,7 +269,7 @@ class Expiry(Service):
                     # hash.
                     if expiry_of(raw) == expire_ms:
                         keys.setdefault((shard, db), []).append(key)
-                    else:
+                    elif may_rewrite or not self._removable(shard, (db, key), times[shard]):
                         hashes.append((shard, db, key))
                         if raw[0] & PAGED:
                             fields = self._removable(shard, (db, key), times[shard])
@@ -289,7 +293,8 @@ class Expiry(Service):
         return rest, bool(self.asked or stale)
 
     def _removable(self, shard: int, key: Key, now_ms: int) -> int:
-        """How many fields a read of this hash will remove. Clients' writes wait for all reads of a step."""
+        """How many fields a read of this hash will remove one by one, or 0 if it will delete the whole key.
+        Clients' writes wait for all reads of a step."""
         view = self.shards.serving[shard].view
         view.begin_read(lambda: now_ms)
         try:
