@@ -9,11 +9,12 @@ import errno
 import os
 import shutil
 import tempfile
+import threading
 import time
 from collections import Counter
 from collections.abc import Callable, Iterator
-from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing
+from concurrent.futures import ThreadPoolExecutor, wait
+from contextlib import closing, suppress
 from itertools import islice
 from pathlib import Path
 
@@ -119,11 +120,19 @@ def _run_node(directory: Path) -> int:
     Returns the id of its shard."""
     # Signals interrupt only the main thread, which then waits here. A node that was interrupted itself would
     # go on creating files while its directory is removed.
+    given_up = threading.Event()
     with ThreadPoolExecutor(1) as thread:
-        return thread.submit(asyncio.run, _start_and_stop(directory)).result()
+        running = thread.submit(asyncio.run, _start_and_stop(directory, given_up))
+        try:
+            return running.result()
+        finally:
+            given_up.set()
+            while not running.done():
+                with suppress(KeyboardInterrupt):  # The first one is still on its way.
+                    wait([running])
 
 
-async def _start_and_stop(directory: Path) -> int:
+async def _start_and_stop(directory: Path, given_up: threading.Event) -> int:
     config = NodeConfig(node_id=1, cluster_id="local", nodes=(PeerAddress(1, "n1"),))
     driver = Driver(NodeOptions(node=config, secret=b"", data_dir=str(directory), peer_port=0))
     await driver.start()
@@ -131,7 +140,7 @@ async def _start_and_stop(directory: Path) -> int:
         member, end_s = driver.member, time.monotonic() + _START_S
         (shard,) = member.commands.router.all_shards
         while member.commands.level < HISTORY_LEVEL or shard not in member.shards.serving:
-            if driver.failed.done() or time.monotonic() > end_s:
+            if driver.failed.done() or given_up.is_set() or time.monotonic() > end_s:
                 reason = driver.failed.result() if driver.failed.done() else "it does not start"
                 raise BackupError(f"cannot create the new store: {reason}")
             await asyncio.sleep(_POLL_S)

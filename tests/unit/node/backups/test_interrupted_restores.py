@@ -3,13 +3,16 @@
 import shutil
 import signal
 import threading
+import time
 
 import pytest
 
+from quoit.backup import new_store
 from quoit.backup.archive import Archive
 from quoit.backup.place import open_place
 from quoit.backup.restore import restore
-from quoit.cli.interruption import interruptible
+from quoit.cli.interruption import interrupted_by, interruptible
+from quoit.cluster.state import ClusterState
 from quoit.runtime.driver import Driver
 from tests.unit.node.backups.test_history import back_up
 from tests.unit.node.harness import Cluster
@@ -17,8 +20,9 @@ from tests.unit.node.harness import Cluster
 
 @pytest.mark.slow
 @pytest.mark.parametrize("stop", [1, 2])
+@pytest.mark.parametrize("signals", [[signal.SIGTERM], [signal.SIGINT] * 2], ids=["once", "twice"])
 def test_a_signal_removes_the_unfinished_store_only_when_its_node_has_stopped(
-    tmp_path, monkeypatch, stop
+    tmp_path, monkeypatch, stop, signals
 ):
     """The node's last flush creates files, and the removal would miss those."""
     archive = Archive(open_place(str(tmp_path / "backups"), create=True))
@@ -27,9 +31,8 @@ def test_a_signal_removes_the_unfinished_store_only_when_its_node_has_stopped(
     events = []
 
     def slow_close(driver):
-        is_interrupted = len(events) + 1 == stop
-        if is_interrupted:
-            signal.pthread_kill(threading.main_thread().ident, signal.SIGTERM)
+        for number in signals if len(events) + 1 == stop else ():
+            signal.pthread_kill(threading.main_thread().ident, number)
             removing.wait(0.3)
         close(driver)
         events.append("closed")
@@ -42,7 +45,25 @@ def test_a_signal_removes_the_unfinished_store_only_when_its_node_has_stopped(
 
     monkeypatch.setattr(Driver, "_close", slow_close)
     monkeypatch.setattr(shutil, "rmtree", rmtree)
-    with pytest.raises(KeyboardInterrupt), interruptible():
+    with pytest.raises(KeyboardInterrupt), interruptible(), interrupted_by(signal.SIGINT):
         restore(archive, tmp_path / "then")
     assert events == ["closed"] * stop + ["removing"]
     assert [path.name for path in tmp_path.iterdir()] == ["backups"]
+
+
+@pytest.mark.slow
+def test_a_signal_ends_the_wait_for_a_node_that_does_not_start(tmp_path, monkeypatch):
+    start = Driver.start
+
+    async def interrupted_start(driver):
+        await start(driver)
+        signal.pthread_kill(threading.main_thread().ident, signal.SIGTERM)
+
+    monkeypatch.setattr(Driver, "start", interrupted_start)
+    monkeypatch.setattr(new_store, "HISTORY_LEVEL", 1 << 30)
+    monkeypatch.setattr(new_store, "_START_S", 20)
+    began_s = time.monotonic()
+    with pytest.raises(KeyboardInterrupt), interruptible():
+        new_store.build_store(tmp_path / "then", lambda engine: 0, 0, ClusterState())
+    assert time.monotonic() - began_s < 20
+    assert not list(tmp_path.iterdir())
