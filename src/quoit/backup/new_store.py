@@ -90,7 +90,7 @@ def build_store(
         _run_node(building)  # This lets the log begin after that entry.
         building.rename(directory)
     finally:
-        shutil.rmtree(building, ignore_errors=True)
+        _remove(building)
     try:
         sync(directory.parent)
     except OSError as error:
@@ -113,6 +113,15 @@ def _create_beside(directory: Path) -> Path:
             f"nothing was restored, because the store is built beside its target, and {directory.parent} "
             f"cannot be written ({error.strerror}); name a new directory inside {directory}"
         ) from error
+
+
+def _remove(building: Path) -> None:
+    """Remove the unfinished store, which is not encrypted, even if Ctrl-C is pressed once more."""
+    try:
+        shutil.rmtree(building, ignore_errors=True)
+    except KeyboardInterrupt:
+        shutil.rmtree(building, ignore_errors=True)
+        raise
 
 
 def _run_node(directory: Path) -> int:

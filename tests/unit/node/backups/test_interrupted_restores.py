@@ -67,3 +67,22 @@ def test_a_signal_ends_the_wait_for_a_node_that_does_not_start(tmp_path, monkeyp
         new_store.build_store(tmp_path / "then", lambda engine: 0, 0, ClusterState())
     assert time.monotonic() - began_s < 20
     assert not list(tmp_path.iterdir())
+
+
+@pytest.mark.slow
+def test_a_second_ctrl_c_does_not_end_the_removal(tmp_path, monkeypatch):
+    remove = shutil.rmtree
+
+    def interrupt(*_):
+        raise KeyboardInterrupt
+
+    def rmtree(path, **options):
+        if ".restoring-" in str(path):
+            monkeypatch.setattr(shutil, "rmtree", remove)
+            interrupt()
+        remove(path, **options)
+
+    monkeypatch.setattr(shutil, "rmtree", rmtree)
+    with pytest.raises(KeyboardInterrupt):
+        new_store.build_store(tmp_path / "then", interrupt, 0, ClusterState())
+    assert not list(tmp_path.iterdir())
