@@ -270,18 +270,20 @@ def test_a_slow_removal_runs_to_its_end_if_its_client_sends_it_to_the_leader_aga
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("is_whole", [True, False])
 def test_a_pipeline_that_comes_again_learns_that_its_removal_has_ended_early(
-    make_cluster, monkeypatch
+    make_cluster, monkeypatch, is_whole
 ):
     cluster = make_cluster()
     monkeypatch.setattr(limits, "BATCH_BYTES_MAX", 8_000)
     first, second = (Client(cluster, cluster.leader()) for _ in range(2))
     first.session.numbering = Counted(Claim(b"client-1", 1, depth=2), 1)
     second.session.numbering = Counted(Claim(b"client-1", 1, depth=2, again=2), 1)
-    remove_a_part(cluster, first)
-    added = first.send("ZADD", "z", "1199", "new")
+    last = remove_a_part(cluster, first)
+    if is_whole:
+        last = first.send("ZADD", "z", "1199", "new")
     first.session.ended = True
-    wait_slowly(cluster, lambda: added in first.replies)
+    wait_slowly(cluster, lambda: last in first.replies)
     assert second.ask("ZREMRANGEBYSCORE", "z", "-inf", f"({GONE}").startswith(IN_PART)
     assert second.ask("ZADD", "z", "1199", "new") == b":1\r\n"
     assert second.ask("ZSCORE", "z", "new") == b"$4\r\n1199\r\n"
