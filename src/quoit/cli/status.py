@@ -176,7 +176,7 @@ def _advice_about(silent: dict[str, Any], status: dict[str, Any]) -> str:
     return (
         f"{name} does not answer. Check its process, log and network, and start it with the same data.\n"
         "  If those are lost, replace it (docs/how-to/change-a-cluster.md).\n"
-        "  With `auto_join`, just start it with an empty directory. Otherwise:\n"
+        "  With `auto_join`, just start it with an empty directory in that case. Otherwise:\n"
         "  1. Run `quoit settings rebalance off`.\n"
         "  2. Unless you have a new node, join one (`quoit node token`) with an empty directory.\n"
         f"  3. Then {finish}"

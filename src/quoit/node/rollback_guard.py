@@ -66,7 +66,8 @@ class RollbackGuard:
                 return ""
             if standing.began < known.synced:
                 lost = _lost(standing.began, known.synced)
-                return _refusal(peer, f"was restored from an older copy: {lost}")
+                other_cause = "" if standing.began else "has lost its log, or "
+                return _refusal(peer, f"{other_cause}was restored from an older copy: {lost}")
         return ""
 
     def met(self, peer: int, standing: Standing) -> None:

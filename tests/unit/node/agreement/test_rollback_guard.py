@@ -34,6 +34,7 @@ def told(*steps: tuple[int, int, int, int]) -> RollbackGuard:
             Standing(7, 2, 29),
             "restored from an older copy: its log ends at record 29, but had reached record 30",
         ),
+        (Standing(7, 2, 0), "has lost its log, or was restored"),
         (Standing(8, 2, 900), "emptied or replaced"),
         (Standing(7, 1, 10), ""),
         (Standing(7, 1, 10, 30), ""),
