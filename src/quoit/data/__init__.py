@@ -19,6 +19,8 @@ Where it deviates from Redis 7.2, on purpose:
   - DUMP and FUNCTION DUMP have a format of their own, so RESTORE does not accept what Redis dumped.
   - EXPIRE, PERSIST, GETEX and their relatives write a string from SET again when they change its expiry time.
     That costs as much as the SET did, and counts toward the 52 MiB that a transaction may change.
+  - A hash whose fields have all expired exists until it is read or the leader deletes it, usually within
+    0.1 s.
   - PFCOUNT only reads. It does not store the count in the string.
   - XINFO estimates the figures of the radix tree, because quoit has none. It counts the lag of a group, which
     Redis estimates. A consumer's `idle` time goes on while XREADGROUP with BLOCK finds nothing, so it does
