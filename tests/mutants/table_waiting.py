@@ -482,8 +482,9 @@ WAITING_MUTANTS = [
         function="Waiting.tick",
         old="self._look_for_receipts(now_us, probes_max)",
         new="pass",
-        checks="WAIT",
-        scenario="late-pops-and-long-lines",
+        checks="test",
+        test="tests/unit/node/blocking/test_late_repetitions.py::"
+        "test_a_command_learns_before_its_turn_what_an_earlier_repetition_has_taken",
     ),
     Mutant(
         id="xLATE4",
