@@ -200,6 +200,15 @@ def add(directory: Directory = DIRECTORY, json: AsJson = False) -> None:
     _done(json, "live", text + _about_idle_nodes(cluster, node), node)
 
 
+def _is_rebalance_off(cluster: LocalCluster) -> bool:
+    """Ask the oldest node that answers. A new one reports the defaults until it has the cluster's record."""
+    for node in cluster.nodes:
+        with suppress(OSError, ValueError, AdminError):
+            if cluster.running(node):
+                return not ask(node["admin"], "/v1/settings", timeout_s=2.0)["rebalance"]
+    return False
+
+
 def _about_idle_nodes(cluster: LocalCluster, asked: dict[str, Any]) -> str:
     """A line about the nodes that hold no data according to the node `asked`, or "" if there are none."""
     status = cluster.status(asked)
@@ -211,12 +220,11 @@ def _about_idle_nodes(cluster: LocalCluster, asked: dict[str, Any]) -> str:
     if not idle:
         return ""
     fact = f"\n{', '.join(idle)} {'has' if len(idle) == 1 else 'have'} no data yet"
-    with suppress(OSError, ValueError, AdminError):
-        if not ask(asked["admin"], "/v1/settings", timeout_s=2.0)["rebalance"]:
-            return (
-                f"{fact}, and `rebalance` is off. If you are replacing a node, run `quoit node "
-                "decommission` for the old one first. To let data move, run `quoit settings rebalance on`."
-            )
+    if _is_rebalance_off(cluster):
+        return (
+            f"{fact}, and `rebalance` is off. If you are replacing a node, run `quoit node "
+            "decommission` for the old one first. To let data move, run `quoit settings rebalance on`."
+        )
     return (
         f"{fact}; in some seconds, the cluster will copy data there, unless the setting `split` or "
         "`rebalance` prevents it (quoit job wait)"

@@ -10,11 +10,13 @@ from quoit.cli.local import _about_idle_nodes
 
 @pytest.fixture(autouse=True)
 def settings(monkeypatch):
-    """The settings that the node reports. It does not answer if they are empty."""
+    """The settings that the older node reports. It does not answer if they are empty."""
     found = {"rebalance": True}
 
     def ask(admin, path, timeout_s):
-        assert (admin, path) == ("node:1", "/v1/settings")
+        assert path == "/v1/settings" and admin != "stopped:1"
+        if admin == "new:1":
+            return {"rebalance": True}  # It does not have the cluster's record yet.
         if not found:
             raise TimeoutError
         return found
@@ -28,7 +30,12 @@ def remark(nodes, replicas):
         "peers": [{"id": one, "name": f"n{one}"} for one in range(1, nodes + 1)],
         "shards": [{"replicas": replicas, "learners": []}],
     }
-    return _about_idle_nodes(SimpleNamespace(status=lambda node: status), {"admin": "node:1"})
+    cluster = SimpleNamespace(
+        status=lambda node: status,
+        nodes=[{"admin": f"{name}:1"} for name in ("stopped", "older", "new")],
+        running=lambda node: node["admin"] != "stopped:1",
+    )
+    return _about_idle_nodes(cluster, cluster.nodes[-1])
 
 
 def test_no_split_is_promised_for_a_node_that_gets_a_whole_copy():
