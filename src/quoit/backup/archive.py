@@ -263,9 +263,9 @@ class Archive:
     # Backups
 
     def add(self, backup: Backup) -> bool:
-        """Complete a backup. If another run has one with the same moment, either will do, unless only ours is
-        a full one. That may replace a damaged chain, so this returns False then. Raises BackupError if
-        something that it needs was removed during the run."""
+        """Complete a backup. If another run has stored one with the same moment, that one stays. Returns
+        False if ours is a full backup and that one is not, because ours may have to replace a damaged chain.
+        Raises BackupError if something that it needs was removed during the run."""
         needed = [one.name for piece in backup.pieces for one in piece.objects]
         for name in [*needed, _name(backup.previous)] if backup.previous else needed:
             if not self.place.has(name):

@@ -137,7 +137,7 @@ def _run_node(directory: Path) -> int:
         finally:
             given_up.set()
             while not running.done():
-                with suppress(KeyboardInterrupt):  # The first one is still on its way.
+                with suppress(KeyboardInterrupt):  # The first interrupt is raised after this loop.
                     wait([running])
 
 

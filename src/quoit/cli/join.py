@@ -68,8 +68,8 @@ class NotNow(BadRequest):
 
 
 def failure_kind(error: AdminError | OSError | ValueError) -> type[BadRequest]:
-    """The exception to raise for a failed request to the node at `--join`: NotNow if the same settings may
-    work later. They cannot after a refusal, or with a malformed address."""
+    """The exception to raise for a failed request to the node at `--join`: NotNow if a later attempt may
+    succeed, and BadRequest after a refusal or for a malformed address."""
     if isinstance(error, AdminError):
         return NotNow if error.status in (503, 504) else BadRequest
     return BadRequest if isinstance(error, PermissionError | ValueError) else NotNow

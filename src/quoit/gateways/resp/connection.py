@@ -98,7 +98,7 @@ class RespConnection(Outlet):
     _large_waits  the large commands that may block
     _crowded  whether the client has to wait before it sends more, because all clients hold too much memory
     _counted  the bytes that this client holds, as far as the gateway knows
-    _backlog_bytes  number of commands -> about how much memory so many take at the end of the backlog
+    _backlog_bytes  at index n, about how much memory the last n commands of the backlog take
     _postponed  input that has to wait for the next pass of the event loop (intake.py), or for a log-in
     """
 

@@ -40,22 +40,33 @@ def test_a_read_does_not_fail_with_a_later_write_of_its_connection():
     assert client.replies[ticket] == ONE
 
 
-def test_old_receipts_open_no_write_while_a_replica_is_away():
-    """Each node calls `drop_replies` once a minute, so this needs no client and no operator."""
+def with_a_receipt():
+    """Returns a write-all cluster in which `k` is 1, its leader, a follower, and the other one's client."""
     cluster = Cluster(quorum="all")
-    leader, (away, survivor) = cluster.leader(), cluster.followers()
+    leader, (follower, survivor) = cluster.leader(), cluster.followers()
     client = Client(cluster, survivor)
     client.ask("SET", "k", "1")
     client.ask("GETSET", "k", "1")
     cluster.pass_s(1)
+    return cluster, leader, follower, client
+
+
+def read_without(cluster, leader, client):
+    """The reply to `GET k` after the leader has died, too."""
+    cluster.pass_s(1)
+    cluster.stop(leader)
+    ticket = client.send("GET", "k")
+    cluster.pass_s(7)
+    return client.replies[ticket]
+
+
+def test_old_receipts_open_no_write_while_a_replica_is_away():
+    """Each node calls `drop_replies` once a minute, so this needs no client and no operator."""
+    cluster, leader, away, client = with_a_receipt()
     cluster.stop(away)
     cluster.pass_s(1)
     assert cluster.nodes[leader].replicas[0].drop_replies(0, cluster.clock.us)
-    cluster.pass_ms(100)
-    cluster.stop(leader)
-    ticket = client.send("GET", "k")
-    cluster.pass_s(6)
-    assert client.replies[ticket] == ONE
+    assert read_without(cluster, leader, client) == ONE
 
     cluster.start(leader)
     cluster.start(away)
@@ -68,37 +79,20 @@ def test_old_receipts_open_no_write_while_a_replica_is_away():
 
 @pytest.mark.parametrize("drops", [False, beyond("a quiet leader sees no hanging disk", True)])
 def test_old_receipts_open_no_write_while_a_disk_hangs(drops):
-    cluster = Cluster(quorum="all")
-    leader, (slow, survivor) = cluster.leader(), cluster.followers()
-    client = Client(cluster, survivor)
-    client.ask("SET", "k", "1")
-    client.ask("GETSET", "k", "1")
-    cluster.pass_s(1)
+    cluster, leader, slow, client = with_a_receipt()
     cluster.held = {slow}
     cluster.pass_s(1)
     if drops:
         cluster.nodes[leader].replicas[0].drop_replies(0, cluster.clock.us)
-    cluster.pass_s(1)
-    cluster.stop(leader)
-    ticket = client.send("GET", "k")
-    cluster.pass_s(7)
-    assert client.replies[ticket] == ONE
+    assert read_without(cluster, leader, client) == ONE
 
 
 def test_wrong_counts_open_no_write_while_a_replica_is_away():
-    cluster = Cluster(quorum="all")
-    leader, (away, survivor) = cluster.leader(), cluster.followers()
-    client = Client(cluster, survivor)
-    client.ask("SET", "k", "1")
-    cluster.pass_s(1)
+    cluster, leader, away, client = with_a_receipt()
     cluster.stop(away)
     cluster.pass_s(1)
     cluster.nodes[leader].replicas[0].correct_counts({0: 1}, cluster.clock.us)
-    cluster.pass_s(1)
-    cluster.stop(leader)
-    ticket = client.send("GET", "k")
-    cluster.pass_s(7)
-    assert client.replies[ticket] == ONE
+    assert read_without(cluster, leader, client) == ONE
 
 
 @pytest.mark.parametrize("place", ["$", beyond("the feed writes a mark, which stays open", "+")])
