@@ -431,8 +431,8 @@ LOAD_MUTANTS = [
     Mutant(
         id="xSLOWREST",
         what="the rest of a pipeline no longer counts once its slow client has read something",
-        module="quoit.gateways.resp.connection",
-        function="RespConnection.measure",
+        module="quoit.gateways.resp.footprint",
+        function="Footprint.measure",
         old="self._backlog or self._running",
         new="self._backlog",
         checks="test",
@@ -442,8 +442,8 @@ LOAD_MUTANTS = [
     Mutant(
         id="xSLOWDONE",
         what="the commands of a pipeline that have run count until its last one has",
-        module="quoit.gateways.resp.connection",
-        function="RespConnection.measure",
+        module="quoit.gateways.resp.footprint",
+        function="Footprint.measure",
         old="min(len(self._backlog), len(self._backlog_bytes) - 1)",
         new="-1",
         checks="test",

@@ -221,7 +221,7 @@ USER_MUTANTS = [
         "tests/users/test_secrecy.py::test_a_script_cannot_list_what_may_include_other_keys",
     ),
     _mutant(
-        41, "a cache outlives a change of rights", "gateways.resp.connection:RespConnection.welcome",
+        41, "a cache outlives a change of rights", "gateways.resp.modes:Modes.welcome",
         "rights is not self.rights", "False",
         _CACHES + "test_a_lost_right_empties_the_cache_and_later_changes_stay_hidden",
     ),

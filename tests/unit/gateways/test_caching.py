@@ -330,7 +330,7 @@ def test_a_node_forgets_clients_that_are_gone(place: Place, reader: Client, writ
 def test_a_client_may_hear_of_a_change_while_it_reads_a_large_reply(
     reader: Client, writer: Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("quoit.gateways.resp.connection._SUBSCRIBER_BYTES_MAX", 200_000)
+    monkeypatch.setattr("quoit.gateways.resp.modes._SUBSCRIBER_BYTES_MAX", 200_000)
     writer.run("SET", "large", b"x" * 300_000)
     reader.run("CLIENT", "TRACKING", "ON")
     reader.run("GET", "a")

@@ -165,7 +165,7 @@ def test_messages_that_wait_for_a_reply_count_until_they_are_sent(after: tuple[s
 def test_the_limit_of_a_subscriber_covers_the_messages_behind_all_of_its_commands(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr("quoit.gateways.resp.connection._SUBSCRIBER_BYTES_MAX", 500 * KB)
+    monkeypatch.setattr("quoit.gateways.resp.modes._SUBSCRIBER_BYTES_MAX", 500 * KB)
     host = _host(0)
     client, other = _blocked_subscriber(host, "GET", "a"), host.client()
     for _ in range(3):

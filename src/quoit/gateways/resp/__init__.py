@@ -3,7 +3,10 @@
 gateway.py      what all connections of a node share
 connection.py   one connection: running commands, backpressure
 outlet.py       its sending side: replies in order, and messages between them
+modes.py        its user, and the modes that change how its commands run
+footprint.py    counts the memory that it holds
 sizes.py        estimates the memory that its commands hold
+room.py         limits the memory of all connections together
 nowhere.py      lets a connection finish its work after its client has reset it
 gate.py         refuses, queues or runs the commands that cannot go straight to the node
 transaction.py  the queue of MULTI, and EXEC

@@ -1,8 +1,12 @@
 """The connection of one client. It parses commands, passes them to the node, and takes their replies.
 
 The class has the methods of asyncio's Protocol and uses nothing else of asyncio, so a command needs no future
-or task. outlet.py has the slots for the replies, and the phases of a connection's life.
-gate.py decides about the commands that cannot go straight to the node.
+or task. gate.py decides about the commands that cannot go straight to the node. Three base classes, each
+built on the one before, have the other jobs of a connection:
+
+    outlet.py     the slots for the replies, and the phases of a connection's life
+    modes.py      the client's user, MULTI, subscriptions, tracking and CLIENT REPLY
+    footprint.py  the queues of commands, and how much memory the client holds
 
 Backpressure: The connection stops reading while the client leaves too many replies unread, while too many
 commands have no reply, or while too many reply bytes wait for earlier replies. Commands that were already
@@ -24,31 +28,19 @@ from time import CLOCK_BOOTTIME, clock_gettime_ns
 from typing import TYPE_CHECKING, Any
 
 from quoit.base import limits
-from quoit.data.rights import Rights
 from quoit.data.table import COMMANDS, Spec
-from quoit.data.users import DEFAULT
-from quoit.gateways.resp.caching import Caching
 from quoit.gateways.resp.client import Client
+from quoit.gateways.resp.footprint import Footprint
 from quoit.gateways.resp.gate import answer_own, refuse, run_checked
 from quoit.gateways.resp.intake import PIPELINE_BYTES, PIPELINE_COMMANDS
 from quoit.gateways.resp.nowhere import Nowhere
-from quoit.gateways.resp.outlet import CLOSED, DRAINING, LINGERING, OPEN, REFUSING, Outlet
+from quoit.gateways.resp.outlet import CLOSED, DRAINING, LINGERING, OPEN, REFUSING
 from quoit.gateways.resp.own import full_name, may_be_long, unknown_command, wrong_arity
 from quoit.gateways.resp.room import COUNTED_BYTES_MIN
-from quoit.gateways.resp.sizes import (
-    NO_COMMANDS,
-    LargeWaits,
-    Sizes,
-    memory_of,
-    memory_of_tails,
-    memory_of_watches,
-)
-from quoit.gateways.resp.subscriptions import Subscriptions
 from quoit.gateways.resp.traffic import SAMPLE_NS, is_timed
 from quoit.gateways.resp.transaction import Transaction
 from quoit.node.session import Session
 from quoit.wire import resp
-from quoit.wire.requests import RequestParser
 
 if TYPE_CHECKING:
     from quoit.gateways.resp.gateway import Host, RespGateway
@@ -60,94 +52,43 @@ _LARGE = 64 * 1024
 runs."""
 _KEPT_BYTES_MAX = 1024 * 1024
 """No further command runs while the gateway's own commands that wait, such as PUBLISH, have more bytes."""
-_REPLY_BYTES = 48
-"""About what a reply that waits takes besides its own bytes."""
-_SUBSCRIBER_BYTES_MAX = 32 * 1024 * 1024
-"""A subscriber with more unread messages than this is disconnected, as by Redis."""
 _KILLED_S = 10.0
 """How long a killed client has to read what is left in a transport below its high-water mark."""
 
 
-class RespConnection(Outlet):
+class RespConnection(Footprint):
     """See the module's docstring. The commands that the gateway answers itself use the public attributes.
 
     client    what CLIENT LIST shows besides (client.py)
-    multi     the open MULTI, or None
-    guest     whether the client still has to log in
-    user      the name of its user; rights: what that one may do, or None for everything (access.py)
-    former    the users that it was before, with commands under way -> the ticket after their last command
-    skip      the number of replies to suppress (CLIENT REPLY), which is infinite after OFF
-    subscriptions  the channels to which the client has subscribed, or None
-    caching   what CLIENT TRACKING has asked for, or None
     trusted   whether this is a client of the data directory's socket
-    no_evict  whether the client stays connected when all clients hold too much memory (room.py)
-    completing  whether later commands wait for one of the gateway, such as an AUTH or a SELECT in a MULTI
     failed_change  since when its last change of users had waited, and the ticket after the commands that
               were behind it when it failed in an outage; otherwise that ticket is 0
     publishing  (ticket, transaction) while the node runs an EXEC with a PUBLISH; otherwise None
     _eof      whether the client will send nothing more
-    _special  whether commands have to go through `run_checked` (gate.py)
     _later    functions to call when the present commands have their slots
-    _running  whether commands are running, so that not all of them have their slots
-    _wants_turn  whether one of them has asked for a turn of the node
-    _ordered  (ticket, function): commands of the gateway that wait for the client's earlier ones
-    _kept     the arguments of the gateway's commands that wait. The node's limits do not see them
+    _wants_turn  whether one of the running commands has asked for a turn of the node
     _is_paused  whether the backlog waits for the end of a CLIENT PAUSE, or for the client's messages
     _gave_way  whether the backlog and `_ordered` wait for a later pass of the event loop (intake.py)
     _is_stale  whether the backlog has also waited for something else, such as a leader or a pause
-    _large_waits  the large commands that may block
-    _crowded  whether the client has to wait before it sends more, because all clients hold too much memory
-    _counted  the bytes that this client holds, as far as the gateway knows
-    _backlog_bytes  at index n, about how much memory the last n commands of the backlog take
-    _postponed  input that has to wait for the next pass of the event loop (intake.py), or for a log-in
     """
 
     __slots__ = (
-        "_backlog", "_backlog_bytes", "_counted", "_crowded", "_eof", "_gave_way", "_is_paused", "_is_stale",
-        "_kept", "_large_waits", "_later", "_ordered", "_parser", "_postponed", "_reading_paused",
-        "_running", "_special", "_wants_turn", "caching", "client", "completing", "failed_change", "former",
-        "guest", "host", "multi", "no_evict", "publishing", "rights", "skip", "subscriptions", "trusted",
-        "user",
+        "_eof", "_gave_way", "_is_paused", "_is_stale", "_later", "_reading_paused", "_wants_turn", "client",
+        "failed_change", "publishing", "trusted",
     )  # fmt: skip
 
     def __init__(
         self, gateway: "RespGateway", host: "Host", client_id: int, *, trusted: bool = False
     ) -> None:
-        settings = gateway.settings
-        super().__init__(gateway, Session(self, client_id))
-        self.host = host
+        super().__init__(gateway, host, Session(self, client_id))
         self.client = Client(host.commands.wall_ms)
         self.trusted = trusted
-        self.guest = True
-        self.user = DEFAULT
-        self.rights: Rights | None = None
-        self.former: dict[str, int] = {}
-        self.multi: Transaction | None = None
-        self.subscriptions: Subscriptions | None = None
-        self.caching: Caching | None = None
-        self.skip: float = 0
-        self.completing = False
         self.failed_change = (0, 0)
         self.publishing: tuple[int, Transaction] | None = None
-        self.no_evict = False
-        self._parser = RequestParser(
-            settings.bulk_bytes_max,
-            settings.inline_bytes_max,
-            settings.request_bytes_max,
-            guest=self.guest,
-        )
-        self._backlog: deque[list[bytes]] = deque()
-        self._backlog_bytes = NO_COMMANDS
         self._later: list[Callable[[], None]] = []
-        self._running = self._wants_turn = False
-        self._ordered: deque[tuple[int, Callable[[], bytes]]] = deque()
-        self._kept = Sizes()
-        self._special = self.guest
+        self._wants_turn = False
         self._eof = False
-        self._crowded = self._is_paused = self._gave_way = self._is_stale = False
-        self._large_waits = LargeWaits()
-        self._counted = 0
-        self._postponed = b""
+        self._is_paused = self._gave_way = self._is_stale = False
         self._reading_paused = False
 
     # The transport's side
@@ -360,19 +301,6 @@ class RespConnection(Outlet):
         ):
             self._received()
 
-    def _received(self) -> None:
-        """Count what the client has sent, and stop reading if there is no room for more."""
-        self._backlog_bytes = memory_of_tails(self._backlog)
-        self._report()
-        # Do not stop a client between two commands, because an EXEC would make room.
-        if (
-            self._parser.waiting_bytes()
-            and self._phase < CLOSED
-            and self.gateway.room.must_wait(self)
-        ):
-            self._crowded = True
-            self._pause_reading()
-
     def _run_guest(self, commands: list[list[bytes]]) -> None:
         """Run each command before the next one is parsed, because a successful AUTH raises the parser's
         limits."""
@@ -565,22 +493,6 @@ class RespConnection(Outlet):
         self.host.crash(error)
         self.abort()
 
-    def _muted(self, reply: bytes | None, ticket: int, command: str = "") -> bytes | None:
-        """The reply, or b"" if CLIENT REPLY suppresses it. As in Redis, the confirmations of subscriptions
-        count as messages."""
-        if not self.skip:
-            return reply
-        self.skip -= 1
-        if not self.skip:
-            self.refresh()
-        if command.endswith("SUBSCRIBE") and (reply is None or reply[:1] != b"-"):
-            return reply
-        if reply is None:
-            change = self._after.pop(ticket, bytes)
-            self._after[ticket] = lambda reply: change(reply)[:0]
-            return None
-        return b""
-
     # Replies
 
     def fill(self, ticket: int, reply: bytes) -> None:
@@ -693,10 +605,6 @@ class RespConnection(Outlet):
             or (self._lacks_room() and bool(self._backlog or self._parser.waiting_bytes()))
         )
 
-    def _memory_of_replies(self) -> int:
-        """About how much memory the replies take that wait for earlier ones, including suppressed replies."""
-        return self._held + _REPLY_BYTES * (len(self._slots) - self._waiting)
-
     def _lacks_room(self) -> bool:
         """Whether the next command has to wait here, and not in the node, for the replies to earlier ones."""
         return self._waiting > 0 and (
@@ -750,49 +658,6 @@ class RespConnection(Outlet):
                 self.give_up(error)
             self.flush()
 
-    # Memory, see room.py
-
-    def measure(self) -> int:
-        """About how much memory this client holds."""
-        if self._phase == CLOSED:
-            return 0
-        if not (self._backlog or self._running):  # `_run` may give back most of the backlog.
-            self._backlog_bytes = NO_COMMANDS
-        if self._congested:
-            self._set_unread(self._transport.get_write_buffer_size())
-        # The commands of the present read are not in `_backlog_bytes` until `_received`.
-        size = self._backlog_bytes[min(len(self._backlog), len(self._backlog_bytes) - 1)]
-        size += self._parser.waiting_bytes() + self._memory_of_replies()
-        size += self._unread + len(self._postponed) + self._kept.total + self._following.total
-        size += self._large_waits.measure(self._base) + memory_of_watches(self.session)
-        if self.multi is not None:
-            size += self.multi.memory
-        if self.subscriptions is not None:
-            size += self.subscriptions.memory
-        if self.caching is not None:
-            size += self.caching.memory
-        return size
-
-    def _count_wait(self, ticket: int, spec: Spec, args: list[bytes]) -> None:
-        """Count a command that may block, until it has its reply. The node's limits leave it out."""
-        self.may_block(ticket)
-        if self._large_waits.add(ticket, spec, args):
-            self.holds_more()
-
-    def _count_own(
-        self, ticket: int, spec: Spec, args: list[bytes], multi: Transaction | None
-    ) -> None:
-        """Count what the gateway keeps of one of its own commands, until that has its reply. `multi` is the
-        transaction that was open before the command."""
-        if spec.name == "EXEC" and multi is not None and self.completing:
-            self._kept.add(ticket, multi.memory)
-        elif self._ordered and self._ordered[-1][0] == ticket:
-            self._kept.add(ticket, memory_of(args))
-
-    def holds_more(self) -> None:
-        """The present command makes the node keep something for this client."""
-        self.start_later(self._report)
-
     @property
     def waits(self) -> bool:
         """Whether this client waits for the node, so that it is not its fault if nothing happens. A client
@@ -801,13 +666,6 @@ class RespConnection(Outlet):
         if session.blocked or session in self.host.member.waiting.of:
             return False
         return self._waiting > 0 or self._is_paused or self._gave_way or bool(self._postponed)
-
-    def _report(self) -> None:
-        """Tell the gateway how much memory this client holds."""
-        size = self.measure()
-        if size != self._counted:
-            self._counted = size if size >= COUNTED_BYTES_MIN else 0
-            self.gateway.room.hold(self, size)
 
     def admit(self) -> None:
         """Read from the client again, because there is room for what it sends."""
@@ -818,35 +676,7 @@ class RespConnection(Outlet):
             except Exception as error:
                 self.give_up(error)
 
-    def cut_off(self, reason: str) -> None:
-        """Disconnect the client because the clients of the node hold too much memory."""
-        import structlog
-
-        structlog.get_logger("quoit").warning(
-            "client_disconnected",
-            client=self.session.id,
-            address=self.address("peername"),
-            bytes=self._counted,
-            reason=f"the clients hold more memory than maxmemory-clients allows, and {reason}",
-        )
-        self.host.commands.counters["clients_evicted"] += 1
-        self.abort()
-
     # For the commands
-
-    def refresh(self) -> None:
-        """Update `_special` after a change of the attributes that it depends on."""
-        self._special = (
-            self.guest
-            or self.rights is not None
-            or self.multi is not None
-            or self.subscriptions is not None
-            or self.caching is not None
-            or self.skip > 0
-            or self.gateway.pause.until_s > 0
-            or bool(self.gateway.monitors.clients)
-            or self._phase == REFUSING
-        )
 
     def run_in_order(self, ticket: int, run: Callable[[], bytes]) -> bytes | None:
         """Run a command of the gateway when all earlier commands of the client have their replies, and a
@@ -880,45 +710,10 @@ class RespConnection(Outlet):
             self._wants_turn = False
             self.kick()
 
-    def _messages_max(self) -> int:
-        """The most bytes that may wait for the client when it gets a message. A client that only keeps a
-        cache hears of a change while it reads a large reply."""
-        if self.subscriptions or self.session.id in self.gateway.monitors.clients:
-            return _SUBSCRIBER_BYTES_MAX
-        return self.gateway.settings.output_bytes_max
-
-    def unsubscribe(self) -> None:
-        """End all subscriptions."""
-        found, self.subscriptions = self.subscriptions, None
-        if found is not None:
-            found.end()
-            self.refresh()
-
-    def cache(self, caching: Caching | None) -> None:
-        """Begin or end CLIENT TRACKING."""
-        if self.caching is not None:
-            self.caching.end()
-        self.caching = caching
-        self.session.caches = caching is not None
-        if caching is not None:
-            caching.begin()
-        self.refresh()
-
     @property
     def is_paused(self) -> bool:
         """Whether a command of this client is held back (see `_is_held`)."""
         return self._is_paused
-
-    def _is_held(self, spec: Spec) -> bool:
-        """Whether this command has to wait for the end of a CLIENT PAUSE, or for the client's messages. When
-        the node stops, the client has to learn at once that its commands do not run."""
-        if self.guest:
-            # Its AUTH would wait as well, and the commands after that would be parsed with a guest's limits.
-            return False
-        return self._phase == OPEN and (
-            self.gateway.pause.holds(spec, self.multi)
-            or (self.subscriptions is not None and self.subscriptions.holds(spec.name))
-        )
 
     def resume(self) -> None:
         """Go on with the command that was held back."""
@@ -927,23 +722,6 @@ class RespConnection(Outlet):
             if self._sends_again and self._phase == OPEN:
                 self.gateway.keepalive.apply(self.socket())  # This undoes `Pause.watch`.
             self._continue()
-
-    def welcome(self, user: str, rights: Rights | None, *, guest: bool = False) -> None:
-        """Treat the client as this user, or as a `guest` that has to log in."""
-        if not self.guest and (guest or user != self.user) and None in self._slots:
-            self.former[self.user] = self.next_ticket
-        if self.caching is not None and rights is not self.rights:
-            # The client hears nothing of keys that it may not see, so their values would stay for ever.
-            self.host.member.tracking.repeat(self.caching, None)
-        self.user, self.rights, self.guest = user, rights, guest
-        self.session.user = None if guest else user
-        self.session.rights = rights.encoded if rights is not None else b""
-        self._parser.welcome(guest)
-        self.refresh()
-
-    def sees(self, key: bytes) -> bool:
-        """Whether the client may learn that this key exists or has changed."""
-        return self.rights is None or self.rights.sees(key)
 
     def complete(self, ticket: int, reply: bytes) -> None:
         """Answer the command for which later ones wait, and go on with these. Not for use in a turn."""
@@ -1053,15 +831,7 @@ class RespConnection(Outlet):
         self.session.given_up = True
         self.abort()
 
-    def limit(self, bulk_bytes_max: int) -> None:
-        """Change the maximum length of an argument."""
-        self._parser.limit(bulk_bytes_max)
-
     @property
     def commands_received(self) -> int:
         """How many commands the node has read from the client, whole or in part."""
         return self.next_ticket + len(self._backlog) + bool(self._parser.waiting_bytes())
-
-    def buffered(self) -> tuple[int, int, int]:
-        """The bytes of incomplete commands, the number of waiting replies, and their bytes."""
-        return self._parser.waiting_bytes(), len(self._slots), self._held

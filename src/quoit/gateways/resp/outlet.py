@@ -103,7 +103,7 @@ class Outlet:
         self._timed: tuple[int, int] | None = None
         self._congested = False
 
-    # RespConnection implements these.
+    # The subclasses implement these (see connection.py).
 
     def abort(self) -> None:
         """Disconnect at once."""
