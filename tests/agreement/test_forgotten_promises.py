@@ -6,7 +6,6 @@ import pytest
 
 from quoit.quorum.members import Members
 from tests.agreement.cluster import Cluster, Disk, T
-from tests.known_limits import beyond
 
 LOSSES = ["nothing", "all", "newest"]
 
@@ -218,12 +217,10 @@ def test_a_leader_that_steps_down_while_it_adds_a_voter_does_not_heal_by_a_late_
 
 
 @pytest.mark.parametrize("cause", ["slow disk", "power cut", "former voter"])
-@pytest.mark.parametrize(
-    "late", ["promotion", beyond("an append without the promotion names no new voter", "probe")]
-)
+@pytest.mark.parametrize("late", ["promotion", "probe"])
 def test_an_append_that_a_replaced_leaders_answer_overtakes_does_not_heal(cause, late):
-    """The leader answers because it no longer sees an open promotion. Its slow write has committed that
-    entry, or a power cut has taken it, or its engine still has the new voter as an old one."""
+    """The leader no longer sees an open promotion. Its slow write has committed that entry, or a power cut
+    has taken it, or its engine still has the new voter as an old one."""
     cluster = Cluster(3, voters=3 if cause == "former voter" else 2, lease_enabled=False)
     leader = cluster.elect(1)
     if cause == "former voter":
@@ -265,3 +262,40 @@ def test_an_append_that_a_replaced_leaders_answer_overtakes_does_not_heal(cause,
     assert cluster.core(2).damaged
     cluster.run(4 * T)
     assert not cluster.core(2).damaged
+
+
+@pytest.mark.parametrize("lost", ["newest", "all"])
+def test_a_replaced_leader_does_not_heal_a_replica_that_lacks_a_committed_promotion(lost):
+    """No message overtakes another one. The leader commits the promotion after it has set the goal."""
+
+    def has_promotion(message):
+        return any(entry.index == promotion for entry in getattr(message[2], "entries", ()))
+
+    cluster = Cluster(3, voters=2, lease_enabled=False, append_bytes_max=1)
+    leader = cluster.elect(1)
+    cluster.start(3)
+    cluster.change(1, leader.members.with_learner(3))
+    cluster.run(T)
+    older = deepcopy(cluster.replicas[2].disk) if lost == "newest" else Disk()
+    promotion = cluster.change(1, leader.members.with_voter(3))
+    unwritten, cluster.replicas[1].writes = cluster.replicas[1].writes, []
+    cluster.settle(1, 3)
+    cluster.now_us += 2 * T
+    cluster.elect(3, 2, 3)
+    cluster.propose(3, b"acknowledged")
+    cluster.settle(2, 3)
+    cluster.crash(2)
+    older.used, older.damaged = True, (len(older.log), leader.term)
+    cluster.replicas[2].disk = older
+    cluster.start(2)
+    leader.patient_us = cluster.now_us
+    cluster.lost = has_promotion
+    beat(cluster, 1, 2)
+    cluster.replicas[1].writes = unwritten
+    beat(cluster, 1, 2)
+    assert (leader.commit_index, cluster.core(2).last_index) == (promotion, promotion - 1)
+    assert cluster.core(2).damaged
+    cluster.lost = lambda message: False
+    cluster.run(4 * T)
+    assert not cluster.core(2).damaged
+    assert cluster.core(2).applied_index == cluster.last_committed

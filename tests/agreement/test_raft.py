@@ -5,9 +5,9 @@ from typing import Any
 import pytest
 
 from quoit.base.errors import InvariantViolated, NotLeader
-from quoit.quorum.agreement import EFFECTS, EMPTY, Entry, SnapshotMeta
+from quoit.quorum.agreement import CONFIG, EFFECTS, EMPTY, Entry, SnapshotMeta
 from quoit.quorum.healing import QUESTION
-from quoit.quorum.members import Members
+from quoit.quorum.members import Members, encode_members
 from quoit.raft.messages import (
     AppendEntries,
     AppendEntriesReply,
@@ -864,3 +864,44 @@ def test_a_leader_that_leaves_all_to_a_damaged_voter_does_not_tell_it_its_term(l
         cluster.change(1, raft.members.without(1))
     answers = ask(cluster, PreVote(QUESTION, 0, 0), 2)
     assert (PreVoteReply(raft.term, False) in answers) is not leaves
+
+
+def test_a_damaged_replica_asks_for_terms_once_it_can_say_where_its_log_ends():
+    cluster = damaged_voter((0, 1))
+    assert ask(cluster, Heartbeat(1, 1, 0)) == [HeartbeatReply(1, 1, False)]
+    ask(cluster, AppendEntries(1, 0, 0, 2, 1, [entry(1, 1), entry(2, 1)]))
+    assert PreVote(QUESTION, 2, 1) in ask(cluster, Heartbeat(1, 2, 0))
+
+
+@pytest.mark.parametrize(
+    ("last_index", "last_term", "is_told"),
+    [(2, 2, False), (3, 2, True), (9, 1, False), pytest.param(0, 0, True, id="older release")],
+)
+def test_a_leader_tells_its_term_to_a_replica_that_has_its_members(last_index, last_term, is_told):
+    cluster = Cluster(4, voters=3)
+    cluster.elect(3)
+    raft = cluster.elect(1)
+    assert (cluster.change(1, raft.members.with_learner(4)), raft.term) == (3, 2)
+    cluster.settle()
+    answers = ask(cluster, PreVote(QUESTION, last_index, last_term), 2)
+    assert (PreVoteReply(2, False) in answers) is is_told
+
+
+def test_a_candidate_tells_its_term_once_it_knows_that_another_one_has_won():
+    cluster = voter()
+    cluster.campaign(1)
+    ask(cluster, PreVoteReply(1, True))
+    assert ask(cluster, PreVote(QUESTION, 1, 1), 2) == []
+    ask(cluster, Heartbeat(1, 1, 0))
+    assert ask(cluster, PreVote(QUESTION, 1, 1), 2) == [PreVoteReply(1, False)]
+
+
+@pytest.mark.parametrize("adds_voter", [False, True])
+def test_a_damaged_replica_reads_which_voters_an_append_adds_before_it_heals(adds_voter):
+    """A leader of an older release may have answered too early."""
+    cluster = damaged_voter((0, 1), 2)
+    ask(cluster, AppendEntries(1, 0, 0, 1, 1, [entry(1, 1)]), 2)
+    ask(cluster, PreVoteReply(1, False), 2)
+    members = Members((1, 2, 3)) if adds_voter else Members((1, 2), (3,))
+    ask(cluster, AppendEntries(1, 1, 1, 1, 1, [Entry(2, 1, CONFIG, encode_members(members))]), 2)
+    assert cluster.core(1).damaged is adds_voter

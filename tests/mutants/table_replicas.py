@@ -179,7 +179,7 @@ REPLICA_MUTANTS = [
         what="a replaced leader heals a replica that has forgotten the third voter",
         module="quoit.raft.election",
         function="on_pre_vote",
-        old="not _may_be_replaced_unnoticed(core, sender)",
+        old="not _may_be_replaced_unnoticed(core, sender, message)",
         new="True",
         checks="test",
         test="tests/agreement/test_forgotten_promises.py::"
@@ -276,11 +276,33 @@ REPLICA_MUTANTS = [
         what="a replaced leader tells its term once it has stepped down, and its late append heals",
         module="quoit.raft.election",
         function="_may_be_replaced_unnoticed",
-        old="core.vote == core.id",
-        new="core.role == LEADER",
+        old="core.vote == core.id and not core.leader",
+        new="False",
         checks="test",
         test="tests/agreement/test_forgotten_promises.py::"
         "test_a_leader_that_steps_down_while_it_adds_a_voter_does_not_heal_by_a_late_append",
+    ),
+    Mutant(
+        id="xV5Behind",
+        what="a replaced leader tells its term to a replica that lacks the committed promotion",
+        module="quoit.raft.election",
+        function="_may_be_replaced_unnoticed",
+        old=" or lacks_change",
+        new="",
+        checks="test",
+        test="tests/agreement/test_forgotten_promises.py::"
+        "test_a_replaced_leader_does_not_heal_a_replica_that_lacks_a_committed_promotion",
+    ),
+    Mutant(
+        id="xV5Empty",
+        what="a replica with an empty log asks for terms, so the leader takes it for an older release",
+        module="quoit.raft.follower",
+        function="on_heartbeat",
+        old=" and core.log.last_index:",
+        new=":",
+        checks="test",
+        test="tests/agreement/test_raft.py::"
+        "test_a_damaged_replica_asks_for_terms_once_it_can_say_where_its_log_ends",
     ),
     Mutant(
         id="xV5Overtaken",
@@ -290,8 +312,8 @@ REPLICA_MUTANTS = [
         old="healing.assume_reach(core, message.commit, prev)",
         new="healing.assume_reach(core, message.commit, prev); core.check_healed()",
         checks="test",
-        test="tests/agreement/test_forgotten_promises.py::"
-        "test_an_append_that_a_replaced_leaders_answer_overtakes_does_not_heal",
+        test="tests/agreement/test_raft.py::"
+        "test_a_damaged_replica_reads_which_voters_an_append_adds_before_it_heals",
     ),
     Mutant(
         id="xV5Alone",

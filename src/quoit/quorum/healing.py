@@ -13,7 +13,9 @@ A voter that has not answered may still be a candidate that counts this replica'
 members. A replica that remembers no term at all may also have forgotten whom to ask. In both cases, the
 others must also accept an entry beyond the goal. A replaced leader gets that only by a late acknowledgement.
 
-The question is a pre-vote for term 0, which every release refuses with its own term.
+The question is a pre-vote for term 0, which every release refuses with its own term. The answers prove
+something only if the replica knows all voters with which it may have elected a leader. So a Raft leader
+withholds its own answer until the replica does (raft/election.py).
 """
 
 from quoit.base.ids import Index, NodeId

@@ -110,19 +110,25 @@ def _up_to_date(core: Core, last_index: Index, last_term: Term) -> bool:
     return (last_term, last_index) >= (core.log.last_term, core.log.last_index)
 
 
-def _may_be_replaced_unnoticed(core: Core, asker: NodeId) -> bool:
-    """Whether this replica may have led in its term, and an open change lets a damaged `asker` replace it
-    alone or with a new voter that it may have forgotten. The answers of all old voters would then prove
-    nothing. Appends can still be on their way after it has stepped down or restarted."""
-    voters, committed = core.members.voters, core.configs[0][1].voters
-    is_adding = any(voter != asker and voter not in committed for voter in voters)
-    return core.vote == core.id and (is_adding or voters == (asker,))
+def _may_be_replaced_unnoticed(core: Core, asker: NodeId, question: PreVote) -> bool:
+    """Whether this replica may have led in its term, and a damaged `asker` may have replaced it alone, or
+    with voters that it has forgotten. The answers of the voters that it knows would then prove nothing. Its
+    goal does not make it learn of the others, because an append from before their change may have set it."""
+    if core.role != LEADER:
+        # Its appends can still be on their way, and a restart may have taken a change that others have.
+        return core.vote == core.id and not core.leader
+    committed_index, committed = core.configs[0]
+    voters = core.members.voters
+    is_adding = any(voter != asker and voter not in committed.voters for voter in voters)
+    # Older releases do not say where their log ends.
+    lacks_change = (0, 0) < (question.last_term, question.last_index) < (core.term, committed_index)
+    return is_adding or lacks_change or voters == (asker,)
 
 
 def on_pre_vote(core: Core, sender: NodeId, message: PreVote, now_us: int) -> None:
     """Say whether this replica would vote for the sender. Its state does not change, not even the term."""
     if message.term == healing.QUESTION:
-        if not _may_be_replaced_unnoticed(core, sender):
+        if not _may_be_replaced_unnoticed(core, sender, message):
             healing.answer(core, sender, PreVoteReply(core.term, False))
         return
     granted = (

@@ -98,8 +98,11 @@ def on_heartbeat(core: Core, sender: NodeId, message: Heartbeat, now_us: int) ->
     elif current and not core.damaged:
         if message.commit > core.commit_index:
             core.commit_to(min(message.commit, core.log.last_index))
-    if core.damaged:
-        healing.ask(core, sender, PreVote(healing.QUESTION, 0, 0))
+    if core.damaged and core.log.last_index:
+        # The leader answers once this log has its members. An empty one would look like the question of an
+        # older release, which it answers without that check.
+        question = PreVote(healing.QUESTION, core.log.last_index, core.log.last_term)
+        healing.ask(core, sender, question)
     # See on_append for the round. A slow disk must not cost the leader its lease.
     reply = HeartbeatReply(core.term, message.round if current else 0, core.is_sound)
     core.send_after_promise(sender, reply)

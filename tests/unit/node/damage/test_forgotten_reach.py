@@ -43,6 +43,7 @@ def test_such_a_node_does_not_vote_without_an_entry_that_its_old_acknowledgement
     Client(cluster, leader).ask("SET", "b", value)
     ticket = client.send("SET", "a", value)
     cluster.run()
+    index = cluster.nodes[leader].replicas[0].core.last_index
     ruin(cluster, ruined, cluster.engines[ruined].crash(0))
     core = cluster.nodes[ruined].replicas[0].core
     core.must_term = must_term  # Without a term, it waits for one more entry anyway.
@@ -52,7 +53,11 @@ def test_such_a_node_does_not_vote_without_an_entry_that_its_old_acknowledgement
     cluster.run()
     assert client.replies[ticket] == OK
 
-    cluster.edit = lambda source, target, frame: frame if core.damaged else None
+    def without_that_entry(source, target, frame):
+        entries = [entry for _, message in frame.core for entry in getattr(message, "entries", ())]
+        return None if any(entry.index == index for entry in entries) else frame
+
+    cluster.edit = without_that_entry
     cluster.release()
     cluster.pass_ms(200)
     cluster.stop(slow)
