@@ -1085,4 +1085,26 @@ ONCE_MUTANTS = [
         test="tests/unit/shard/test_forgetting_at_start.py::"
         "test_new_receipts_stay_if_the_clock_is_set_back_after_the_start",
     ),
+    Mutant(
+        id="xLargePop1",
+        what="a transaction gets the reply of an earlier copy that has changed nothing",
+        module="quoit.node.large_pops",
+        function="LargePops.note",
+        old=" and _is_lone_pop(item)",
+        new="",
+        checks="test",
+        test="tests/unit/node/receipts/test_replies_of_earlier_copies.py::"
+        "test_a_large_reply_without_a_job_does_not_hide_a_later_pop",
+    ),
+    Mutant(
+        id="xLargePop2",
+        what="a blocking pop gets the reply of an earlier copy that has found nothing",
+        module="quoit.node.large_pops",
+        function="LargePops.ended",
+        old=" or is_nothing(reply)",
+        new="",
+        checks="test",
+        test="tests/unit/node/receipts/test_replies_of_earlier_copies.py::"
+        "test_a_large_reply_without_a_job_does_not_hide_a_later_pop",
+    ),
 ]

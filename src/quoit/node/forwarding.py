@@ -37,6 +37,7 @@ from quoit.node.frames import (
     encode_transaction,
     fits,
 )
+from quoit.node.large_pops import LargePops
 from quoit.node.late_copies import LateCopies
 from quoit.node.numbering import Forwards
 from quoit.node.session import Pipeline, Session
@@ -111,6 +112,7 @@ class Forwarder:
 
     sent      request id -> command that has no reply so far, oldest first
     late      the pops that have left `sent` without a reply
+    large_pops  collects the replies of those that are being repeated
     shortened (deadline, request ids): writes whose leader has been replaced, with their earlier deadline
     patience_us  no command is overdue before this time, because a node was busy with one long command. Its
               leader may need that node to commit it
@@ -119,8 +121,8 @@ class Forwarder:
     """
 
     __slots__ = (
-        "_attachments", "_by_shard", "_by_shard_id", "late", "network", "next_id", "patience_us", "sent",
-        "shortened",
+        "_attachments", "_by_shard", "_by_shard_id", "large_pops", "late", "network", "next_id",
+        "patience_us", "sent", "shortened",
     )  # fmt: skip
 
     def __init__(self, network: Network, first_id: int) -> None:
@@ -128,6 +130,7 @@ class Forwarder:
         self.sent: dict[int, Sent] = {}
         self._attachments = Attachments(self.sent, network.config.pending_bytes_max // 8)
         self.late = LateCopies()
+        self.large_pops = LargePops(network.answer)
         self.next_id = first_id
         self._by_shard: dict[int, list[int]] = {}
         self._by_shard_id = first_id
@@ -216,10 +219,12 @@ class Forwarder:
                 self._received_part(-request, reply)
             else:
                 self.late.answered(request, reply)
+                self.large_pops.ended(request, reply)
         hints = []
         for request, leader in frame.refused:
             sent = take(request, None)
             if sent is None:
+                self.large_pops.ended(request)
                 continue
             if leader == THROTTLED:
                 next_tick_us = self.network.clock.now_us() + self.network.config.tick_us
@@ -238,6 +243,7 @@ class Forwarder:
     def _received_part(self, request: int, part: bytes) -> None:
         sent = self.sent.get(request)
         if sent is None:
+            self.large_pops.received_part(request, part)
             return
         if part:
             sent.parts = sent.parts or []
@@ -256,6 +262,7 @@ class Forwarder:
     def lost(self, peer: int) -> None:
         """The connection to `peer` broke, so commands that were sent there will get no reply."""
         self._time_out([request for request, sent in self.sent.items() if sent.peer == peer])
+        self.large_pops.lost(peer)
 
     def leader_changed(self, shard: int, leader: int, now_us: int) -> None:
         """Send reads again that the previous leader has not answered. Wait two more election time-outs for
@@ -305,6 +312,7 @@ class Forwarder:
     def expire(self, now_us: int) -> None:
         """Stop waiting for overdue replies."""
         self.late.forget(now_us)
+        self.large_pops.expire(now_us)
         self._attachments.forget_answered()
         overdue: list[int] = []
         while self.shortened and self.shortened[0][0] <= now_us:
@@ -355,6 +363,9 @@ class Forwarder:
         owner = sent.item.origin.owner
         owner.answered[sent.shard] = max(owner.answered.get(sent.shard, 0), request)
         self.late.note(request, sent.item.once, self.network.clock.now_us())
+        due_us = min(sent.deadline_us, sent.until_us)
+        # This comes first, because the repetition may be refused at once.
+        self.large_pops.note(request, sent.peer, sent.shard, sent.item, sent.parts or [], due_us)
         if not self._repeat(sent):
             return False
         del self.sent[request]

@@ -80,9 +80,7 @@ def test_a_late_merge_does_not_give_a_returned_job_to_a_second_worker(monkeypatc
 
 
 @pytest.mark.parametrize("line", ["LPOP jobs", "BLPOP jobs 0"])
-@pytest.mark.parametrize(
-    "delay_ms", [250, beyond("a node repeats its writes as soon as it knows no leader", 700)]
-)
+@pytest.mark.parametrize("delay_ms", [250, 700])
 def test_a_large_job_reaches_its_client_if_the_leader_is_only_late(line, delay_ms):
     cluster = Cluster()
     leader, follower = cluster.leader(), cluster.follower()

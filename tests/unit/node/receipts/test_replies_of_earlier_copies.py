@@ -1,0 +1,141 @@
+"""A repeated pop gets the reply of its earlier copy if that is too large for a receipt."""
+
+import pytest
+
+from quoit.shard.receipt_format import TOO_LARGE
+from quoit.shard.receipts import POPPED_BYTES_MAX
+from tests.unit.node.harness import Client, Cluster
+from tests.unit.node.held_letters import another_leaders_shard, key_in
+from tests.unit.node.receipts.test_receipts import count
+
+JOB = bytes(range(256)) * (3 * POPPED_BYTES_MAX // 256)
+POPS = ["LPOP jobs", "BLPOP jobs 0"]
+
+
+def pop_slowly(line, *, counts=False):
+    """The leader has popped the first of two jobs, and its reply is on a slow link."""
+    cluster = Cluster()
+    leader = cluster.leader()
+    Client(cluster, leader).ask("RPUSH", "jobs", JOB, "next")
+    worker = Client(cluster, cluster.follower())
+    if counts:
+        count(worker, 1)
+    cluster.slow.add((leader, worker.number))
+    ticket = worker.send(*line.split())
+    cluster.run()
+    return cluster, worker, ticket
+
+
+def hand_over(cluster, worker):
+    """Another node leads, and answers the repetition before the old leader's reply arrives."""
+    leader = cluster.leader()
+    other = next(number for number in cluster.followers() if number != worker.number)
+    replica = cluster.nodes[leader].replicas[0]
+    replica.core.transfer(other, cluster.clock.us)
+    replica.wake()
+    cluster.pass_ms(200)
+    assert cluster.leader() == other
+    assert worker.node.commands.counters["writes_repeated"] == 1
+    return leader
+
+
+def jobs_left(cluster):
+    large_pops = [node.commands.forwarder.large_pops for node in cluster.nodes.values()]
+    assert cluster.idle()
+    assert not any(one._pops or one._copies or one._waiting for one in large_pops)
+    return int(Client(cluster, cluster.leader()).ask("LLEN", "jobs")[1:])
+
+
+@pytest.mark.parametrize("counts", [False, True])
+@pytest.mark.parametrize("line", POPS)
+def test_a_pop_waits_for_the_reply_of_the_previous_leader(line, counts):
+    cluster, worker, ticket = pop_slowly(line, counts=counts)
+    hand_over(cluster, worker)
+    assert ticket not in worker.replies
+    cluster.release()
+    cluster.pass_ms(50)
+    assert JOB in worker.replies[ticket]
+    assert jobs_left(cluster) == 1
+
+
+def test_the_parts_from_before_and_after_the_repetition_make_one_reply():
+    cluster, worker, ticket = pop_slowly("LPOP jobs")
+    while not any(sent.parts for sent in worker.node.commands.forwarder.sent.values()):
+        worker.node.on_frame(cluster.leader(), cluster.waiting.pop(0)[2])
+    cluster.pass_ms(700)
+    assert worker.node.commands.counters["writes_repeated"] == 1
+    cluster.release()
+    cluster.pass_ms(200)
+    assert worker.replies[ticket] == b"$%d\r\n%b\r\n" % (len(JOB), JOB)
+    assert jobs_left(cluster) == 1
+
+
+@pytest.mark.parametrize("line", POPS)
+@pytest.mark.parametrize("breaks", [False, True])
+def test_the_wait_for_a_lost_reply_ends(line, breaks):
+    cluster, worker, ticket = pop_slowly(line)
+    previous = hand_over(cluster, worker)
+    if breaks:
+        cluster.disconnect(previous, worker.number)
+        cluster.run()
+    else:
+        cluster.pass_s(4)
+    assert worker.replies[ticket] == TOO_LARGE
+    cluster.release()
+    cluster.pass_ms(50)
+    assert jobs_left(cluster) == 1
+
+
+@pytest.mark.parametrize("counts", [False, True])
+def test_a_rescued_job_goes_back_if_its_worker_has_left(counts):
+    cluster, worker, _ = pop_slowly("BLPOP jobs 0", counts=counts)
+    hand_over(cluster, worker)
+    worker.node.commands.close_session(worker.session)
+    cluster.release()
+    cluster.pass_ms(200)
+    assert jobs_left(cluster) == 2
+
+
+def test_a_pop_from_several_shards_gets_the_reply_of_a_late_leader():
+    cluster = Cluster(shards=4)
+    first, second = key_in(cluster, 0), key_in(cluster, another_leaders_shard(cluster))
+    leader = cluster.leader()
+    Client(cluster, leader).ask("RPUSH", first, JOB)
+    busy = (leader, cluster.leader(another_leaders_shard(cluster)))
+    worker = Client(cluster, next(number for number in cluster.nodes if number not in busy))
+    cluster.slow.add((leader, worker.number))
+    ticket = worker.send("BLPOP", first, second, "0")
+    cluster.pass_ms(700)
+    assert worker.node.commands.counters["writes_repeated"] == 1
+    cluster.release()
+    cluster.pass_ms(200)
+    assert JOB in worker.replies[ticket]
+
+
+@pytest.mark.parametrize("is_transaction", [True, False])
+def test_a_large_reply_without_a_job_does_not_hide_a_later_pop(is_transaction):
+    cluster = Cluster()
+    leader = cluster.leader()
+    other, worker = Client(cluster, leader), Client(cluster, cluster.follower())
+    other.ask("SET", "large", JOB)
+    cluster.slow.add((leader, worker.number))
+    if is_transaction:
+        ticket = worker.send_exec("LPOP jobs", "GET large")
+    else:
+        # The reply has a version for each key.
+        ticket = worker.send("BLPOP", "jobs", *(f"{{jobs}}{number}" for number in range(2000)), "0")
+    cluster.pass_ms(700)
+    other.ask("RPUSH", "jobs", JOB)
+
+    def lose_second_reply(source, target, frame):
+        if worker.node.commands.forwarder.sent:
+            frame.replies = []
+        return frame
+
+    cluster.edit = lose_second_reply
+    cluster.release()
+    cluster.pass_ms(200)
+    assert other.ask("LLEN", "jobs") == b":0\r\n"
+    cluster.edit = None
+    cluster.pass_s(5)
+    assert worker.replies[ticket].startswith(b"-UNKNOWN")
