@@ -371,4 +371,26 @@ PAXOS_MUTANTS = [
         test="tests/unit/node/agreement/test_write_all_snapshots.py"
         "::test_a_read_that_waited_for_a_snapshot_finds_a_key_that_was_split_off",
     ),
+    Mutant(
+        id="xWaChoreSlots",
+        what="a chore that has waited during a split runs in a shard that no longer has its keys",
+        module="quoit.shard.chores",
+        function="review_chores",
+        old="chore.epoch != state.epoch",
+        new="False",
+        checks="test",
+        test="tests/unit/node/agreement/test_write_all_outages.py"
+        "::test_a_chore_is_given_up_when_the_epoch_of_the_slots_changes",
+    ),
+    Mutant(
+        id="xWaChoreLeft",
+        what="a chore opens a write although a voter has left since it stored the empty entry",
+        module="quoit.shard.chores",
+        function="review_chores",
+        old="core.hears(core.members.voters, now_us)",
+        new="True",
+        checks="test",
+        test="tests/unit/node/agreement/test_write_all_outages.py"
+        "::test_a_chore_waits_on_if_one_voter_leaves_before_another_one_returns",
+    ),
 ]

@@ -33,6 +33,11 @@ class Settings(Protocol):
         """While a batch is in flight, the next one waits for this many commands."""
         ...
 
+    @property
+    def quorum(self) -> str:
+        """How many replicas must accept a write: "majority" or "all"."""
+        ...
+
     def version_gap(self, shard: int) -> int:
         """How many versions a replica leaves out before its first write."""
         ...

@@ -12,6 +12,7 @@ from quoit.node.dispatcher import Dispatcher
 from quoit.node.links import Links
 from quoit.node.services.participant import PARTICIPANT, Done, End, run_step
 from quoit.node.shards import Shards
+from quoit.shard.chores import begin_chore
 from quoit.shard.intents import FORGET, Forget, Id, decision_key
 from quoit.shard.replica import Replica
 from quoit.wire import resp
@@ -87,7 +88,9 @@ class Completion:
                 finished.append(name)
         if finished:
             step = Forget([decision_key(replica.id, name) for name in finished])
-            run_step(self.commands, replica, FORGET, step, partial(self._forgotten, finished))
+            forgotten = partial(self._forgotten, finished)
+            write = partial(run_step, self.commands, replica, FORGET, step, forgotten)
+            begin_chore(replica, write, partial(forgotten, b""))
 
     def _forgotten(self, finished: list[Id], reply: bytes) -> None:
         for name in finished:

@@ -10,6 +10,7 @@ quorum. Meanwhile, a second position in the index follows the clock and finds ke
 It sees each entry only once, and leaves to the pass what cannot be deleted then.
 """
 
+from functools import partial
 from itertools import islice
 
 from quoit.base.seams import Clock
@@ -23,6 +24,7 @@ from quoit.node.dispatcher import Dispatcher
 from quoit.node.service import Service
 from quoit.node.services.participant import Answered
 from quoit.node.shards import Shards
+from quoit.shard.chores import begin_chore
 from quoit.shard.intents import Key
 from quoit.shard.items import Item
 from quoit.shard.replica import Replica
@@ -314,7 +316,8 @@ class Expiry(Service):
 
         spec = _EXISTS if args[0] == b"EXISTS" else _HLEN
         replica: Replica = self.shards.serving[shard]
-        self.commands.run_here(replica, Item(Answered(answered, answered), 0, spec, args, db, 2))
+        item = Item(Answered(answered, answered), 0, spec, args, db, 2)
+        begin_chore(replica, partial(self.commands.run_here, replica, item), answered)
 
     def _is_locked(self, shard: int, key: Key) -> bool:
         """Whether a read of the key would wait for a transaction. Nothing else in the shard would be deleted

@@ -37,6 +37,7 @@ from quoit.node.services.participant import Answered, run_step
 from quoit.node.services.retention import Retention
 from quoit.node.shards import Shards
 from quoit.shard.batch import VERSIONS
+from quoit.shard.chores import begin_chore
 from quoit.shard.history_clock import HISTORY_LEVEL
 from quoit.shard.intents import FORGET, mark, transactions_range
 from quoit.shard.items import Item
@@ -334,10 +335,9 @@ class History(Service):
         elif replica.state.given is not None:
             done(_bulk(_head(replica)))
         else:
-            run_step(
-                self.commands, replica, FORGET, mark(shard), partial(_marked, replica, done),
-                partial(done, _NO_LEADER % shard),
-            )  # fmt: skip
+            marked, refused = partial(_marked, replica, done), partial(done, _NO_LEADER % shard)
+            write = partial(run_step, self.commands, replica, FORGET, mark(shard), marked, refused)
+            begin_chore(replica, write, refused)
 
     def _search(self, question: Question, takes: int, done: Done) -> None:
         """Look here, and then on the other nodes until one has the entries."""

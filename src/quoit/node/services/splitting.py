@@ -4,6 +4,7 @@ neighbour (shard/merging.py).
     count    count the keys of each slot, while commands go on
     flush    let all members write their engines' buffers to disk. A half takes part in elections only after a
              flush, which is short if there was one just before
+    probe    with write-all, wait until all voters have stored an entry (shard/chores.py)
     lock     wait until no batch, lock, intent or change of members is left, and let nothing new begin
     propose  the entry. When it is applied, commands go on, some of them at the child
 
@@ -26,6 +27,7 @@ from quoit.node.services.participant import run_step
 from quoit.node.shards import Shards
 from quoit.quorum.agreement import GIVE, SPLIT, TAKE
 from quoit.quorum.members import quorums
+from quoit.shard.chores import begin_chore
 from quoit.shard.intents import LEND, Id, Lend
 from quoit.shard.merging import Take, encode_take, estate
 from quoit.shard.replica import Replica
@@ -53,7 +55,7 @@ _FLUSH_US = 3_000_000
 _SILENT_US = 1_000_000
 """A voter that has sent nothing for this long may be frozen or cut off, although it keeps its connection."""
 
-COUNTING, FLUSHING, LOCKING, PROPOSED = range(4)
+COUNTING, FLUSHING, PROBING, LOCKING, PROPOSED = range(5)
 
 
 class FlushRequest(msgspec.Struct, frozen=True, array_like=True, tag=1):
@@ -119,6 +121,7 @@ class Splitting(Service):
     next_lock  the number of the next request for a lock
     offer_us   when to repeat the offers of shards that have given their slots away
     counts     how many shards have counted keys in the latest tick
+    correcting  the shards whose corrections of counts wait as chores
     unanswered  the requests that wait for this node's flush, with their senders
     """
 
@@ -146,6 +149,7 @@ class Splitting(Service):
         self.next_lock = 1 << 62
         self.offer_us = 0
         self.counts = 0
+        self.correcting: set[int] = set()
         self.unanswered: set[tuple[int, FlushRequest]] = set()
 
     def begin(self, shard: int, at: int, child: int, epoch: int) -> str:
@@ -181,23 +185,27 @@ class Splitting(Service):
             # A late request must not find a smaller shard and merge it after all. So change the epoch
             # first, and refuse then. A lower epoch is no reason to refuse, because this node may be deposed,
             # and its successor may give the slots. If it does lead, the epoch catches up.
-            if replica.core.takes_proposals() and not self._forgets_receipts(replica):
-                self.trace("merge_refused", shard=shard)
-                replica.core.propose(b"%d" % shard, self.clock.now_us(), GIVE)
+            begin_chore(replica, partial(self._refuse_merge, replica, epoch))
         elif self._could_take(taker, replica):
             self.splits[shard] = Running(0, taker, epoch, replica.core.term, 0, GIVE)
             self.trace("merge_begins", shard=shard, taker=taker)
         return ""
+
+    def _refuse_merge(self, replica: Replica, epoch: int) -> None:
+        """Propose the entry that only changes the epoch, unless the shard has become fit to merge."""
+        if replica.id in self.splits or not replica.core.takes_proposals():
+            return
+        is_unfit = replica.state.epoch < epoch or self._estate(replica) is None
+        if is_unfit and not self._forgets_receipts(replica):
+            self.trace("merge_refused", shard=replica.id)
+            replica.core.propose(b"%d" % replica.id, self.clock.now_us(), GIVE)
 
     def _forgets_receipts(self, replica: Replica) -> bool:
         """Propose to delete the receipts that a write would delete now, because an idle shard could otherwise
         stay too large to merge. Returns whether such an entry is under way."""
         if replica.inflight:
             return any(batch.effects.receipts and not batch.items for batch in replica.inflight)
-        core, now_us = replica.core, self.clock.now_us()
-        if not core.hears(core.members.voters, now_us):
-            return False  # With write-all, an open batch would stop reads.
-        now_ms = replica.now_ms()
+        now_ms, now_us = replica.now_ms(), self.clock.now_us()
         old = replica.receipts.forgetting.outdated(now_ms, now_us, [])
         return bool(old) and replica.propose_own(old, {}, now_ms, now_us)
 
@@ -282,7 +290,8 @@ class Splitting(Service):
         for served in self.shards.serving.values():
             # A shard that has given its slots away would find nothing to count.
             if not served.is_counted and served.state.given is None:
-                self._recount(served, now_us)
+                self._recount(served)
+        wait_us = self.commands.outcome_wait_us
         for shard, split in list(self.splits.items()):
             replica = self.shards.serving.get(shard)
             if (
@@ -299,12 +308,12 @@ class Splitting(Service):
                 self._count(replica, split, now_us)
             elif split.phase == COUNTING:
                 if now_us >= split.since_us and self._may_merge(replica, split):
-                    self._lock(replica, split, now_us)
+                    self._probe(replica, split)
             elif split.phase == FLUSHING:
                 self._await_flushes(replica, split, now_us)
             elif split.phase == LOCKING:
                 self._propose(replica, split, now_us)
-            elif now_us >= split.since_us + self.commands.outcome_wait_us:
+            elif split.phase == PROPOSED and now_us >= split.since_us + wait_us:
                 # Too few members answer, and what waits for this entry must not wait for ever.
                 replica.refuse_queue()
 
@@ -335,18 +344,31 @@ class Splitting(Service):
             replica.census.step(_RECORDS_PER_TICK, _BYTES_PER_TICK)
         return None
 
-    def _recount(self, replica: Replica, now_us: int) -> None:
+    def _recount(self, replica: Replica) -> None:
         """Correct counts that may be wrong. That takes an entry, because all replicas must agree."""
         census = self._census(replica)
         if census is None:
             return
-        if errors := census.errors_of(replica.state.counts):
-            replica.correct_counts(errors, now_us)
+        if census.errors_of(replica.state.counts):
+            if replica.id not in self.correcting:
+                self.correcting.add(replica.id)
+                give_up = partial(self.correcting.discard, replica.id)
+                begin_chore(replica, partial(self._correct, replica), give_up)
         else:
             replica.is_counted = True
             split = self.splits.get(replica.id)
             if split is None or split.kind != SPLIT:
                 replica.census = None
+
+    def _correct(self, replica: Replica) -> None:
+        self.correcting.discard(replica.id)
+        census = replica.census
+        if (
+            census is not None
+            and census.done
+            and (errors := census.errors_of(replica.state.counts))
+        ):
+            replica.correct_counts(errors, self.clock.now_us())
 
     def _count(self, replica: Replica, split: Running, now_us: int) -> None:
         if not replica.is_counted or self._census(replica) is None:
@@ -380,7 +402,7 @@ class Splitting(Service):
             split.lacks_room = False
             split.phase = COUNTING
         else:
-            self._lock(replica, split, now_us)
+            self._probe(replica, split)
 
     def _lacks_room(self, replica: Replica, split: Running, now_us: int) -> bool:
         """Whether the child would need a voter whose disk is full, and whose flush has not ended. Nobody
@@ -413,6 +435,22 @@ class Splitting(Service):
         # here still has them, this node could not apply the entry, and the shard's own slots would wait, too.
         slots = (take.slot_low, take.slot_high)
         return self.shards.holdings.are_free(slots, take.epoch + 1, replica.id)
+
+    def _probe(self, replica: Replica, split: Running) -> None:
+        """Lock the shard as soon as its voters have shown that they would store the entry."""
+
+        def begin_again() -> None:
+            split.phase = COUNTING
+
+        def lock() -> None:
+            is_current = self.splits.get(replica.id) is split
+            if is_current and (split.kind == SPLIT or self._may_merge(replica, split)):
+                self._lock(replica, split, self.clock.now_us())
+            else:
+                begin_again()
+
+        split.phase = PROBING
+        begin_chore(replica, lock, begin_again)
 
     def _lock(self, replica: Replica, split: Running, now_us: int) -> None:
         split.phase = LOCKING

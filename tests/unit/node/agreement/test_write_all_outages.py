@@ -2,8 +2,9 @@
 
 import pytest
 
+from quoit.quorum.agreement import GIVE
+from quoit.shard.chores import begin_chore
 from quoit.wire.handshake import PROTOCOL
-from tests.known_limits import beyond
 from tests.unit.node.harness import Client, Cluster
 
 pytestmark = [pytest.mark.slow, pytest.mark.only("paxos")]
@@ -11,7 +12,6 @@ pytestmark = [pytest.mark.slow, pytest.mark.only("paxos")]
 ONE = b"$1\r\n1\r\n"
 
 
-@pytest.mark.xfail(strict=True, reason="the deletion of an expired key stays open")
 def test_a_key_that_expires_unread_does_not_stop_the_reads_of_other_keys():
     cluster = Cluster(quorum="all")
     client, followers = Client(cluster, cluster.leader()), cluster.followers()
@@ -77,7 +77,7 @@ def test_old_receipts_open_no_write_while_a_replica_is_away():
     assert not replica.drop_replies(0, cluster.clock.us)
 
 
-@pytest.mark.parametrize("drops", [False, beyond("a quiet leader sees no hanging disk", True)])
+@pytest.mark.parametrize("drops", [False, True])
 def test_old_receipts_open_no_write_while_a_disk_hangs(drops):
     cluster, leader, slow, client = with_a_receipt()
     cluster.held = {slow}
@@ -95,7 +95,7 @@ def test_wrong_counts_open_no_write_while_a_replica_is_away():
     assert read_without(cluster, leader, client) == ONE
 
 
-@pytest.mark.parametrize("place", ["$", beyond("the feed writes a mark, which stays open", "+")])
+@pytest.mark.parametrize("place", ["$", "+"])
 def test_a_reader_of_changes_opens_no_write_while_a_replica_is_away(place):
     cluster = Cluster(quorum="all", meta_shard=True, sealed=PROTOCOL)
     cluster.pass_s(3)
@@ -113,7 +113,7 @@ def test_a_reader_of_changes_opens_no_write_while_a_replica_is_away(place):
     assert client.replies[ticket] == ONE
 
 
-@pytest.mark.parametrize("merges", [False, beyond("only the taker's voters must be there", True)])
+@pytest.mark.parametrize("merges", [False, True])
 def test_a_merge_opens_no_write_while_a_replica_of_the_giver_is_away(merges):
     cluster = Cluster(size=5, shards=5, quorum="all")
     leader = cluster.leader(1)
@@ -135,3 +135,78 @@ def test_a_merge_opens_no_write_while_a_replica_of_the_giver_is_away(merges):
     ticket = client.send("GET", key)
     cluster.pass_s(8)
     assert client.replies[ticket] == ONE
+
+
+def test_a_key_that_expires_just_after_a_death_opens_no_write():
+    cluster, leader, away, client = with_a_receipt()
+    client.ask("SET", "brief", "1", "PX", "100")
+    cluster.pass_ms(90)
+    cluster.stop(away)
+    assert read_without(cluster, leader, client) == ONE
+
+
+def test_a_split_waits_for_a_hanging_disk_without_opening_a_write():
+    cluster, leader, slow, client = with_a_receipt()
+    cluster.held = {slow}
+    assert cluster.members[leader].splitting.begin(0, 0, 1, 0) == ""
+    cluster.pass_s(15)
+    assert read_without(cluster, leader, client) == ONE
+
+
+def test_a_refused_merge_opens_no_write_while_a_replica_is_away():
+    cluster, leader, away, client = with_a_receipt()
+    cluster.stop(away)
+    cluster.pass_s(1)
+    cluster.members[leader].splitting.give(0, 1, epoch=1)
+    assert read_without(cluster, leader, client) == ONE
+
+
+def test_a_long_outage_costs_one_empty_entry_and_the_key_is_deleted_afterwards():
+    cluster, leader, away, client = with_a_receipt()
+    client.ask("SET", "brief", "1", "PX", "500")
+    cluster.stop(away)
+    core = cluster.nodes[leader].replicas[0].core
+    index = core.last_index
+    cluster.pass_s(30)
+    assert core.last_index == index + 1
+    cluster.start(away)
+    cluster.pass_s(3)
+    assert not cluster.members[leader].expiry.has_due(cluster.clock.wall_ms())
+
+
+def outcomes_of_a_chore(replica):
+    """Begins a chore, and returns the list in which it notes how it ends."""
+    outcomes = []
+    begin_chore(replica, lambda: outcomes.append("ran"), lambda: outcomes.append("given up"))
+    return outcomes
+
+
+def test_a_chore_waits_on_if_one_voter_leaves_before_another_one_returns():
+    cluster, leader, slow, client = with_a_receipt()
+    cluster.held = {slow}
+    outcomes = outcomes_of_a_chore(cluster.nodes[leader].replicas[0])
+    cluster.pass_ms(100)
+    cluster.stop(client.number)
+    cluster.pass_s(2)
+    cluster.held = set()
+    cluster.persist(slow)
+    cluster.pass_s(10)
+    assert outcomes == ["given up"]
+
+
+def test_a_chore_is_given_up_when_the_epoch_of_the_slots_changes():
+    cluster, leader, _, _ = with_a_receipt()
+    replica = cluster.nodes[leader].replicas[0]
+    replica.core.propose(b"0", cluster.clock.us, GIVE)
+    outcomes = outcomes_of_a_chore(replica)
+    cluster.pass_ms(100)
+    assert outcomes == ["given up"]
+
+
+def test_a_chore_is_given_up_with_the_leadership():
+    cluster, leader, away, client = with_a_receipt()
+    cluster.stop(away)
+    cluster.stop(client.number)
+    outcomes = outcomes_of_a_chore(cluster.nodes[leader].replicas[0])
+    cluster.pass_s(2)
+    assert outcomes == ["given up"]
