@@ -63,7 +63,7 @@ def run_app(app: typer.Typer, argv: list[str], name: str) -> int:
     try:
         result = command.main(argv, prog_name=f"quoit {name}", standalone_mode=False)
     except _UsageError as error:
-        _show_usage_error(error, "--json" in argv)
+        _show_usage_error(error, argv)
         return USAGE
     except _CommandError as error:
         error.show()
@@ -75,15 +75,31 @@ def run_app(app: typer.Typer, argv: list[str], name: str) -> int:
     return result if isinstance(result, int) else OK
 
 
-def _show_usage_error(error: Any, as_json: bool) -> None:
+def _show_usage_error(error: Any, argv: list[str]) -> None:
     if type(error).__name__ == "NoArgsIsHelpError":
         # For a group without a subcommand, such as `quoit kv`, the message is the help text.
         print(error.format_message(), file=sys.stderr)
         return
     path = error.ctx.command_path if error.ctx else "quoit"
-    # The message repeats a word that is in the wrong place.
-    message = _ADDRESS.sub(lambda found: without_password(found[0]), error.format_message())
-    _print_error(USAGE, "USAGE", message, f"{path} --help", as_json)
+    message = error.format_message()
+    if error.ctx and message.startswith("Got unexpected extra argument"):
+        # Nothing tells a password from another word, or from the rest of an address that a space has cut.
+        usage = " ".join([path, *error.ctx.command.collect_usage_pieces(error.ctx)])
+        message = f"too many arguments; the usage is: {usage}"
+    _print_error(
+        USAGE, "USAGE", _hiding_passwords(message, argv), f"{path} --help", "--json" in argv
+    )
+
+
+def _hiding_passwords(message: str, argv: list[str]) -> str:
+    """A usage error without the passwords of the addresses that it repeats. Only `argv` shows where an
+    address with a space ends."""
+    for word in sorted(argv, key=len, reverse=True):
+        if " " in word and (found := _ADDRESS.search(word)):
+            address = word[found.start() :]
+            for form in (address, repr(address)[1:-1]):
+                message = message.replace(form, without_password(address))
+    return _ADDRESS.sub(lambda found: without_password(found[0]), message)
 
 
 def how_to_reach(error: Exception) -> str:

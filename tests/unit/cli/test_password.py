@@ -14,7 +14,6 @@ import redis
 from quoit.cli import bench, serve, server
 from quoit.cli.clients import connect_url
 from quoit.cli.main import dispatch
-from tests.known_limits import beyond
 
 URL = "redis://127.0.0.1:7379/0"
 
@@ -242,7 +241,7 @@ def test_a_password_without_a_host_is_not_shown(capsys: pytest.CaptureFixture[st
         ":secret",
         "a?Password=secret",
         "a?password=x)secret",
-        beyond("a space that is not escaped ends the address", ":x secret@a"),
+        ":x secret@a",
     ],
 )
 def test_an_unexpected_argument_is_shown_without_its_password(
@@ -258,3 +257,21 @@ def test_an_address_in_the_place_of_the_command_is_shown_without_its_password(
 ) -> None:
     assert dispatch([f"{option}redis://:secret@a:1", "kv", "get", "key"]) == 2
     assert f"there is no command '{option}redis://a:1'" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize("surplus", [["secret"], ["redis://:x", "secret@a"], ["secret", "--json"]])
+def test_surplus_arguments_are_not_repeated(
+    surplus: list[str], capsys: pytest.CaptureFixture[str]
+) -> None:
+    assert dispatch(["user", "password", "alice", *surplus]) == 2
+    said = capsys.readouterr().err
+    assert "secret" not in said and "the usage is: quoit user password [OPTIONS]" in said
+
+
+@pytest.mark.parametrize("password", ["x secret", "x\\ 'secret\""])
+def test_a_misplaced_address_with_a_space_is_shown_without_its_password(
+    password: str, capsys: pytest.CaptureFixture[str]
+) -> None:
+    assert dispatch(["kv", f"redis://:{password}@a:1"]) == 2
+    said = capsys.readouterr().err
+    assert "secret" not in said and "redis://a:1" in said
