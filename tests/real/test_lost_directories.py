@@ -104,7 +104,7 @@ def test_an_older_copy_is_refused_and_a_new_node_takes_over(
     cluster.wait_ready(["n1", "n2"])
     said = _stops_itself(cluster, third)
     assert "restored from an older copy" in said
-    assert "quoit serve --join" in said
+    assert "\n    3. Run `quoit serve --join" in said
     # Once refused, it does not try again.
     assert "the cluster refused this node" in _stops_itself(cluster, third)
     _replace(cluster, "n3")

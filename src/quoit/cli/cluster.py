@@ -9,6 +9,7 @@ in /proc that the command line is that of the node.
 import contextlib
 import math
 import os
+import re
 import signal
 import subprocess
 import sysconfig
@@ -382,10 +383,11 @@ class LocalCluster(LocalDescription):
 
     def _last_words(self, node: dict[str, Any]) -> str:
         try:
-            lines = (Path(node["data"]) / "log.txt").read_text(errors="replace").splitlines()
+            log = (Path(node["data"]) / "log.txt").read_text(errors="replace")
         except OSError:
             return "it has no log"
-        said = [line for line in lines if line.startswith("quoit: ")] or lines
+        # A message goes on in indented lines.
+        said: list[str] = re.findall(r"(?m)^quoit: .*(?:\n  .*)*", log) or log.splitlines()
         if not said:
             return "its log is empty"
         reason, advice, _ = said[-1].removeprefix("quoit: ").partition("leave --node-id out")

@@ -22,6 +22,7 @@ from quoit.cli.config import WORKER, ServeConfig
 from quoit.cli.join import find_others, say_if_spare, warn_of_one_copy
 from quoit.cli.logs import configure_logging
 from quoit.cli.ready import remove_ready_file, say_ready, say_stopping
+from quoit.cli.refusal import laid_out
 from quoit.cli.securing import Protection, has_weak_password
 from quoit.cli.shared import FAILED, OK
 from quoit.cli.stop_wait import wait_while_needed
@@ -163,7 +164,7 @@ class _Process:
     def _end(self, text: str, heals: Callable[[], bool]) -> NoReturn:
         """Write `text` after all other messages, and end the process at once. It starts again if that `heals`
         the failure, unless it was asked to stop."""
-        self.output.write(f"quoit: {text}\n")
+        self.output.write(f"quoit: {laid_out(text)}\n")
         self.output.finish()
         # The next run would not hear of a signal that this one catches from now on.
         for number in _STOP_SIGNALS:

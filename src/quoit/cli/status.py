@@ -52,6 +52,11 @@ _PARAGRAPH_MAX = 240
 """A longer summary gets a line for each sentence."""
 _UNLIMITED = 10_000
 """More columns and lines than a table needs."""
+_CHECK = (
+    "Check its process, log and network.\n"
+    "  Unless its log says that it was refused, start it with the same data."
+)
+"""A refused node stops at the first refusal, so most of its peers never learn why it is silent."""
 
 app = new_app()
 
@@ -158,13 +163,14 @@ def _advice_about(silent: dict[str, Any], status: dict[str, Any]) -> str:
     votes = any(silent["id"] in shard["replicas"] for shard in every_shard(status))
     if silent["state"] == "dead" and not votes:
         return (
-            f"{name} does not answer, and other nodes have its data. Start it again, or if it will not "
-            f"return, run `quoit node remove {word}`."
+            f"{name} does not answer, and other nodes have its data. Start it again, unless its log says "
+            f"that it was refused. If it will not return, run `quoit node remove {word}`."
         )
     if votes and needs_all(status):
         return (
-            f"{name} does not answer. Check its process, log and network, and start it with the same data. "
-            "Write-all cannot replace it. If its data are lost, build a new store with `quoit rescue`."
+            f"{name} does not answer. {_CHECK}\n"
+            "  Write-all cannot replace it. If its data are lost or refused, build a new store with "
+            "`quoit rescue`."
         )
     finish = f"run `quoit node decommission {word}` and `quoit settings rebalance on`."
     for peer in voting(status):
@@ -174,8 +180,8 @@ def _advice_about(silent: dict[str, Any], status: dict[str, Any]) -> str:
                 f"If it replaces {name}, {finish} Otherwise start {name} at another address."
             )
     return (
-        f"{name} does not answer. Check its process, log and network, and start it with the same data.\n"
-        "  If those are lost, replace it (docs/how-to/change-a-cluster.md).\n"
+        f"{name} does not answer. {_CHECK}\n"
+        "  If its data are lost or refused, replace it (docs/how-to/change-a-cluster.md).\n"
         "  With `auto_join`, just start it with an empty directory in that case. Otherwise:\n"
         "  1. Run `quoit settings rebalance off`.\n"
         "  2. Unless you have a new node, join one (`quoit node token`) with an empty directory.\n"

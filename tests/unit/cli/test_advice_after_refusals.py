@@ -1,6 +1,7 @@
 """The logs tell an operator to replace a refused node only if `auto_join` does not do it."""
 
 import asyncio
+import re
 from pathlib import Path
 from unittest.mock import MagicMock
 
@@ -9,7 +10,9 @@ import pytest
 from structlog.testing import capture_logs
 
 from quoit.cli import process
+from quoit.cli.cluster import LocalCluster
 from quoit.cli.config import ServeConfig
+from quoit.cli.refusal import laid_out
 from quoit.cluster.fields import NODE_ID_MAX
 from quoit.cluster.record import ClusterRecord
 from quoit.cluster.state import REMOVED, ClusterState, NodeRecord
@@ -98,3 +101,31 @@ def test_the_longest_refusal_fits_into_the_handshake() -> None:
 @pytest.mark.parametrize("refusal", [EMPTIED, GONE], ids=["emptied", "removed"])
 def test_the_advice_says_what_keeps_the_same_machine_from_joining(refusal: str) -> None:
     assert "empty it again" in refusal and "remove node_id and peers" in refusal
+
+
+@pytest.mark.parametrize("context", ["refused by node 1", "the cluster refused this node"])
+@pytest.mark.parametrize("refusal", [EMPTIED, OLDER], ids=["emptied", "older"])
+def test_a_refusal_is_laid_out_in_short_lines_with_all_its_commands(
+    context: str, refusal: str
+) -> None:
+    text = laid_out(f"{context}: {refusal}")
+    first, *rest = text.splitlines()
+    assert first.startswith(f"{context}: node 2's data directory was") and len(first) < 100
+    assert rest and all(line.startswith("  ") and len(line) < 100 for line in rest)
+    assert set(re.findall(r"`(.*?)`", text)) == set(re.findall(r"quoit [^;,)]+", refusal))
+    assert ("had reached record 9" in text) is (refusal == OLDER)
+
+
+def test_a_doubt_about_the_refusing_node_comes_before_the_steps() -> None:
+    text = laid_out(f"refused by node 4: {OLDER}. But this node has never heard of node 4")
+    assert text.index("never heard of node 4.") < text.index("replace it")
+
+
+def test_other_messages_keep_their_form() -> None:
+    assert laid_out(f"refused by node 1: {GONE}") == f"refused by node 1: {GONE}"
+
+
+def test_a_local_cluster_repeats_all_lines_of_the_last_message(tmp_path: Path) -> None:
+    text = laid_out(f"refused by node 1: {OLDER}")
+    (tmp_path / "log.txt").write_text(f'quoit: earlier\n  more\nquoit: {text}\n{{"event": "x"}}\n')
+    assert LocalCluster(tmp_path)._last_words({"data": str(tmp_path)}) == text

@@ -367,3 +367,9 @@ def test_with_write_all_nobody_is_told_to_replace_a_lost_voter(new_host: str) ->
     found["peers"][3]["host"] = new_host
     (line,) = status._silent_nodes(found)
     assert "quoit rescue" in line and "decommission" not in line and "auto_join" not in line
+
+
+@pytest.mark.parametrize("consensus", ["raft", "paxos/all"])
+def test_nobody_is_told_to_start_a_node_that_was_refused(consensus: str) -> None:
+    (line,) = status._silent_nodes({**_status("live", "down", "live"), "consensus": consensus})
+    assert "Unless its log says that it was refused, start it" in line and "lost or refused" in line
