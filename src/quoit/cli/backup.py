@@ -73,6 +73,7 @@ _EPOCH = datetime.fromtimestamp(0, UTC)
 _MICROSECOND = timedelta(microseconds=1)
 _MOMENT_DIGITS = 16
 """A number with fewer digits is before 2002, so the user has probably meant seconds or milliseconds."""
+_TIME_OF_DAY = re.compile(r"\d\d?:\d\d(:\d\d(\.\d+)?)? ?(Z|[+-]\d\d:\d\d)?")
 _CLEAR_TIME = re.compile(
     r"""
     \d{4}-?\d\d-?\d\d
@@ -230,8 +231,8 @@ def restore(
     at: Annotated[
         str | None,
         typer.Option(
-            help='A time such as "2026-12-17 10:15", local unless it has an offset, or a moment from '
-            "--json. Default: the newest backup."
+            help='A time such as "2026-12-17 10:15", or 10:15 for today, local unless it has an offset, '
+            "or a moment from --json. Default: the newest backup."
         ),
     ] = None,
     key_file: KeyFile = None,
@@ -443,6 +444,15 @@ def _time(moment: int) -> str:
     return (_EPOCH + moment * _MICROSECOND).astimezone().isoformat(" ", "microseconds")
 
 
+def _today_at(text: str) -> datetime:
+    """That time of the present day in the zone of `text`, even if it is still to come. Taking yesterday
+    instead would restore data that are a day too old if the user has only mistaken the zone."""
+    hour, _, rest = text.partition(":")
+    clock = datetime.fromisoformat(f"1970-01-01 {hour:0>2}:{rest}").timetz()
+    today = datetime.fromtimestamp(time.time(), clock.tzinfo).date()
+    return datetime.combine(today, clock).astimezone()
+
+
 def _moment(text: str, as_json: bool) -> int:
     try:
         if text.isdecimal() and len(text) > len("YYYYMMDD"):
@@ -452,6 +462,10 @@ def _moment(text: str, as_json: bool) -> int:
                     f"so it means {_time(int(text))}"
                 )
             return int(text)
+        if _TIME_OF_DAY.fullmatch(text):
+            moment = (_today_at(text) - _EPOCH) // _MICROSECOND
+            say(f"quoit: --at {text} has no date, so it means today: {_time(moment)}")
+            return moment
         moment = (datetime.fromisoformat(text).astimezone() - _EPOCH) // _MICROSECOND
         if not _CLEAR_TIME.fullmatch(text):
             say(
@@ -460,7 +474,7 @@ def _moment(text: str, as_json: bool) -> int:
             )
         return moment
     except (ValueError, OverflowError):
-        hint = 'write it as in --at "2026-12-17 10:15" or --at 2026-12-17T09:15:30Z'
+        hint = 'write it as in --at 10:15 (today), --at "2026-12-17 10:15" or --at 2026-12-17T09:15:30Z'
         fail(shared.USAGE, "USAGE", f"{text!r} is not a time", hint, as_json=as_json)
 
 

@@ -1,0 +1,39 @@
+"""How `quoit backup restore --at` reads a time without a date."""
+
+from datetime import datetime
+from pathlib import Path
+
+import pytest
+
+from quoit.cli import backup
+
+
+@pytest.mark.parametrize(
+    ("now", "at", "meant"),
+    [
+        ("2026-12-17 12:00", "10:15", "2026-12-17 10:15"),
+        ("2026-12-17 12:00", "9:05:30.25", "2026-12-17 09:05:30.25"),
+        ("2026-12-17 00:10", "23:50", "2026-12-17 23:50"),
+        ("2026-12-17 23:30Z", "10:15Z", "2026-12-17 10:15Z"),
+        ("2026-12-17 23:30Z", "01:15+02:00", "2026-12-18 01:15+02:00"),
+    ],
+)
+def test_a_time_of_day_is_one_of_today_in_its_zone(
+    now: str,
+    at: str,
+    meant: str,
+    monkeypatch: pytest.MonkeyPatch,
+    capsys: pytest.CaptureFixture[str],
+) -> None:
+    monkeypatch.setattr(backup.time, "time", datetime.fromisoformat(now).timestamp)
+    moment = backup._moment(meant, False)
+    assert backup._moment(at, False) == moment
+    assert f"means today: {backup._time(moment)}" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize("at", ["25:00", "10:61", "10:15pm", "10:15-20", "10"])
+def test_a_doubtful_time_of_day_is_refused_with_a_form_that_works(
+    at: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    assert backup.main(["restore", str(tmp_path), str(tmp_path / "then"), "--at", at]) == 2
+    assert "--at 10:15 (today)" in capsys.readouterr().err
