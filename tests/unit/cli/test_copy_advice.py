@@ -42,3 +42,18 @@ def test_a_store_that_hangs_up_on_a_plain_connection_may_need_tls(end_with, sche
     code, text = end_with(Unreachable(f"{scheme}://127.0.0.1:2: {reason}"))
     assert code == 3 and "same command" in text
     assert ("needs TLS" in text) == (scheme == "redis")
+
+
+def test_a_store_without_tls_is_not_worth_the_same_command(end_with):
+    code, text = end_with(
+        Unreachable("[SSL: WRONG_VERSION_NUMBER] wrong version number (_ssl.c:1006).")
+    )
+    assert code == 3 and "does not speak TLS." in text and "write redis://" in text
+    assert "same command" not in text and "version" not in text
+
+
+def test_the_reasons_of_openssl_are_shown_without_its_codes(end_with):
+    one = "[SSL: CERTIFICATE_VERIFY_FAILED] certificate verify failed: self-signed (_ssl.c:1006)."
+    _, text = end_with(Unreachable(f"db1: {one} db2: {one}"))
+    assert text.count("TLS failed: certificate verify failed: self-signed.") == 2
+    assert "SSL" not in text and "_ssl.c" not in text and "--ca FILE" in text
