@@ -27,10 +27,12 @@ from quoit.cli.ports import in_use
 from quoit.cli.progress import say
 from quoit.cli.shared import fetch_status
 from quoit.cluster.levels import HOLDS
+from quoit.cluster.record import WAS_REMOVED
 from quoit.cluster.state import REMOVED, ClusterState
 from quoit.gateways.admin.keys import key_of
 from quoit.runtime.disk import RealDisk
 from quoit.runtime.record_file import read_record
+from quoit.storage.peer_marks import read_peer_marks
 from quoit.wire.handshake import PROTOCOL
 
 __all__ = ["DIRECTORY", "LocalCluster", "NoSuchNode", "NotAllStarted"]
@@ -90,11 +92,20 @@ class LocalCluster(LocalDescription):
 
     def check_member(self, node: dict[str, Any]) -> None:
         """Raise BadRequest if the node was removed from the cluster."""
-        if node["id"] in self.removed():
-            raise BadRequest(
-                f"{node['name']} was removed from the cluster; `{self.hint('add')}` starts a new node instead"
-                f", and `quoit node recommission {node['name']}` takes this one back"
-            )
+        if node["id"] not in self.removed():
+            return
+        text = f"{node['name']} was removed from the cluster; `{self.hint('add')}` starts a new node instead"
+        if self._can_return(node):
+            text += f", and `quoit node recommission {node['name']}` takes this one back"
+        raise BadRequest(text)
+
+    def _can_return(self, node: dict[str, Any]) -> bool:
+        """Whether a removed node still has its directory, and no peer has refused that as emptied or old."""
+        with contextlib.suppress(QuoitError, OSError):
+            if self._has_joined(node):
+                marks = read_peer_marks(RealDisk(node["data"]))
+                return marks is None or not marks.refused or WAS_REMOVED in marks.refused
+        return False
 
     def add(self) -> dict[str, Any]:
         """Describe one more node without starting it. It will join the cluster when it is started."""

@@ -3,6 +3,7 @@
 import itertools
 import json
 import os
+import shutil
 import signal
 import socket
 import subprocess
@@ -26,6 +27,7 @@ from quoit.cluster.state import LIVE, REMOVED, ClusterState, NodeRecord
 from quoit.gateways.admin.keys import key_fits
 from quoit.runtime.disk import RealDisk
 from quoit.runtime.record_file import write_record
+from quoit.storage.peer_marks import PeerMarks, write_peer_marks
 
 SLEEPER = "import signal, sys, time; signal.signal(signal.SIGTERM, {}); time.sleep(600)"
 COMMAND = LocalCluster.command
@@ -610,3 +612,31 @@ def test_a_killed_node_leaves_no_process_behind(
     monkeypatch.setattr(subprocess.Popen, "poll", lambda self: self.returncode)
     sleepers.kill(node)
     assert not Path(f"/proc/{node['pid']}").exists()
+
+
+@pytest.mark.parametrize(
+    ("refused", "vanished", "offered"),
+    [
+        ("", False, True),
+        ("node 3 (n3) was removed from the cluster", False, True),
+        ("node 3's data directory was emptied or replaced", False, False),
+        ("", True, False),
+    ],
+)
+def test_a_recommission_is_offered_only_for_a_node_that_has_its_data(
+    cluster: LocalCluster,
+    capsys: pytest.CaptureFixture[str],
+    refused: str,
+    vanished: bool,
+    offered: bool,
+) -> None:
+    remove(cluster, 3, told=1)
+    data = Path(cluster.nodes[2]["data"])
+    (data / "nodes.json").touch()
+    write_peer_marks(RealDisk(str(data)), PeerMarks(refused=refused))
+    if vanished:
+        shutil.rmtree(data)
+    assert dispatch(["local", "restart", "n3", "--dir", str(cluster.directory)]) == 1
+    said = capsys.readouterr().err
+    assert "quoit local add" in said and ("quoit node recommission" in said) is offered
+    assert data.exists() is not vanished
