@@ -1,6 +1,7 @@
 """The summary that `quoit serve` prints once it runs. Its last line has commands to try next. A machine with
 several workers prints one summary for all of them."""
 
+from collections import Counter
 from contextlib import suppress
 from pathlib import Path
 
@@ -13,6 +14,7 @@ from quoit.base.words import ANYWHERE, url_host
 from quoit.cli.config import ServeConfig, is_exposed
 from quoit.cli.listening import known_cluster
 from quoit.cli.securing import Protection, needs_password, plain_is_off, stored_record
+from quoit.cluster.state import ClusterState
 from quoit.gateways.admin.access import is_loopback
 from quoit.quorum.members import quorums
 from quoit.runtime.nodes_file import ClusterView
@@ -96,7 +98,7 @@ def _redundancy(view: ClusterView, data_dir: str, workers: tuple[int, ...] = ())
     record = stored_record(data_dir)
     if record is not None and record.shards:
         # With observers, or while `rebalance` is off, shards can have fewer voters than the setting asks for.
-        factor = min(len(shard.replicas) for shard in record.shards)
+        factor = _fewest_copies(record)
     elif not view.founders or view.own in view.founders:
         factor = view.replication_factor
     else:
@@ -107,6 +109,15 @@ def _redundancy(view: ClusterView, data_dir: str, workers: tuple[int, ...] = ())
         f"{nodes}, {words.count(copies, 'copy', 'copies')}, "
         f"quorum {quorums(view.quorum, copies).write}, {view.consensus}"
     )
+
+
+def _fewest_copies(record: ClusterState) -> int:
+    """The fewest voters of any shard. The record also lists those that the running job has yet to add."""
+    job = record.running()
+    missing: Counter[int] = Counter()
+    for step in job.steps if job is not None else ():
+        missing[step.shard] += bool(step.add) - bool(step.remove)
+    return min(len(shard.replicas) - max(0, missing[shard.id]) for shard in record.shards)
 
 
 def _prefers_tls(settings: ServeConfig, protection: Protection, plain: bool) -> bool:

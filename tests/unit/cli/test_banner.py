@@ -15,7 +15,6 @@ from quoit.placement.shard_map import ShardRange
 from quoit.runtime.disk import RealDisk
 from quoit.runtime.nodes_file import view_of, write_view
 from quoit.runtime.record_file import write_record
-from tests.known_limits import beyond
 from tests.unit.cluster.test_observers import sealed_site
 
 
@@ -175,7 +174,7 @@ def test_it_names_the_console_at_an_address_that_the_option_admin_takes(tmp_path
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("has_ended", [True, beyond("the record names the planned copies", False)])
+@pytest.mark.parametrize("has_ended", [True, False])
 def test_it_counts_only_the_copies_that_a_job_has_made(tmp_path: Path, has_ended: bool) -> None:
     site = sealed_site(shards=1, replication_factor=1)
     site.settings(replication_factor=3)
