@@ -77,7 +77,9 @@ def workers_of(
     # A worker with the number 0 asks the cluster for its number.
     ours = [base.node_id + place if base.node_id else 0 for place in range(base.workers)]
     machine = f"n{base.node_id}" if base.node_id else f"{gethostname()}-{base.peer_port}"
-    zone = base.zone or _known_zone(base) or base.name or machine
+    # A list of peers that has one of the workers must match the settings.
+    recorded = "" if base.zone or listed.keys() & ours else _known_zone(base)
+    zone = base.zone or recorded or base.name or machine
     known = check_directory(base)
     if listed:
         _check_listed(listed, ours, zone, partly=bool(base.join) or known)
@@ -135,12 +137,12 @@ def _own_cluster(base: ServeConfig) -> dict[str, str]:
 
 def _known_zone(base: ServeConfig) -> str:
     """The zone that the machine has in its cluster. A new worker in another one could get a second copy of a
-    shard. Returns "" if the settings have to decide: the zone must match a list of peers, and a founder that
-    has lost its nodes.json needs the zone with which the cluster was created."""
+    shard. Returns "" if the settings have to decide: a founder that has lost its nodes.json needs the zone
+    with which the cluster was created."""
     names = _directories(_Machine(base.node_id, base.workers))
     directories = [str(Path(base.data_dir, name)) for name in names]
     has_views = all(exists(Path(one, "nodes.json")) for one in directories)
-    return recorded_zone(directories) if not base.peers and (base.join or has_views) else ""
+    return recorded_zone(directories) if base.join or has_views else ""
 
 
 def _usual_copies(base: ServeConfig) -> int:

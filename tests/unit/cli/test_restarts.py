@@ -226,11 +226,7 @@ def test_workers_keep_their_names(tmp_path: Path, monkeypatch: pytest.MonkeyPatc
         ({"workers": 3, "join": "127.0.0.1:1"}, "db"),
         ({"workers": 3, "join": "127.0.0.1:1", "name": "other"}, "db"),
         ({"workers": 3, "join": "127.0.0.1:1", "zone": "rack"}, "rack"),
-        beyond(
-            "with `peers`, the settings decide the zone",
-            {"workers": 3, "join": "127.0.0.1:1", "peers": ["9=127.0.0.1:2"]},
-            "db",
-        ),
+        ({"workers": 3, "join": "127.0.0.1:1", "peers": ["9=127.0.0.1:2"]}, "db"),
     ],
 )
 def test_old_and_new_workers_stay_in_the_zone_of_their_machine(
