@@ -1452,6 +1452,17 @@ DISK_MUTANTS = [
         "test_no_failed_operation_passes_for_damage_or_absence[whole_log-_discard]",
     ),
     Mutant(
+        id="xOp1b",
+        what="a start that fails leaves its new manifest without a copy",
+        module="quoit.runtime.opening",
+        function="DataDirectory._recover",
+        old="self.keep_spares()",
+        new="pass",
+        checks="test",
+        test="tests/unit/runtime/test_manifest_after_refused_start.py::"
+        "test_a_bad_manifest_of_a_stopped_node_costs_nothing",
+    ),
+    Mutant(
         id="xOp3",
         what="one failed write makes a salvage lose keys that the log has",
         module="quoit.runtime.newest_tables",

@@ -158,9 +158,14 @@ class DataDirectory:
         first = first_shards(self._options.node)
         self.quarantine.repair(partial(read_log, disk), len(first), disk, first)
         self.engine = self._open_engine()
-        self.log, recovery = open_log(
-            disk, self._options.node, self.engine, self._options.data_dir, has_run=has_run
-        )
+        try:
+            self.log, recovery = open_log(
+                disk, self._options.node, self.engine, self._options.data_dir, has_run=has_run
+            )
+        finally:
+            # RocksDB has begun a new manifest, which needs a copy even if this start fails. The log comes
+            # first, because the disk may not have room for both.
+            self.keep_spares()
         disk.stop_waiting()
         for note in recovery.notes:
             logger.warning("recovered", note=note)
