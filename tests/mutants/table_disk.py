@@ -1145,6 +1145,17 @@ DISK_MUTANTS = [
         "test_a_damaged_log_is_not_cut_before_the_mended_one_is_durable",
     ),
     Mutant(
+        id="xE49b",
+        what="a start on a full disk cuts off the end of a record that it cannot read for now",
+        module="quoit.storage.tight",
+        function="_needed_bytes",
+        old="reader.written_end(end) == end",
+        new="end := reader.written_end(end)",
+        checks="test",
+        test="tests/unit/storage/test_tight.py::"
+        "test_a_full_disk_costs_no_record_that_can_be_read_again_later[2]",
+    ),
+    Mutant(
         id="xBBS1",
         what="a move waits for ever for a node whose disk hangs in the middle of a large copy",
         module=_SNAPSHOT_RECEIVING,
@@ -1441,17 +1452,6 @@ DISK_MUTANTS = [
         "test_no_failed_operation_passes_for_damage_or_absence[whole_log-read_log]",
     ),
     Mutant(
-        id="xOp2",
-        what="the remains of an earlier salvage become the data",
-        module="quoit.runtime.quarantine",
-        function="_discard",
-        old='matching(fresh, "*")',
-        new="False",
-        checks="test",
-        test="tests/unit/runtime/test_each_failed_operation.py::"
-        "test_no_failed_operation_passes_for_damage_or_absence[whole_log-_discard]",
-    ),
-    Mutant(
         id="xOp1b",
         what="a start that fails leaves its new manifest without a copy",
         module="quoit.runtime.opening",
@@ -1461,6 +1461,17 @@ DISK_MUTANTS = [
         checks="test",
         test="tests/unit/runtime/test_manifest_after_refused_start.py::"
         "test_a_bad_manifest_of_a_stopped_node_costs_nothing",
+    ),
+    Mutant(
+        id="xOp2",
+        what="the remains of an earlier salvage become the data",
+        module="quoit.runtime.quarantine",
+        function="_discard",
+        old='matching(fresh, "*")',
+        new="False",
+        checks="test",
+        test="tests/unit/runtime/test_each_failed_operation.py::"
+        "test_no_failed_operation_passes_for_damage_or_absence[whole_log-_discard]",
     ),
     Mutant(
         id="xOp3",

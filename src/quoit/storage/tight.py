@@ -3,12 +3,13 @@ engine needs some for its own files before it opens."""
 
 from contextlib import closing, suppress
 
-from quoit.base.errors import Corruption, DiskFull
+from quoit.base.errors import Corruption, DiskFault, DiskFull
 from quoit.base.seams import Disk
 from quoit.storage import log_format as form
 from quoit.storage.history_files import sweep
 from quoit.storage.mark import MarkFile
 from quoit.storage.recovery import Found, recover, segment_numbers
+from quoit.storage.segment_reader import SegmentReader
 
 __all__ = ["START_BYTES", "give_room", "make_room_for_unproven"]
 
@@ -45,13 +46,26 @@ def make_room_for_unproven(disk: Disk, found: Found) -> None:
 
 
 def _cut_unused(disk: Disk, found: Found) -> None:
-    if found.damaged or found.mended:
-        return  # The files may have records behind `found.last`.
     last, end = found.last
     for number in found.highest:
         if number >= last:
             # A crash may have left newer segments, which have their room but no record.
             size = end if number == last else 0
+            if found.damaged or found.mended:
+                size = _needed_bytes(disk, number)  # It may have records behind `found.last`.
             with closing(disk.open(form.segment_name(number))) as file:
                 if file.size() > size:
                     file.truncate(size)
+
+
+def _needed_bytes(disk: Disk, number: int) -> int:
+    """How much must stay of a segment of a damaged log, so that each later recovery finds the same in it."""
+    with SegmentReader(disk, number, None) as reader, suppress(DiskFault):
+        end = 0
+        while (found := reader.next_record(end)) is not None:
+            at, (_, _, payload) = found
+            end = at + form.RECORD_HEAD + len(payload)
+        # Zeros behind invalid bytes may be the end of a record that can be read again later.
+        if reader.written_end(end) == end:
+            return end + form.PAGE  # SegmentReader.is_spoiled looks at the rest of a sector.
+    return reader.size
