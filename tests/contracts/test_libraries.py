@@ -5,10 +5,12 @@ import tracemalloc
 import pytest
 
 from quoit.data.errors import TOO_MUCH, CommandError
+from quoit.data.scripts.interpreter import Interpreter
 from quoit.data.scripts.library import libraries_range
 from quoit.data.table import COMMANDS
 from tests.contracts.shop import STOCK, library
 from tests.contracts.test_batches import GOODS, load, refuses_everywhere
+from tests.known_limits import beyond
 from tests.unit.node.harness import Client, Cluster
 from tests.unit.node.held_letters import key_in
 from tests.unit.node.transactions.test_spanning import OK
@@ -110,6 +112,25 @@ def test_a_script_and_its_contracts_share_one_limit():
     assert client.ask("SET", "k", "1") == OK
     assert b"ran for too long" in client.ask("EVAL", f"redis.call('SET', 'k', 2) {wait}", "0")
     assert client.ask("GET", "k") == b"$1\r\n1\r\n"
+
+
+@pytest.mark.parametrize("load_s", [1, beyond("loading counts toward the time of contracts", 3)])
+def test_a_key_can_be_written_if_each_library_of_its_contracts_loads_in_time(monkeypatch, load_s):
+    client = Client(Cluster(size=1), 1)
+    scripts = client.node.commands.scripts
+    loads = []
+
+    def load_slowly(*args, load=Interpreter.load):
+        loads.append(load_s * 1_000_000)
+        return load(*args)
+
+    monkeypatch.setattr(Interpreter, "load", load_slowly)
+    scripts.now_us = lambda: sum(loads)
+    for name in ("a", "b", "c"):
+        load(client, library("k", "", name))
+    scripts.renew_libraries()
+    # A refusal makes the node load the libraries again, so further attempts do not get further.
+    assert OK in [client.ask("SET", "k", "1") for _ in range(5)]
 
 
 def test_a_contract_can_compare_strings_of_several_shards():
