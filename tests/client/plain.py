@@ -26,7 +26,8 @@ class Plain:
             result = self._run(result)
         if inspect.isasyncgen(result):
             return self._run(_all(result))
-        if type(result).__module__.startswith(("redis.asyncio", "redis.commands")):
+        is_client = isinstance(result, redis.asyncio.Redis)
+        if is_client or type(result).__module__.startswith(("redis.asyncio", "redis.commands")):
             return Plain(result, self._run)
         return result
 

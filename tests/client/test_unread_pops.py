@@ -55,7 +55,7 @@ def test_an_interrupted_pop_takes_no_later_job(store: Any, kind: str, is_single:
         with pytest.raises(Limit):
             await _done(db.blpop("jobs", 0))
         del db.parse_response
-        is_told = not is_single or "should_reconnect" in inspect.getsource(type(db))
+        is_told = not is_single or "should_reconnect" in inspect.getsource(type(db).__base__)
         assert _keeps_a_job(store) == is_told
         assert await _done(db.get("a")) == b"A"
         await _done(getattr(db, "aclose", db.close)())
@@ -280,7 +280,7 @@ def test_a_signal_ends_a_pop_whose_socket_cannot_be_shut_down(is_single: bool) -
         with pytest.raises(Limit):
             await db.blpop("jobs", 0)
         del db.parse_response
-        is_told = not is_single or "should_reconnect" in inspect.getsource(type(db))
+        is_told = not is_single or "should_reconnect" in inspect.getsource(type(db).__base__)
         assert _keeps_a_job(cluster) == is_told
         assert await db.ping()
         await db.aclose()

@@ -898,6 +898,28 @@ CLIENT_MUTANTS = [
         test="tests/client/test_quick.py::test_nobody_gets_the_connection_of_a_closed_subscriber",
     ),
     Mutant(
+        id="xCSINGLE1",
+        what="a thread shares its connection with the command of a client that was closed",
+        module="quoit.client.single",
+        function="SingleClient._give_up_connection",
+        old="if self._calls:",
+        new="if False:",
+        checks="test",
+        test="tests/client/test_closed_single_clients.py"
+        "::test_another_thread_does_not_get_the_connection_of_a_waiting_command",
+    ),
+    Mutant(
+        id="xCSINGLE2",
+        what="a task loses its job because its client was closed",
+        module="quoit.client.single",
+        function="AsyncSingleClient._finish_closing",
+        old="if self._calls or ",
+        new="if ",
+        checks="test",
+        test="tests/client/test_closed_single_clients.py"
+        "::test_waiting_tasks_keep_the_connection_and_then_return_it",
+    ),
+    Mutant(
         id="xCTLS2",
         what="a write gets a new number although a TLS transport may still send it",
         module="quoit.client.careful_async",

@@ -3,6 +3,7 @@
 place.py             parses the addresses of stores
 pool.py              connection pools, which frameworks can also use directly
 quick.py             a pool that is faster for stores in memory, and survives forks and exceptions
+single.py            clients with a single connection, which may be closed while their commands run
 careful.py           sends commands again after a broken connection, so that each write takes effect once
 careful_async.py     the same for asyncio
 rule.py              what both remember of their commands, and what they decide by that

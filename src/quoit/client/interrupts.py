@@ -49,9 +49,9 @@ def is_failed_login(error: Exception) -> bool:
     """Whether a login has raised `error`, for example in a credential provider, and was not just interrupted.
     `is_own` alone cannot tell, because gevent and RQ have time limits without a signal handler."""
     calls = [
-        (module, frame.f_code.co_name)
+        (frame.f_globals["__name__"], frame.f_code.co_name)
         for frame, _ in walk_tb(error.__traceback__)
-        if (module := frame.f_globals.get("__name__", "")).startswith(_CONNECTIONS)
+        if _is_of_connections(frame)
     ]
     if not any(name in _LOGIN for _, name in calls) or is_own(error):
         return False
@@ -73,8 +73,13 @@ def refuse_reentry(caller: FrameType, *, has_doubt: bool) -> None:
                 "this client has a single connection, which an interrupted command is opening again; nothing "
                 "was sent. In signal handlers and finalizers, use a client with a pool"
             )
-        module = frame.f_globals.get("__name__", "")
-        logs_in = logs_in or (frame.f_code.co_name in _LOGIN and module.startswith(_CONNECTIONS))
+        logs_in = logs_in or (frame.f_code.co_name in _LOGIN and _is_of_connections(frame))
+
+
+def _is_of_connections(frame: FrameType) -> bool:
+    """Whether this frame runs the code of connections or pools, and not that of a client or the program."""
+    module: str = frame.f_globals.get("__name__", "")
+    return module.startswith(_CONNECTIONS) and module != "quoit.client.single"
 
 
 def _is_part_of_login(frame: FrameType, connection: Any) -> bool:
@@ -84,7 +89,7 @@ def _is_part_of_login(frame: FrameType, connection: Any) -> bool:
     codes = set()
     while (above := frame.f_back) is not None:
         codes.add(frame.f_code)
-        if above.f_globals.get("__name__", "").startswith(_CONNECTIONS):
+        if _is_of_connections(above):
             return frame.f_code in _code_of(hooks) and codes.isdisjoint(_handlers())
         frame = above
     return False

@@ -20,6 +20,7 @@ from quoit.client.max_age import milliseconds
 from quoit.client.place import Place
 from quoit.client.quick import QuickPool, forget_lost
 from quoit.client.selection import inherit_db
+from quoit.client.single import AsyncSingleClient, SingleClient
 from quoit.client.versions import ASYNC_OPTIONS, NAMELESS, OPENS_UNDER_LOCK, OPTIONS, AsyncPoolBase
 
 __all__ = ["AsyncPool", "Pool"]
@@ -166,18 +167,27 @@ functools.update_wrapper(AsyncPool.__init__, AsyncPoolBase.__init__)
 
 def client_of(pool: Pool, *, single: bool) -> redis.Redis:
     """The client that owns `pool`. If it is `single`, it uses one connection for all its commands."""
-    client = redis.Redis(connection_pool=pool, single_connection_client=single, **_shared(pool))
+    kind = SingleClient if single else redis.Redis
+    client = kind(connection_pool=pool, single_connection_client=single, **_shared(pool))
     client.auto_close_connection_pool = True
+    _make_singles_with(SingleClient, client)
     return client
 
 
 def async_client_of(pool: AsyncPool, *, single: bool) -> redis.asyncio.Redis:
     """Like `client_of`, for asyncio."""
-    client: redis.asyncio.Redis = redis.asyncio.Redis(
-        connection_pool=pool, single_connection_client=single, **_shared(pool)
-    )
+    kind = AsyncSingleClient if single else redis.asyncio.Redis
+    client = kind(connection_pool=pool, single_connection_client=single, **_shared(pool))
     client.auto_close_connection_pool = True
+    _make_singles_with(AsyncSingleClient, client)
     return client
+
+
+def _make_singles_with(kind: type[SingleClient | AsyncSingleClient], db: Any) -> None:
+    """Let `db.client()` return a `kind`, although a client with a pool keeps redis-py's own class."""
+    db.client = functools.partial(
+        kind, connection_pool=db.connection_pool, single_connection_client=True
+    )
 
 
 def _shared(pool: Pool | AsyncPool) -> dict[str, Any]:

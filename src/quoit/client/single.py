@@ -1,0 +1,116 @@
+"""Clients with a single connection, which may be closed while their commands run.
+
+redis-py's `close` puts the connection back into the pool at once, and each command that is under way puts it
+back once more. Others would get its replies, and with asyncio a KeyError would replace a pop's element. Here,
+the last of these commands puts it back. The pool cannot arrange that, because it does not see the commands
+that wait for the client's lock.
+"""
+
+from typing import Any
+
+import redis
+import redis.asyncio
+
+from quoit.client.locks import reentrant_lock
+
+__all__ = ["AsyncSingleClient", "SingleClient"]
+
+
+class SingleClient(redis.Redis):
+    """A client that keeps its connection until it is closed and its commands have ended.
+
+    _calls      a token for each command that runs or waits for its turn. Unlike a counter, a set stays right
+                if an exception comes before the token was added
+    _guard      keeps commands from beginning while the client gives up its connection
+    _is_closed  whether `close` was called. As in redis-py, later commands take connections from the pool
+    """
+
+    def __init__(self, *args: Any, **options: Any) -> None:
+        self._calls: set[object] = set()
+        self._guard = reentrant_lock()
+        self._is_closed = False
+        super().__init__(*args, **options)
+
+    def execute_command(self, *args: Any, **options: Any) -> Any:
+        call = object()
+        try:
+            with self._guard:
+                self._calls.add(call)
+            return super().execute_command(*args, **options)
+        finally:
+            self._calls.discard(call)
+            if self._is_closed and (connection := self._give_up_connection()) is not None:
+                try:
+                    # The pool may have been closed meanwhile, so nobody else would do this.
+                    connection.disconnect()
+                finally:
+                    self.connection_pool.release(connection)
+
+    def _give_up_connection(self) -> Any:
+        """The connection, which the caller has to release. None if a command needs it, or if it is gone."""
+        with self._guard:
+            if self._calls:
+                return None
+            connection, self.connection = self.connection, None
+            return connection
+
+    def close(self) -> None:
+        if not hasattr(self, "connection"):
+            return  # The constructor has failed.
+        self._is_closed = True
+        if (connection := self._give_up_connection()) is not None:
+            self.connection_pool.release(connection)
+        if self.connection is None:
+            super().close()
+        elif self.auto_close_connection_pool:
+            self.connection_pool.disconnect()
+
+    def __del__(self) -> None:
+        # The exception of a signal handler may have kept a command from removing its token.
+        self._calls = set()
+        super().__del__()
+
+
+class AsyncSingleClient(redis.asyncio.Redis):
+    """Like SingleClient, for asyncio.
+
+    _is_closing  whether the last of `_calls` has to release the connection. As in redis-py, a command that
+                 begins after `aclose` opens the client again
+    """
+
+    def __init__(self, *args: Any, **options: Any) -> None:
+        self._calls: set[object] = set()
+        self._is_closing = False
+        super().__init__(*args, **options)
+
+    async def execute_command(self, *args: Any, **options: Any) -> Any:
+        call = object()
+        self._is_closing = False
+        try:
+            self._calls.add(call)
+            return await super().execute_command(*args, **options)
+        finally:
+            self._calls.discard(call)
+            if self._is_closing:
+                await self._finish_closing()
+
+    async def _finish_closing(self) -> None:
+        """Release the connection unless a command needs it. This must not wait, or a cancellation could take
+        the place of a reply."""
+        if self._calls or (connection := self.connection) is None:
+            return
+        self.connection = None
+        try:
+            await connection.disconnect(nowait=True)
+        finally:
+            await self.connection_pool.release(connection)
+
+    async def aclose(self, close_connection_pool: bool | None = None) -> None:
+        if not self._calls:
+            await super().aclose(close_connection_pool)
+            return
+        self._is_closing = True
+        if close_connection_pool is None:
+            close_connection_pool = self.auto_close_connection_pool
+        if close_connection_pool:
+            await self.connection_pool.disconnect()
