@@ -1,19 +1,20 @@
 """A program with its own cache reads invalidations while a reply is missing."""
 
 import asyncio
+from contextlib import closing
 from typing import Any
 
 import pytest
+from redis._parsers import _AsyncHiredisParser, _AsyncRESP3Parser
 
+import quoit
 from quoit.client.simulated import SimulatedCluster
-from tests.client.test_cache import _needs_redis_py
-from tests.known_limits import beyond
+from tests.client.fake import FakeNode
+from tests.client.test_cache import _CHANGED, _needs_redis_py
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(
-    "reads_news", [False, beyond("asyncio takes an invalidation for the missing reply", True)]
-)
+@pytest.mark.parametrize("reads_news", [False, True])
 def test_nobody_gets_the_reply_to_a_command_that_was_sent_and_never_read(reads_news: bool) -> None:
     _needs_redis_py(6)
     cluster = SimulatedCluster(nodes=1)
@@ -30,3 +31,30 @@ def test_nobody_gets_the_reply_to_a_command_that_was_sent_and_never_read(reads_n
             assert await db.get("k") == b"v"
 
     asyncio.run(main())
+
+
+@pytest.mark.parametrize("parser", [_AsyncHiredisParser, _AsyncRESP3Parser])
+@pytest.mark.parametrize("reads", [1, 2, 3])
+def test_only_a_missing_reply_costs_the_connection(parser: Any, reads: int) -> None:
+    """A new connection would end the program's tracking."""
+    _needs_redis_py(6)
+
+    async def handle(message: Any) -> bytes:
+        return b"handled"
+
+    async def main(node: FakeNode) -> None:
+        address = f"redis://{node.address}"
+        async with (
+            quoit.connect_async(address, protocol=3, parser_class=parser) as db,
+            db.client() as single,
+        ):
+            connection: Any = single.connection
+            connection._parser.set_invalidation_push_handler(handle)
+            await connection.send_command("ECHO", "stale")
+            read = [await connection.read_response(push_request=True) for _ in range(reads)]
+            assert read == [b"handled", b"handled", b"stale"][:reads]
+            assert await single.get("k") == b"v"
+
+    with closing(FakeNode(2 * _CHANGED + b"+stale\r\n", b"+v\r\n")) as node:
+        asyncio.run(main(node))
+    assert len(node.open) == (1 if reads == 3 else 2)

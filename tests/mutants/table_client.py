@@ -920,6 +920,16 @@ CLIENT_MUTANTS = [
         "::test_waiting_tasks_keep_the_connection_and_then_return_it",
     ),
     Mutant(
+        id="xCNEWSREPLY",
+        what="an invalidation counts as a missing reply, which the next command then gets",
+        module="quoit.client.kinds",
+        function="is_word",
+        old="return reply in",
+        new='return words != ("invalidate",) and reply in',
+        checks="test",
+        test="tests/client/test_news_before_replies.py::test_only_a_missing_reply_costs_the_connection",
+    ),
+    Mutant(
         id="xCTLS2",
         what="a write gets a new number although a TLS transport may still send it",
         module="quoit.client.careful_async",

@@ -15,7 +15,7 @@ from quoit.client.clock import real_s
 from quoit.client.duplex import send_in_parts, unread_refusal
 from quoit.client.frozen import Check
 from quoit.client.interrupts import is_own, raise_own
-from quoit.client.kinds import Sent, effective_name, kind_of, name_of, state_words
+from quoit.client.kinds import Sent, effective_name, is_word, kind_of, name_of, state_words
 from quoit.client.retries import BROKEN, AsyncRetry, attach, unknown
 from quoit.client.rule import CLOSED, Rule, checking_subscriber, has_subscriber
 from quoit.client.versions import AsyncConnectionBase, converted, subscriber_of
@@ -383,6 +383,25 @@ class AsyncCareful(Rule, AsyncConnectionBase):
         """Whether the latest read may have ended because its own time was over at `end_s`."""
         return _has_passed(end_s)
 
+    async def _read_any(self, *args: Any, **options: Any) -> tuple[Any, bool]:
+        """The result of a read that accepts messages, and whether it has read an invalidation. The result
+        does not tell that, because the program's handler can return anything."""
+        parser: Any = self._parser
+        usual: Any = getattr(parser, "handle_push_response", None)
+        is_news = False
+
+        def handle(message: Any, *rest: Any, **named: Any) -> Any:
+            nonlocal is_news
+            is_news = is_word(message[0], "invalidate")
+            return usual(message, *rest, **named)
+
+        try:
+            parser.handle_push_response = handle
+            reply = await super().read_response(*args, **options)
+        finally:
+            vars(parser).pop("handle_push_response", None)
+        return reply, is_news
+
     async def read_response(
         self, disable_decoding: bool = False, timeout: float | None = None, **kwargs: Any
     ) -> Any:
@@ -416,13 +435,17 @@ class AsyncCareful(Rule, AsyncConnectionBase):
                 self._deadline.listen()
             end_s = None if timeout is None else _now_s() + timeout - _TIMER_SLACK_S
             self.has_backlog = False
-            reply = await super().read_response(disable_decoding, timeout=timeout, **kwargs)
+            if kwargs.get("push_request") and self._unread >= 0 and not has_subscriber(self):
+                reply, is_news = await self._read_any(disable_decoding, timeout=timeout, **kwargs)
+            else:
+                is_news = False
+                reply = await super().read_response(disable_decoding, timeout=timeout, **kwargs)
             if reply is None and self._unread > 0 and self._has_timed_out(end_s):
                 # redis-py also returns None when the time is over, so the reply may still come.
                 return None
             # A message answers no command, but another task may have sent one meanwhile.
             # A subscriber's count has to fall below 0 even without channels, which marks it as listening.
-            if not wants_message or self._unread != 0 or has_subscriber(self):
+            if not is_news and (not wants_message or self._unread != 0 or has_subscriber(self)):
                 if self._selection is not None:
                     self._note_reply(reply, self._unread - 1)
                 self._unread -= 1
