@@ -8,8 +8,9 @@ middle of a command. Each minute it prints what every node has used on average.
 
 The exit status is 1 if a command failed, or if a node used more in the last third of the time than in the
 third before. The log is counted apart from the other files, because it grows and shrinks by whole segments.
-It must stay below a fixed size. So must the log entries in memory, which are left out of the memory's growth:
-each replica keeps some megabytes of them, so their sum depends on how many shards have the busy keys.
+It must stay below a fixed size. So must two things that are left out of the memory's growth. One is the log
+entries in memory, whose sum depends on how many shards have the busy keys. The other is the chronicle, which
+takes hours to fill, and is left out of the disk, too.
 
 With --faults, every 30 seconds a node is killed, joins or is removed, or a shard splits or merges: faults.py.
 All clients then come from `quoit.connect`, and three more of them know what the store must hold: ledger.py.
@@ -42,27 +43,36 @@ import quoit
 from faults import NODES, PATIENCE_S, SHARDS, EventFailed, Faults, Node, events
 from ledger import Ledger
 from quoit.base.errors import BadRequest
-from quoit.base.limits import LOG_CACHE_BYTES_MAX, LOG_SEGMENT_BYTES
+from quoit.base.limits import (
+    CHRONICLE_FILE_BYTES_MAX,
+    CHRONICLE_SCENE_BYTES_MAX,
+    LOG_CACHE_BYTES_MAX,
+    LOG_SEGMENT_BYTES,
+)
 from quoit.cli.admin_client import fetch_status
 from quoit.cli.cluster import LocalCluster
 
 KEYS = 500
 SESSIONS = 2_000
 MONTH_S = 30 * 24 * 3600
-GROWTH = {"memory MB": 1.1, "disk MB": 1.25, "files": 1.1, "threads": 1.1}
+GROWTH = {"memory MB": 1.03, "disk MB": 1.25, "files": 1.1, "threads": 1.1}
 """How much more of each a node may use in the last third."""
-SMALL_DISK_MB = 40
-"""Below this, the growth of the disk is that of the chronicle, which has a bound of its own."""
+SMALL_DISK_MB = 10
+"""Below this, the size of the tables depends mostly on when they were last compacted."""
 LOG_MB_MAX = 7 * LOG_SEGMENT_BYTES // 1_000_000
 """Four segments that stay for slow followers, those since the last flush, and a spare one."""
-BOUNDS = {"log MB": LOG_MB_MAX, "entries MB": 2 * LOG_CACHE_BYTES_MAX // 1_000_000}
+BOUNDS = {
+    "log MB": LOG_MB_MAX,
+    "entries MB": 2 * LOG_CACHE_BYTES_MAX // 1_000_000,
+    "chronicle MB": 2 * (CHRONICLE_SCENE_BYTES_MAX + 3 * CHRONICLE_FILE_BYTES_MAX) / 1e6,
+}
 """Limits that a node must keep in every sample."""
 LEDGERS = 3
 LEDGER_RATE = 6
 """Writes per second of each ledger."""
 AUDIT_S = 15.0
 SAMPLE_S = 7.0
-"""A node gives memory back once a minute. Samples at that rate would all meet the same phase."""
+"""A node gives memory back every 5 seconds. Samples at that rate would all meet the same phase."""
 
 Client = redis.Redis
 Step = Callable[[Client, random.Random, int], object]
@@ -131,26 +141,27 @@ STEPS: list[Step] = [
 ]  # fmt: skip
 
 
-def _used(node: dict[str, Any]) -> dict[str, int]:
+def _used(node: dict[str, Any]) -> dict[str, float]:
     """What a node's process uses now."""
     process = Path(f"/proc/{node['pid']}")
     entries = fetch_status(node["admin"], PATIENCE_S)["counters"]["log_cache_bytes"]
     status = dict(line.split(":", 1) for line in (process / "status").read_text().splitlines())
-    sizes = Counter[bool]()
+    sizes = Counter[str]()
     for folder, _, names in os.walk(node["data"]):
         for name in names:
             try:
                 size = os.stat(os.path.join(folder, name)).st_blocks * 512
             except FileNotFoundError:
                 continue  # The node has just removed it.
-            sizes[Path(folder).name == "log"] += size
+            sizes[Path(folder).name] += size
     return {
-        "memory MB": int(status["RssAnon"].split()[0]) // 1000,
-        "disk MB": sizes[False] // 1_000_000,
+        "memory MB": int(status["RssAnon"].split()[0]) * 1024 / 1e6,
+        "disk MB": (sizes.total() - sizes["log"] - sizes["chronicle"]) / 1e6,
         "files": len(os.listdir(process / "fd")),
         "threads": int(status["Threads"]),
-        "log MB": sizes[True] // 1_000_000,
-        "entries MB": entries // 1_000_000,
+        "log MB": sizes["log"] / 1e6,
+        "entries MB": entries / 1e6,
+        "chronicle MB": sizes["chronicle"] / 1e6,
     }
 
 
@@ -160,7 +171,7 @@ def soak(
     """Send the mixed load until it is over. Returns the errors, and what has grown."""
     rng = random.Random(1)
     errors: Counter[str] = Counter()
-    samples: list[list[dict[str, int]]] = []
+    samples: list[list[dict[str, float]]] = []
     began = time.monotonic()
     turn = minute = printed = 0
     print("min     turns  each node: " + ", ".join([*GROWTH, *BOUNDS]), flush=True)
@@ -186,10 +197,10 @@ def soak(
     return [*_listed(errors), *_grown(samples)]
 
 
-def _means(samples: list[list[dict[str, int]]]) -> str:
+def _means(samples: list[list[dict[str, float]]]) -> str:
     """The columns of the table for these samples."""
     return "   ".join(
-        " ".join(f"{mean(one[what] for one in own):4.0f}" for what in own[0])
+        " ".join(f"{mean(one[what] for one in own):5.1f}" for what in own[0])
         for own in zip(*samples, strict=True)
     )
 
@@ -309,21 +320,27 @@ def _without_faults(cluster: LocalCluster, options: argparse.Namespace) -> list[
     return soak(lambda: clients, cluster.nodes, lambda: time.monotonic() > end, options.rate or 300)
 
 
-def _grown(samples: list[list[dict[str, int]]]) -> list[str]:
+def _rest_of_memory(used: dict[str, float]) -> float:
+    """The memory without log entries and chronicle, which takes about as much there as on disk."""
+    chronicle = min(used["chronicle MB"], CHRONICLE_SCENE_BYTES_MAX / 1e6)
+    return used["memory MB"] - used["entries MB"] - chronicle
+
+
+def _grown(samples: list[list[dict[str, float]]]) -> list[str]:
     third = len(samples) // 3
     found = []
     for number in range(len(samples[0])) if third else ():
         own = [sample[number] for sample in samples]
         for what, bound in BOUNDS.items():
             if (peak := max(one[what] for one in own)) > bound:
-                found.append(f"node {number + 1}: {what} reached {peak}")
-        own = [one | {"memory MB": one["memory MB"] - one["entries MB"]} for one in own]
+                found.append(f"node {number + 1}: {what} reached {peak:.0f}")
+        own = [one | {"memory MB": _rest_of_memory(one)} for one in own]
         for what, most in GROWTH.items():
             before, after = (
                 mean(one[what] for one in some) for some in (own[-2 * third : -third], own[-third:])
             )
             if after > most * before and (what != "disk MB" or after > SMALL_DISK_MB):
-                found.append(f"node {number + 1}: {what} grew from {before:.0f} to {after:.0f}")
+                found.append(f"node {number + 1}: {what} grew from {before:.1f} to {after:.1f}")
     return found
 
 

@@ -32,6 +32,7 @@ from quoit.gateways.admin.server import serve_admin
 from quoit.gateways.resp.gateway import RespGateway, settings_of_process
 from quoit.runtime.directory import take_over
 from quoit.runtime.driver import REMOVED_HELP, Driver
+from quoit.runtime.memory import started
 from quoit.runtime.nodes_file import view_of
 from quoit.runtime.options import NodeOptions
 from quoit.runtime.output import Output
@@ -43,7 +44,6 @@ from quoit.runtime.process import (
     show_stacks_on_sigquit,
     sigquit_blocked,
     start_again,
-    started,
 )
 
 __all__ = ["run_node"]

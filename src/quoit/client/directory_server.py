@@ -27,12 +27,13 @@ from quoit.runtime.directory import DirectoryLock, connected_socket
 from quoit.runtime.disk import RealDisk
 from quoit.runtime.driver import Driver
 from quoit.runtime.foreign_data import keep_foreign_data
+from quoit.runtime.memory import started
 from quoit.runtime.nodes_file import config_of, read_view
 from quoit.runtime.options import NodeOptions
 from quoit.runtime.output import Output
 from quoit.runtime.password_mark import had_password
 from quoit.runtime.paths import exists
-from quoit.runtime.process import run_process, start_again, started
+from quoit.runtime.process import run_process, start_again
 from quoit.runtime.sealed_directory import advice_for_copy, is_sealed
 from quoit.wire.handshake import PROTOCOL
 

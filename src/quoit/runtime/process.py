@@ -3,18 +3,15 @@
 import asyncio
 import contextlib
 import faulthandler
-import gc
 import os
 import signal
 import stat
 import sys
 from collections.abc import Callable, Coroutine, Iterator
 from importlib import import_module
-from time import thread_time
 from typing import Any, NoReturn, TypeVar
 
 from quoit.runtime.descriptors import raise_limit
-from quoit.runtime.machine import resident_bytes
 
 __all__ = [
     "ignore_hangup",
@@ -23,28 +20,13 @@ __all__ = [
     "show_stacks_on_sigquit",
     "sigquit_blocked",
     "start_again",
-    "started",
 ]
 
 _SWITCH_INTERVAL_S = 0.0005
-_COLLECT_S = 60.0
-"""The shortest time between two full garbage collections."""
-_COLLECT_RATIO = 2000
-"""The time until the next full collection is at least so many times as long as the last one took."""
-_TRIMMED_BYTES_MAX = 512 * 1024 * 1024
-"""A larger process keeps its free memory. Giving it back could block the node long enough for an election."""
 _NEEDED_LATER = ("lupa.lua51", "quoit.paxos.paxos")
 """Modules that a node imports inside functions, so that stores in memory can do without them."""
 
 _Result = TypeVar("_Result")
-
-_malloc_trim = None
-# Some builds of Python lack ctypes, and only glibc has this function.
-with contextlib.suppress(ImportError, OSError, AttributeError):
-    import ctypes
-
-    _malloc_trim = ctypes.CDLL(None).malloc_trim
-    _malloc_trim.argtypes = [ctypes.c_size_t]
 
 
 def run_process(work: Coroutine[Any, Any, _Result]) -> _Result:
@@ -111,29 +93,6 @@ def sigquit_blocked() -> Iterator[None]:
     finally:
         # Do not restore the earlier mask, because another task may have blocked the signal in it.
         signal.pthread_sigmask(signal.SIG_UNBLOCK, [signal.SIGQUIT])
-
-
-def started() -> None:
-    """Call this in the event loop when the node has started. It excludes the existing objects, which live as
-    long as the process, from garbage collection."""
-    gc.collect()
-    gc.freeze()
-    gc.set_threshold(50_000, 20, 50)
-    loop = asyncio.get_running_loop()
-    loop.call_later(_COLLECT_S, _collect, loop)
-
-
-def _collect(loop: asyncio.AbstractEventLoop) -> None:
-    """Free the cycles of references that have ended, such as those of broken connections. The interpreter
-    counts objects, not bytes or time, so it might never do that in a node.
-
-    Then give free memory back to the system. By itself, glibc only gives back the end of each heap, so a
-    node would keep the sum of all its threads' peaks."""
-    began_s = thread_time()
-    gc.collect()
-    loop.call_later(max(_COLLECT_S, _COLLECT_RATIO * (thread_time() - began_s)), _collect, loop)
-    if _malloc_trim is not None and 0 < (resident_bytes() or 0) <= _TRIMMED_BYTES_MAX:
-        _malloc_trim(0)
 
 
 def start_again() -> NoReturn:
