@@ -5,6 +5,7 @@ import pytest
 from quoit.quorum.agreement import GIVE
 from quoit.shard.chores import begin_chore
 from quoit.wire.handshake import PROTOCOL
+from tests.known_limits import beyond
 from tests.unit.node.harness import Client, Cluster
 
 pytestmark = [pytest.mark.slow, pytest.mark.only("paxos")]
@@ -143,6 +144,26 @@ def test_a_key_that_expires_just_after_a_death_opens_no_write():
     cluster.pass_ms(90)
     cluster.stop(away)
     assert read_without(cluster, leader, client) == ONE
+
+
+@pytest.mark.parametrize(
+    "is_full", [False, beyond("an empty entry may use the last room of a follower's log", True)]
+)
+def test_keys_that_expire_open_no_write_while_a_followers_disk_is_full(is_full):
+    cluster = Cluster(quorum="all", segment_bytes=1 << 16)
+    leader, (follower, survivor) = cluster.leader(), cluster.followers()
+    writer = Client(cluster, leader)
+    writer.ask("SET", "k", "1")
+    for number in range(8):
+        writer.ask("SET", f"brief{number}", "1", "PX", str(500 + 200 * number))
+    if is_full:
+        cluster.disks[follower].full()
+        cluster.pass_ms(100)
+        log = cluster.nodes[follower].disk.log
+        while not log.is_scarce:
+            assert writer.ask("SET", "filler", "x" * (log.left_bytes // 4)) == b"+OK\r\n"
+    cluster.pass_s(2)
+    assert read_without(cluster, leader, Client(cluster, survivor)) == ONE
 
 
 def test_a_split_waits_for_a_hanging_disk_without_opening_a_write():
