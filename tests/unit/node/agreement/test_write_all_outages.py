@@ -114,6 +114,25 @@ def test_a_reader_of_changes_opens_no_write_while_a_replica_is_away(place):
     assert client.replies[ticket] == ONE
 
 
+@pytest.mark.parametrize(
+    "write_ms", [900, beyond("the two log writes of a mark outlast the feed's patience", 1500)]
+)
+def test_a_reader_of_changes_gets_its_place_on_slow_disks(write_ms):
+    cluster = Cluster(quorum="all", meta_shard=True, sealed=PROTOCOL)
+    cluster.pass_s(3)
+    client = Client(cluster, cluster.follower())
+    client.ask("SET", "k", "1")
+    cluster.held, begun_ms = set(cluster.nodes), {}
+    ticket = client.send("XREAD", "STREAMS", "__keyspace@0__:*", "+")
+    for now_ms in range(0, 10_000, 50):
+        cluster.pass_ms(50, tick_ms=50)
+        for number in list(cluster.writes):
+            if now_ms - begun_ms.setdefault(number, now_ms) >= write_ms:
+                cluster.persist(number)
+                del begun_ms[number]
+    assert b"progress" in client.replies[ticket]
+
+
 @pytest.mark.parametrize("merges", [False, True])
 def test_a_merge_opens_no_write_while_a_replica_of_the_giver_is_away(merges):
     cluster = Cluster(size=5, shards=5, quorum="all")
