@@ -13,10 +13,18 @@ from typing import Any
 
 import msgspec
 
-from quoit.base.errors import BadRequest, Corruption
+from quoit.base.errors import BadRequest, Corruption, QuoitError
 from quoit.cli.config import STRIDE, ServeConfig, node_options, parse_peer, peer_entry, settled
 from quoit.cli.join import is_removed, recorded_zone
-from quoit.cli.listening import PORTS, bind_ports, close_all, first_known, known_name, open_ports
+from quoit.cli.listening import (
+    PORTS,
+    bind_ports,
+    close_all,
+    first_known,
+    known_cluster,
+    known_name,
+    open_ports,
+)
 from quoit.node.config import PeerAddress
 from quoit.runtime.disk import RealDisk
 from quoit.runtime.nodes_file import ClusterView
@@ -78,7 +86,8 @@ def workers_of(
     ours = [base.node_id + place if base.node_id else 0 for place in range(base.workers)]
     machine = f"n{base.node_id}" if base.node_id else f"{gethostname()}-{base.peer_port}"
     # A list of peers that has one of the workers must match the settings.
-    recorded = "" if base.zone or listed.keys() & ours else _known_zone(base)
+    is_listed = listed.keys() & (ours if base.node_id else _assigned(base))
+    recorded = "" if base.zone or is_listed else _known_zone(base)
     zone = base.zone or recorded or base.name or machine
     known = check_directory(base)
     if listed:
@@ -133,6 +142,16 @@ def _own_cluster(base: ServeConfig) -> dict[str, str]:
         return {}
     _, view = first_known(base.data_dir, base.workers)
     return {"cluster_id": view.cluster_id} if view else {}
+
+
+def _assigned(base: ServeConfig) -> list[int]:
+    """The numbers that the cluster has given to the machine's workers, as far as they can be read."""
+    numbers = []
+    for name in _directories(_Machine(base.node_id, base.workers)):
+        with suppress(QuoitError, OSError):  # The worker reports that.
+            if view := known_cluster(Path(base.data_dir, name)):
+                numbers.append(view.own)
+    return numbers
 
 
 def _known_zone(base: ServeConfig) -> str:

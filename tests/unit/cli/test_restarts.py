@@ -9,7 +9,7 @@ import pytest
 from quoit.base.errors import BadRequest, Corruption
 from quoit.cli import join, process, serve, worker_settings
 from quoit.cli import workers as supervisor
-from quoit.cli.config import settled
+from quoit.cli.config import node_options, settled
 from quoit.cli.credentials import known
 from quoit.cli.main import dispatch
 from quoit.cli.securing import plain_is_off
@@ -245,6 +245,24 @@ def test_old_and_new_workers_stay_in_the_zone_of_their_machine(
     values = {"data_dir": str(tmp_path), **given}
     workers = worker_settings.workers_of(values, values)
     assert [worker.config.zone for worker in workers] == [zone] * given["workers"]
+
+
+def test_listed_workers_that_the_cluster_has_numbered_start_after_a_change_of_their_zone(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """`quoit node set --zone` changes only the record, and a worker refuses a list with another zone."""
+    monkeypatch.setattr(worker_settings, "open_ports", lambda settings, *_: (settings, {}))
+    directory = tmp_path / "worker-1"
+    create(directory, JOINED)
+    nodes = (NodeRecord(id=JOINED, name="db-1", zone="rack", state=LIVE),)
+    write_record(RealDisk(str(directory)), ClusterState(version=1, nodes=nodes))
+    values = {
+        "data_dir": str(tmp_path), "workers": 2, "name": "db", "join": "127.0.0.1:1",
+        "peers": ["1=127.0.0.1:2", "2=127.0.0.1:7380@db"],
+    }  # fmt: skip
+    (tmp_path / "workers.json").write_text('{"node_id": 0, "workers": 2}')
+    first, _ = worker_settings.workers_of(values, values)
+    assert node_options(join.joined(first.config)).node.own.zone == "db"
 
 
 def test_a_new_machine_has_its_name_as_its_zone(tmp_path: Path) -> None:
