@@ -920,6 +920,17 @@ CLIENT_MUTANTS = [
         "::test_waiting_tasks_keep_the_connection_and_then_return_it",
     ),
     Mutant(
+        id="xCSINGLE3",
+        what="the writes of a pool's clients are queued in the MULTI of a client that was closed",
+        module="quoit.client.single",
+        function="_is_in_transaction",
+        old="plain.is_in_transaction()",
+        new="False",
+        checks="test",
+        test="tests/client/test_transactions_of_closed_clients.py"
+        "::test_the_writes_of_others_do_not_join_its_multi",
+    ),
+    Mutant(
         id="xCNEWSREPLY",
         what="an invalidation counts as a missing reply, which the next command then gets",
         module="quoit.client.kinds",

@@ -112,6 +112,10 @@ class MemoryConnection(Common, NewsReader, AbstractConnection):
         """Whether the connection can take a command at once (see quick.py)."""
         return self._sock is not None and not self._sock.is_used(self._parser._reader)
 
+    def is_in_transaction(self) -> bool:
+        """Whether the next command would follow a WATCH or MULTI."""
+        return (channel := self._sock) is not None and channel.in_transaction()
+
     def is_plain(self, db: Any) -> bool:
         """Whether the next command goes to the database `db`, and belongs to no transaction."""
         channel = self._sock

@@ -124,6 +124,10 @@ class AsyncMemoryConnection(Common, AsyncConnectionBase, AsyncAbstractConnection
         uninterrupted(self._channel.send, command, len(names))
         self._sent = names
 
+    def is_in_transaction(self) -> bool:
+        """Whether the next command would follow a WATCH or MULTI."""
+        return self._writer is not None and self._channel.in_transaction()
+
     def should_reconnect(self) -> bool:
         if self._writer is not None:
             if self._retry.has_raised:

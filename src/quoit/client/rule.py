@@ -210,6 +210,10 @@ class Rule(_Connection):
         """Whether the last commands included a write."""
         return self._sent not in HARMLESS
 
+    def is_in_transaction(self) -> bool:
+        """Whether the next command would follow a WATCH or MULTI that was sent as a single command."""
+        return self._bound
+
     def is_plain(self, db: Any) -> bool:
         """Whether the next command goes to the database `db`, and belongs to no transaction."""
         is_free = not self._bound and not self._queues

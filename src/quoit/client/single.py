@@ -16,6 +16,13 @@ from quoit.client.locks import reentrant_lock
 __all__ = ["AsyncSingleClient", "SingleClient"]
 
 
+def _is_in_transaction(connection: Any) -> bool:
+    """Whether the pool's next user would inherit a WATCH or MULTI. Its writes would then only be queued."""
+    plain = getattr(connection, "_conn", connection)  # The cache has a proxy.
+    # The program may have chosen a `connection_class` of its own.
+    return hasattr(plain, "is_in_transaction") and plain.is_in_transaction()
+
+
 class SingleClient(redis.Redis):
     """A client that keeps its connection until it is closed and its commands have ended.
 
@@ -59,7 +66,11 @@ class SingleClient(redis.Redis):
             return  # The constructor has failed.
         self._is_closed = True
         if (connection := self._give_up_connection()) is not None:
-            self.connection_pool.release(connection)
+            try:
+                if _is_in_transaction(connection):
+                    connection.disconnect()
+            finally:
+                self.connection_pool.release(connection)
         if self.connection is None:
             super().close()
         elif self.auto_close_connection_pool:
@@ -107,6 +118,8 @@ class AsyncSingleClient(redis.asyncio.Redis):
 
     async def aclose(self, close_connection_pool: bool | None = None) -> None:
         if not self._calls:
+            if _is_in_transaction(self.connection):
+                await self._finish_closing()
             await super().aclose(close_connection_pool)
             return
         self._is_closing = True

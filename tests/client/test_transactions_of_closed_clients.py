@@ -1,0 +1,52 @@
+"""A client with a single connection is closed in the middle of a transaction."""
+
+from collections.abc import Callable
+from typing import Any
+
+import pytest
+import redis
+
+from quoit.client.simulated import SimulatedCluster
+from quoit.client.testing import MemoryStore
+from tests.client.plain import Plain
+
+
+@pytest.fixture(params=["memory", "cluster"])
+def db(
+    request: pytest.FixtureRequest, connect: Callable[..., Any], quoit_memory: MemoryStore
+) -> Any:
+    local = connect(quoit_memory.url)
+    if request.param == "memory":
+        return local
+    cluster = SimulatedCluster(nodes=1)
+    if not isinstance(local, Plain):
+        return cluster.client()
+    remote: Any = Plain(cluster.async_client(), local._run)
+    request.addfinalizer(remote.aclose)
+    return remote
+
+
+@pytest.mark.parametrize("queued", [0, 1])
+def test_the_writes_of_others_do_not_join_its_multi(db: Any, queued: int) -> None:
+    with pytest.raises(redis.DataError), db.client() as single:
+        single.execute_command("MULTI")
+        for value in [1] * queued + [None]:
+            single.set("abandoned", value)
+    assert db.set("k", 1) is True
+    assert db.pipeline().mget("k", "abandoned").execute() == [[b"1", None]]
+
+
+def test_its_watch_does_not_fail_the_transactions_of_others(db: Any) -> None:
+    with db.client() as single:
+        single.execute_command("WATCH", "k")
+    db.set("k", 1)
+    assert db.pipeline().incr("n").execute() == [1]
+
+
+def test_its_connection_stays_open_after_a_complete_transaction(db: Any) -> None:
+    with db.client() as single:
+        before = single.client_id()
+        single.execute_command("WATCH", "k")
+        single.execute_command("MULTI")
+        single.execute_command("EXEC")
+    assert db.client_id() == before
