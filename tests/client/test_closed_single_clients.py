@@ -2,7 +2,7 @@
 it."""
 
 import asyncio
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from typing import Any
@@ -155,3 +155,20 @@ def test_a_cancelled_pipeline_does_not_use_up_the_pool(node: FakeNode) -> None:
             assert await db.set("k", 1) is True
 
     asyncio.run(main())
+
+
+def test_a_single_client_uses_the_pool_that_its_parent_has_now(
+    connect: Callable[..., Any], quoit_memory: MemoryStore
+) -> None:
+    """The tests of programs give a global client the pool of another store."""
+    db, other = connect(quoit_memory.url), connect(quoit_memory.url, db=1)
+    getattr(db, "_target", db).connection_pool = other.connection_pool
+    with db.client() as single:
+        single.set("k", 1)
+    assert other.get("k") == b"1"
+    assert quoit_memory.client().get("k") is None
+
+
+def test_a_single_client_needs_no_reference_to_its_parent(quoit_memory: MemoryStore) -> None:
+    with quoit_memory.client().client() as single:
+        assert single.set("k", 1) is True

@@ -185,9 +185,15 @@ def async_client_of(pool: AsyncPool, *, single: bool) -> redis.asyncio.Redis:
 
 def _make_singles_with(kind: type[SingleClient | AsyncSingleClient], db: Any) -> None:
     """Let `db.client()` return a `kind`, although a client with a pool keeps redis-py's own class."""
-    db.client = functools.partial(
-        kind, connection_pool=db.connection_pool, single_connection_client=True
-    )
+    # A strong reference would keep `db` and its connections until the garbage collector runs.
+    parent, first_pool = weakref.ref(db), db.connection_pool
+
+    def client() -> SingleClient | AsyncSingleClient:
+        # The program may have given `db` another pool, or dropped it, as in `connect(url).client()`.
+        pool = getattr(parent(), "connection_pool", first_pool)
+        return kind(connection_pool=pool, single_connection_client=True)
+
+    db.client = client
 
 
 def _shared(pool: Pool | AsyncPool) -> dict[str, Any]:
