@@ -58,3 +58,23 @@ def test_only_a_missing_reply_costs_the_connection(parser: Any, reads: int) -> N
     with closing(FakeNode(2 * _CHANGED + b"+stale\r\n", b"+v\r\n")) as node:
         asyncio.run(main(node))
     assert len(node.open) == (1 if reads == 3 else 2)
+
+
+@pytest.mark.parametrize("parser", [_AsyncHiredisParser, _AsyncRESP3Parser])
+def test_the_news_of_a_broken_redirection_is_no_reply(parser: Any) -> None:
+    _needs_redis_py(6)
+
+    async def main(node: FakeNode) -> None:
+        address = f"redis://{node.address}"
+        async with (
+            quoit.connect_async(address, protocol=3, parser_class=parser) as db,
+            db.client() as single,
+        ):
+            connection: Any = single.connection
+            await connection.send_command("ECHO", "stale")
+            await connection.read_response(push_request=True)
+            assert await single.get("k") == b"v"
+
+    broken = b">2\r\n$21\r\ntracking-redir-broken\r\n:7\r\n"
+    with closing(FakeNode(broken + b"+stale\r\n", b"+v\r\n")) as node:
+        asyncio.run(main(node))

@@ -936,7 +936,7 @@ CLIENT_MUTANTS = [
         module="quoit.client.kinds",
         function="is_word",
         old="return reply in",
-        new='return words != ("invalidate",) and reply in',
+        new='return "invalidate" not in words and reply in',
         checks="test",
         test="tests/client/test_news_before_replies.py::test_only_a_missing_reply_costs_the_connection",
     ),

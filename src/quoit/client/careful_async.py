@@ -15,7 +15,15 @@ from quoit.client.clock import real_s
 from quoit.client.duplex import send_in_parts, unread_refusal
 from quoit.client.frozen import Check
 from quoit.client.interrupts import is_own, raise_own
-from quoit.client.kinds import Sent, effective_name, is_word, kind_of, name_of, state_words
+from quoit.client.kinds import (
+    NEWS_WORDS,
+    Sent,
+    effective_name,
+    is_word,
+    kind_of,
+    name_of,
+    state_words,
+)
 from quoit.client.retries import BROKEN, AsyncRetry, attach, unknown
 from quoit.client.rule import CLOSED, Rule, checking_subscriber, has_subscriber
 from quoit.client.versions import AsyncConnectionBase, converted, subscriber_of
@@ -384,15 +392,15 @@ class AsyncCareful(Rule, AsyncConnectionBase):
         return _has_passed(end_s)
 
     async def _read_any(self, *args: Any, **options: Any) -> tuple[Any, bool]:
-        """The result of a read that accepts messages, and whether it has read an invalidation. The result
-        does not tell that, because the program's handler can return anything."""
+        """The result of a read that accepts messages, and whether it has read one of CLIENT TRACKING.
+        The result does not tell that, because the program's handler can return anything."""
         parser: Any = self._parser
         usual: Any = getattr(parser, "handle_push_response", None)
         is_news = False
 
         def handle(message: Any, *rest: Any, **named: Any) -> Any:
             nonlocal is_news
-            is_news = is_word(message[0], "invalidate")
+            is_news = is_word(message[0], *NEWS_WORDS)
             return usual(message, *rest, **named)
 
         try:

@@ -9,6 +9,7 @@ __all__ = [
     "ENDINGS",
     "HARMLESS",
     "LISTENING",
+    "NEWS_WORDS",
     "READS",
     "SCRIPTS",
     "Sent",
@@ -46,6 +47,8 @@ LISTENING = (
     "SUBSCRIBE", "PSUBSCRIBE", "SSUBSCRIBE", "UNSUBSCRIBE", "PUNSUBSCRIBE", "SUNSUBSCRIBE", "MONITOR",
 )  # fmt: skip
 """After these commands, the server sends messages that are no replies."""
+NEWS_WORDS = ("invalidate", "tracking-redir-broken")
+"""The first word of the messages of CLIENT TRACKING."""
 _STATE_NAMES = ("WATCH", "UNWATCH", "MULTI", "EXEC", "DISCARD", "SELECT", "RESET", *LISTENING)
 """Commands that begin or end something that lasts as long as the connection."""
 ENDINGS = frozenset(("EXEC", "DISCARD", "RESET"))

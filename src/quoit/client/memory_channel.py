@@ -10,7 +10,15 @@ from hiredis import PushNotification
 from redis.backoff import NoBackoff
 
 from quoit.client.errors import OutcomeUnknown
-from quoit.client.kinds import HARMLESS, Sent, is_word, kind_of, kind_of_pipeline, state_words
+from quoit.client.kinds import (
+    HARMLESS,
+    NEWS_WORDS,
+    Sent,
+    is_word,
+    kind_of,
+    kind_of_pipeline,
+    state_words,
+)
 from quoit.client.packing import PackedPipeline
 from quoit.client.patience import TIMEOUT_S
 from quoit.client.retries import BROKEN, AsyncSingleAttempt, SingleAttempt
@@ -23,8 +31,6 @@ from quoit.gateways.resp.connection import RespConnection
 
 __all__ = ["LOST", "SILENT", "Channel", "Common", "is_news"]
 
-_NEWS = ("invalidate", "tracking-redir-broken")
-"""The first word of the messages of CLIENT TRACKING."""
 _MAYBE = "maybe applied"
 """The beginning of the errors for commands that were run, and whose reply is gone."""
 LOST = f"{_MAYBE}: the connection was closed before the reply"
@@ -36,7 +42,7 @@ each reply."""
 
 def is_news(message: PushNotification) -> bool:
     """Whether this is a message of CLIENT TRACKING, which comes between the replies."""
-    return is_word(message[0], *_NEWS)
+    return is_word(message[0], *NEWS_WORDS)
 
 
 def _count_to_fill(writes: list[bytes], room: int) -> int:
