@@ -172,3 +172,14 @@ def test_a_single_client_uses_the_pool_that_its_parent_has_now(
 def test_a_single_client_needs_no_reference_to_its_parent(quoit_memory: MemoryStore) -> None:
     with quoit_memory.client().client() as single:
         assert single.set("k", 1) is True
+
+
+@limit("as in redis-py, the connection goes back to the pool in the database that it has selected")
+def test_the_select_of_a_closed_client_does_not_move_the_writes_of_others(
+    connect: Callable[..., Any], quoit_memory: MemoryStore
+) -> None:
+    db = connect(quoit_memory.url)
+    with db.client() as single:
+        single.select(1)
+    db.set("k", 1)
+    assert quoit_memory.client().get("k") == b"1"
