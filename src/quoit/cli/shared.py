@@ -95,7 +95,7 @@ def _hiding_passwords(message: str, argv: list[str]) -> str:
     """A usage error without the passwords of the addresses that it repeats. Only `argv` shows where an
     address with a space ends."""
     for word in sorted(argv, key=len, reverse=True):
-        if " " in word and (found := _ADDRESS.search(word)):
+        if " " in word and (found := _ADDRESS.search(word.replace(" ", "-"))):
             address = word[found.start() :]
             for form in (address, repr(address)[1:-1]):
                 message = message.replace(form, without_password(address))

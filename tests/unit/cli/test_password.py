@@ -269,9 +269,10 @@ def test_surplus_arguments_are_not_repeated(
 
 
 @pytest.mark.parametrize("password", ["x secret", "x\\ 'secret\""])
+@pytest.mark.parametrize(("scheme", "user"), [("redis://", ""), ("", "alice")])
 def test_a_misplaced_address_with_a_space_is_shown_without_its_password(
-    password: str, capsys: pytest.CaptureFixture[str]
+    scheme: str, user: str, password: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    assert dispatch(["kv", f"redis://:{password}@a:1"]) == 2
+    assert dispatch(["kv", f"{scheme}{user}:{password}@a:1"]) == 2
     said = capsys.readouterr().err
-    assert "secret" not in said and "redis://a:1" in said
+    assert "secret" not in said and f"{scheme}a:1" in said
