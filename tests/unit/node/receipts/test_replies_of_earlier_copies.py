@@ -4,6 +4,7 @@ import pytest
 
 from quoit.shard.receipt_format import TOO_LARGE
 from quoit.shard.receipts import POPPED_BYTES_MAX
+from tests.known_limits import beyond
 from tests.unit.node.harness import Client, Cluster
 from tests.unit.node.held_letters import another_leaders_shard, key_in
 from tests.unit.node.receipts.test_receipts import count
@@ -12,11 +13,11 @@ JOB = bytes(range(256)) * (3 * POPPED_BYTES_MAX // 256)
 POPS = ["LPOP jobs", "BLPOP jobs 0"]
 
 
-def pop_slowly(line, *, counts=False):
+def pop_slowly(line, *, counts=False, job=JOB):
     """The leader has popped the first of two jobs, and its reply is on a slow link."""
     cluster = Cluster()
     leader = cluster.leader()
-    Client(cluster, leader).ask("RPUSH", "jobs", JOB, "next")
+    Client(cluster, leader).ask("RPUSH", "jobs", job, "next")
     worker = Client(cluster, cluster.follower())
     if counts:
         count(worker, 1)
@@ -94,6 +95,31 @@ def test_a_rescued_job_goes_back_if_its_worker_has_left(counts):
     cluster.release()
     cluster.pass_ms(200)
     assert jobs_left(cluster) == 2
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("end", ["time-out", "unblock", "hang-up"])
+@pytest.mark.parametrize(
+    "is_large",
+    [
+        False,
+        beyond("a pop whose wait has ended is not repeated, so nobody collects its reply", True),
+    ],
+)
+def test_a_job_survives_if_its_wait_ends_before_the_node_doubts_the_leader(is_large, end):
+    job = JOB if is_large else b"small job"
+    line = "BLPOP jobs 0.1" if end == "time-out" else "BLPOP jobs 0"
+    cluster, worker, ticket = pop_slowly(line, job=job)
+    waiting = cluster.members[worker.number].waiting
+    if end == "unblock":
+        waiting.unblock(worker.session, b"")
+    elif end == "hang-up":
+        # The gateway keeps the session open until the command has its reply.
+        waiting.end_input(worker.session)
+    cluster.pass_ms(700)
+    cluster.release()
+    cluster.pass_ms(500)
+    assert jobs_left(cluster) + (job in worker.replies[ticket]) == 2
 
 
 def test_a_pop_from_several_shards_gets_the_reply_of_a_late_leader():
