@@ -32,7 +32,9 @@ _read = reader(Spares)
 class SpareScripts(Service):
     """spares   digest -> source, the newest last; Invariant: at most _BYTES_MAX
     _led     the shards that this node leads
-    _unsent  digest of a spare -> the peers that lack it because their connections were full
+    _unsent  digest of a spare -> the peers that lack it because their connections were full, or because
+             `_new_bytes` was above _BYTES_MAX
+    _new_bytes  the size of the spares that clients have added since the last tick
     """
 
     number = 30
@@ -45,6 +47,7 @@ class SpareScripts(Service):
         self._bytes = 0
         self._led: dict[int, None] = {}
         self._unsent: dict[bytes, set[int]] = {}
+        self._new_bytes = 0
         scripts.relied_on = self._relied_on
         scripts.flushed = self._flushed
         scripts.take_spare = self._take
@@ -56,11 +59,36 @@ class SpareScripts(Service):
     def _relied_on(self, name: bytes, source: bytes) -> None:
         if name not in self.spares:
             self._keep(name, source)
+            self._new_bytes += len(source) + _OVERHEAD_BYTES
             for peer in self.links.connected:
-                if peer not in self.links.busy:
+                if peer not in self.links.busy and not self._has_sent_enough():
                     self.links.send(peer, self.number, Spares([source]))
                 elif name in self.spares:
                     self._unsent.setdefault(name, set()).add(peer)
+
+    def _has_sent_enough(self) -> bool:
+        """Whether further scripts must wait for the next tick. If clients rely on more than fit here, these
+        displace each other, and each shard that runs the same command adds all of them again. That could
+        overflow the queue to a peer within one turn, before its connection counts as busy."""
+        return self._new_bytes > _BYTES_MAX
+
+    @property
+    def in_a_hurry(self) -> bool:
+        """Scripts wait for the next tick."""
+        return self._has_sent_enough()
+
+    @property
+    def may_rest(self) -> bool:
+        """See `in_a_hurry`."""
+        return not self._has_sent_enough()
+
+    def tick(self, now_us: int) -> None:
+        """Send the scripts that have waited and are still spares."""
+        if self._has_sent_enough():
+            for peer in self.links.connected:
+                if peer not in self.links.busy:
+                    self.drained(peer)
+        self._new_bytes = 0
 
     def _flushed(self) -> None:
         if self.spares:
