@@ -689,4 +689,6 @@ def test_messages_of_earlier_reads_take_no_room(shard):
     shard.view.bytes_max = 10_000
     for _ in range(20):
         assert shard.run("EVAL_RO", publish.format(1), 0) == b":1\r\n"
-    assert shard.run("EVAL_RO", publish.format(20), 0).startswith(b"-ERR too much")
+    too_much = [b"EVAL_RO", publish.format(20).encode(), b"0"]
+    assert shard.run(*too_much).startswith(b"-CROSSSLOT")  # A node runs it again in a batch.
+    assert shard.batch(too_much)[0].startswith(b"-ERR too much")
