@@ -112,8 +112,18 @@ def test_a_refusal_is_laid_out_in_short_lines_with_all_its_commands(
     first, *rest = text.splitlines()
     assert first.startswith(f"{context}: node 2's data directory was") and len(first) < 100
     assert rest and all(line.startswith("  ") and len(line) < 100 for line in rest)
-    assert set(re.findall(r"`(.*?)`", text)) == set(re.findall(r"quoit [^;,)]+", refusal))
+    assert set(re.findall(r"`(.*?)`", text)) >= set(re.findall(r"quoit [^;,)]+", refusal))
     assert ("had reached record 9" in text) is (refusal == OLDER)
+
+
+@pytest.mark.parametrize("refusal", [EMPTIED, OLDER], ids=["emptied", "older"])
+def test_the_right_directory_is_suggested_before_a_replacement(refusal: str) -> None:
+    text = laid_out(f"refused by node 1: {refusal}")
+    assert text.index("start it with that one") < text.index("replace it")
+
+
+def test_the_steps_of_a_replacement_mention_the_token() -> None:
+    assert "`quoit node token`" in laid_out(f"refused by node 1: {OLDER}")
 
 
 def test_a_doubt_about_the_refusing_node_comes_before_the_steps() -> None:
