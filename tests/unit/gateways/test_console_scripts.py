@@ -1375,6 +1375,12 @@ def test_the_advice_for_a_silent_node_covers_a_frozen_process_and_a_lost_disk(ta
 
 
 @pytest.mark.slow
+def test_the_advice_for_a_silent_node_covers_a_refused_directory(tab):
+    (text,) = tab(PAGE_OF, [large_frame(4, 1, down=(3,)), "NodeView", "n3"])
+    assert "Start it with its data, unless its log says that it was refused." in text
+
+
+@pytest.mark.slow
 def test_a_node_without_its_disk_is_to_stay_stopped_while_shards_have_no_quorum(tab):
     (text,) = tab(PAGE_OF, [large_frame(4, 1, down=(1, 2)), "NodeView", "n1"])
     assert "If its data are lostLeave it stopped" in text and "decommission" not in text

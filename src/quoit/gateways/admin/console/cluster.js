@@ -134,7 +134,7 @@ export function NodeView(f) {
     <div>${Facts({ state: State(n), address: `${host(n)}:${n.resp_port}`, zone: n.zone || '–', version: n.version, data: bytes(n.bytes), free: bytes(n.free),
     memory: bytes(n.memory), 'log sync': ms(n.fsync), clock: offset, 'suspicion (phi)': n.phi?.toFixed(1) ?? '–' })}
       ${isNow() && [
-    !n.up && Task('To bring it back', 'Start it with the data directory that it had. It catches up by itself. '
+    !n.up && Task('To bring it back', 'Start it with its data, unless its log says that it was refused. It catches up by itself. '
       + 'If it still runs, check its log and the network, and restart it if it hangs.'),
     !n.up && !n.observer && cut && Task('If its data are lost', 'Leave it stopped, and keep the directories of the others. quoit status says more.'),
     !n.up && !n.observer && held > 0 && !cut && !f.all && f.record && Task('If its data are lost',
