@@ -91,6 +91,8 @@ class _Operator:
             how = "press Enter, or run" if _has_keyboard() else "run"
             self.say("following the source. To finish, stop its writers; then")
             self.say(f"  {how}: kill -USR1 {os.getpid()}")
+            if self._idle_s is not None:
+                self.say(f"  it also finishes by itself after {self._idle_s:g} s without a change")
             self._line_s = now_s + _LINE_S
         if self._change_s is None or written or is_in_use:
             self._change_s = now_s
