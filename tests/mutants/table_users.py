@@ -306,4 +306,15 @@ USER_MUTANTS = [
         test="tests/users/test_sentinel_rights.py"
         "::test_a_reader_cannot_announce_a_restarted_master_or_a_new_sentinel",
     ),
+    Mutant(
+        id="xADDEDAGAIN",
+        what="a client of a deleted user stays if the name is added again before the next tick",
+        module="quoit.gateways.resp.access",
+        function="Access._users_changed",
+        old="self.logins.stored.keys() - before.keys() - {DEFAULT}",
+        new="set()",
+        checks="test",
+        test="tests/users/test_user_added_again.py"
+        "::test_a_blocked_client_of_the_deleted_user_takes_no_element_of_the_new_one",
+    ),
 ]  # fmt: skip

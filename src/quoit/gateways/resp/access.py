@@ -290,6 +290,8 @@ class Access:
         had_record, self._has_record = self._has_record, self.users.has_record
         before = self.logins.replace(self.users.all)
         replaced = _maybe_replaced(before, self.logins.stored) if skipped else set()
+        # Any client of a user who has just been added is left over from a deleted one with that name.
+        replaced |= self.logins.stored.keys() - before.keys() - {DEFAULT}
         # The first record also ends the commands of clients that have hung up or logged out.
         overruled = set() if had_record else {DEFAULT} & self.logins.stored.keys()
         ended = replaced | overruled

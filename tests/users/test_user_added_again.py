@@ -1,0 +1,49 @@
+"""A user is deleted and added again so quickly that a node has no tick between the two records."""
+
+import pytest
+
+from quoit.cluster.record import RecordMessage
+from quoit.cluster.state import encode_cluster
+from quoit.node.links import _encode
+
+
+def replace_shop_at_node_3(cluster):
+    """Let node 3 get both records in a row, without skipping one."""
+    cluster.partition(3)
+    cluster.run(3)
+    admin = cluster.line()
+    assert admin("ACL DELUSER nobody") == 0  # This brings node 1 up to date.
+    records = [cluster.member(1).cluster.state]
+    for command in ("ACL DELUSER shop", "ACL SETUSER shop on >new +@all ~*"):
+        assert admin(command) in (1, b"OK")
+        records.append(cluster.member(1).cluster.state)
+    assert records[-1].version == records[0].version + 2
+    record = cluster.member(3).cluster
+    for state in records:
+        record.received(1, _encode(RecordMessage(encode_cluster(state), False)), 0)
+    cluster.heal()
+    cluster.run(3)
+
+
+@pytest.mark.slow
+def test_an_idle_client_of_the_deleted_user_is_disconnected(cluster):
+    cluster.add("shop", "+@all ~*")
+    cluster.add("other", "+@all ~*")
+    shop, other, default = cluster.line(3, "shop"), cluster.line(3, "other"), cluster.line(3)
+    replace_shop_at_node_3(cluster)
+    assert shop.pipe.closed
+    assert other("PING") == default("PING") == b"PONG"
+    assert cluster.line(3)("AUTH shop new") == b"OK"
+
+
+@pytest.mark.slow
+def test_a_blocked_client_of_the_deleted_user_takes_no_element_of_the_new_one(cluster):
+    cluster.add("shop", "+@all ~*")
+    shop = cluster.line(3, "shop")
+    shop.send("BLPOP jobs 0")
+    cluster.run(0.1)
+    replace_shop_at_node_3(cluster)
+    admin = cluster.line()
+    admin("RPUSH jobs secret")
+    cluster.run(1)
+    assert admin("LLEN jobs") == 1 and shop.pipe.closed
