@@ -224,9 +224,7 @@ class History(Service):
         shard, links = question.shard, self.links
         if node == links.own or node in links.connected:
             number = self._next_number()
-            # With write-all, a mark can take two log writes (shard/chores.py).
-            waits = 2 if question.kind == PASS and self.commands.config.quorum == "all" else 1
-            until_us = until_us or self.clock.now_us() + waits * _ANSWER_US
+            until_us = until_us or self.clock.now_us() + _ANSWER_US
             self.asked[number] = (until_us, question, done, node)
             links.send(node, self.number, Ask(number, question))
         else:
