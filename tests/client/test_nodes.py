@@ -443,9 +443,10 @@ def test_a_tilde_means_the_home_directory(tmp_path: Path, monkeypatch: pytest.Mo
     assert place.parse("file:~/data").name == "~/data"
 
 
-def test_none_is_not_an_address():
-    with pytest.raises(ValueError, match="None is not the address of a store"):
-        quoit.connect(None)
+@pytest.mark.parametrize("url", [None, ":memory:"])
+def test_a_near_miss_is_named_and_not_taken_for_an_address(url):
+    with pytest.raises(ValueError, match=f"{url!r} is not the address of a store"):
+        quoit.connect(url)
 
 
 SUBSCRIBED = b"*3\r\n$9\r\nsubscribe\r\n$4\r\nnews\r\n:1\r\n"

@@ -19,7 +19,7 @@ import typer
 from quoit.base.errors import UNREADABLE_TLS_FILE, QuoitError
 from quoit.base.slots import DATABASES
 from quoit.cli import shared
-from quoit.cli.credentials import Credentials, certificate_advice, in_plain_words
+from quoit.cli.credentials import Credentials, certificate_advice
 from quoit.cli.interruption import interruptible
 from quoit.cli.progress import say, showing
 from quoit.cli.shared import fail, new_app, print_json, run_app
@@ -282,7 +282,7 @@ def _errors(as_json: bool, *, only_check: bool = False) -> Iterator[None]:
             hint += f"; otherwise {again}" if again else ""
         if "as reply type byte" in str(error):
             hint = "that port does not speak the Redis protocol; a node's Redis port is 7379 by default"
-        fail(shared.CONNECT, "CANNOT_CONNECT", in_plain_words(error), hint, as_json=as_json)
+        fail(shared.CONNECT, "CANNOT_CONNECT", str(error), hint, as_json=as_json)
     except (QuoitError, sqlite3.Error) as error:
         hint = trust if "this port needs TLS" in str(error) else again
         fail(shared.FAILED, "FAILED", str(error), hint, as_json=as_json)

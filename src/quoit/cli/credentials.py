@@ -7,13 +7,13 @@ verifies.
 """
 
 import os
-import re
 import ssl
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any
 
 from quoit.base.errors import UNREADABLE_TLS_FILE, BadRequest
+from quoit.cli.openssl import NO_TLS
 from quoit.cli.password import password_from_environment, user_from_environment
 from quoit.cli.pipes import remembering_pipes
 from quoit.gateways.admin.keys import key_of
@@ -21,14 +21,7 @@ from quoit.runtime import pem
 from quoit.runtime.paths import expanded
 from quoit.runtime.tls import ANY_NODE
 
-__all__ = [
-    "HOW_TO_TRUST",
-    "Credentials",
-    "certificate_advice",
-    "in_plain_words",
-    "known",
-    "unverified",
-]
+__all__ = ["HOW_TO_TRUST", "Credentials", "certificate_advice", "known", "unverified"]
 
 HOW_TO_TRUST = (
     "give --ca FILE or set QUOIT_CA; the file is ca.pem in the data directory of any node"
@@ -36,9 +29,6 @@ HOW_TO_TRUST = (
 HOW_TO_TRUST_URL = f"{HOW_TO_TRUST}; if the URL has ssl_ca_certs, replace that file instead"
 _OF_QUOIT = (("organizationName", "quoit"),)
 _read = remembering_pipes(pem.read)
-_NO_TLS = "WRONG_VERSION_NUMBER"
-"""What OpenSSL calls an answer in plain text."""
-_OPENSSL = re.compile(r"\[SSL(?:: (?P<code>\w+))?\] (?P<reason>.*?)\.? \(_ssl\.c:\d+\)")
 
 
 @dataclass
@@ -130,24 +120,13 @@ def _own_file(place: int, name: str) -> str:
         return file.read()
 
 
-def in_plain_words(error: Exception) -> str:
-    """The text of `error` with OpenSSL's reasons, but without its codes and places in the source."""
-
-    def reason(found: re.Match[str]) -> str:
-        if found["code"] == _NO_TLS:
-            return "The port does not speak TLS"
-        return f"TLS failed: {found['reason']}"
-
-    return _OPENSSL.sub(reason, str(error))
-
-
 def certificate_advice(error: Exception, how_to_trust: str = HOW_TO_TRUST_URL) -> str:
     """What to do if `error` is about a certificate, or "". redis-py keeps only OpenSSL's text."""
     if UNREADABLE_TLS_FILE in str(error):
         return "check the file's path, permissions and content"
     if "ALERT_UNKNOWN_CA" in str(error):
         return "the server does not trust ssl_certfile; `quoit cert client USER` makes a new certificate"
-    if _NO_TLS in str(error):
+    if NO_TLS in str(error):
         return "check the port; if that store has no TLS, write redis:// instead of rediss://"
     _, refused, reason = str(error).partition("CERTIFICATE_VERIFY_FAILED")
     if "has expired" in reason or "not yet valid" in reason:

@@ -8,6 +8,7 @@ from typing import Any, NoReturn
 import typer
 
 from quoit.cli.admin_client import WrongPort, fetch_status
+from quoit.cli.openssl import in_plain_words
 from quoit.cli.password import without_password
 
 __all__ = [
@@ -117,7 +118,7 @@ def how_to_reach(error: Exception) -> str:
 
 def fail(code: int, kind: str, message: str, hint: str = "", *, as_json: bool = False) -> NoReturn:
     """Print an error with a hint on stderr, and end the command with exit code `code`."""
-    _print_error(code, kind, message, hint, as_json)
+    _print_error(code, kind, in_plain_words(message), hint, as_json)
     raise typer.Exit(code)
 
 

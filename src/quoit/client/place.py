@@ -76,7 +76,8 @@ def parse(url: str) -> Place:
         return Place(DIRECTORY, name, options=options)
     if colon and scheme in ("redis", "rediss") and rest.startswith("//"):
         return _nodes(url, scheme)
-    shown = url and without_password(url)
+    # SQLite's name for a database in memory looks like a password.
+    shown = url if not url or url == ":memory:" else without_password(url)
     raise ValueError(
         f"{shown!r} is not the address of a store; write memory:, file:DIRECTORY or redis://HOST[,HOST...]"
     )

@@ -7,7 +7,7 @@ import pytest
 import redis
 import typer
 
-from quoit.cli import admin_client, backup, copy
+from quoit.cli import admin_client, backup, copy, shared
 from quoit.cli.server import Server
 
 _REASONS = pytest.mark.parametrize(
@@ -73,3 +73,10 @@ def test_a_copy_names_the_option_that_overrules_its_authority(capsys):
     with pytest.raises(typer.Exit), copy._errors(False):
         raise copy.Unreachable(_text("self-signed certificate"))
     assert "ssl_ca_certs" in capsys.readouterr().err
+
+
+def test_no_command_shows_the_codes_of_openssl(capsys: pytest.CaptureFixture[str]) -> None:
+    text = "db1: [SSL: WRONG_VERSION_NUMBER] wrong version number (_ssl.c:1006)."
+    with pytest.raises(typer.Exit):
+        shared.fail(shared.CONNECT, "CANNOT_CONNECT", text)
+    assert capsys.readouterr().err == "quoit: db1: The port does not speak TLS.\n"
