@@ -99,8 +99,9 @@ class RocksEngine:
         if not read_only:
             self._room.look_ahead()
             # Otherwise the blocks of tables that compaction has replaced stay in the cache, and even a small
-            # store needs more and more memory for hours.
-            self._rocks.set_options(uncache_aggressiveness="300")
+            # store needs more and more memory for hours. With a lower number, RocksDB gives up on a table
+            # whose first blocks are not in the cache.
+            self._rocks.set_options(uncache_aggressiveness="10000")
             self._room.hold_back(0)
 
     def _new_starts(self) -> list[bytes]:
