@@ -152,6 +152,7 @@ class AsyncCareful(Rule, AsyncConnectionBase):
             self.check.remove(self)
         reader: Any = self._reader
         writer: Any = self._writer
+        may_pop = self._may_block and self._unread > 0
         if writer is not None and self._is_inherited():
             # Closing the stream here would stop the parent process from reading it. Its finalizer would do
             # that when this process ends.
@@ -163,11 +164,14 @@ class AsyncCareful(Rule, AsyncConnectionBase):
             # Up to redis-py 8.1, the Python parser for RESP3 checks only whether it has a stream.
             parser._stream = None
         elif writer is not None and not self._is_foreign():
-            if self._may_block and self._unread > 0:
+            if may_pop:
                 _hang_up(writer)
             _abort(writer.transport)
         elif writer is not None:
-            # If the loop was closed, the socket is closed when nobody refers to it any more.
+            # If the loop was closed, the socket is closed when nobody refers to it any more. Until
+            # then, a pop could take an element for nobody.
+            if may_pop and reader._loop.is_closed():
+                _hang_up(writer)
             with contextlib.suppress(RuntimeError):
                 reader._loop.call_soon_threadsafe(lambda: _abort(writer.transport))
         self._reader = self._writer = None

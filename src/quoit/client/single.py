@@ -6,6 +6,7 @@ the last of these commands puts it back. The pool cannot arrange that, because i
 that wait for the client's lock.
 """
 
+import asyncio
 from typing import Any
 
 import redis
@@ -85,12 +86,13 @@ class SingleClient(redis.Redis):
 class AsyncSingleClient(redis.asyncio.Redis):
     """Like SingleClient, for asyncio.
 
+    _calls       the event loop of each token
     _is_closing  whether the last of `_calls` has to release the connection. As in redis-py, a command that
                  begins after `aclose` opens the client again
     """
 
     def __init__(self, *args: Any, **options: Any) -> None:
-        self._calls: set[object] = set()
+        self._calls: dict[object, asyncio.AbstractEventLoop | None] = {}
         self._is_closing = False
         super().__init__(*args, **options)
 
@@ -98,10 +100,10 @@ class AsyncSingleClient(redis.asyncio.Redis):
         call = object()
         self._is_closing = False
         try:
-            self._calls.add(call)
+            self._calls[call] = asyncio._get_running_loop()
             return await super().execute_command(*args, **options)
         finally:
-            self._calls.discard(call)
+            self._calls.pop(call, None)
             if self._is_closing:
                 await self._finish_closing()
 
@@ -116,6 +118,10 @@ class AsyncSingleClient(redis.asyncio.Redis):
         finally:
             await self.connection_pool.release(connection)
 
+    def _are_calls_abandoned(self) -> bool:
+        """Whether the event loops of all commands are closed, so that none of them will go on."""
+        return all(loop is not None and loop.is_closed() for loop in list(self._calls.values()))
+
     async def aclose(self, close_connection_pool: bool | None = None) -> None:
         if not self._calls:
             if _is_in_transaction(self.connection):
@@ -123,6 +129,10 @@ class AsyncSingleClient(redis.asyncio.Redis):
             await super().aclose(close_connection_pool)
             return
         self._is_closing = True
+        if self.connection is not None and self._are_calls_abandoned():
+            # A pop would take an element for nobody. The commands keep the connection, because redis-py
+            # would release it again when Python collects their tasks.
+            await self.connection.disconnect(nowait=True)
         if close_connection_pool is None:
             close_connection_pool = self.auto_close_connection_pool
         if close_connection_pool:
