@@ -380,6 +380,7 @@ def test_commands_trust_only_the_given_authority(
 
 
 def _caching_client():
+    pytest.importorskip("redis", minversion="6.2", reason="the cache needs it beside hiredis")
     cache = pytest.importorskip("redis.cache", reason="this redis-py has no cache")
     return quoit.connect("memory:", protocol=3, cache_config=cache.CacheConfig())
 
