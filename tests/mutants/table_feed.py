@@ -411,4 +411,15 @@ FEED_MUTANTS = [
         test="tests/unit/node/backups/test_feed_after_snapshots.py"
         "::test_a_consumer_does_not_pass_a_gap_that_no_node_can_fill",
     ),
+    Mutant(
+        id="xPLUSOLD",
+        what="the present ID comes before an acknowledged write of a leader whose clock is ahead",
+        module=_READER,
+        function="FeedReader.present",
+        old="yield from _ask_heads(HEAD, self.shards())",
+        new="pass",
+        checks="test",
+        test="tests/unit/node/backups/test_start_of_feed.py"
+        "::test_a_new_consumer_does_not_get_a_write_that_was_acknowledged_before_it_began",
+    ),
 ]

@@ -160,6 +160,9 @@ class FeedReader:
 
     def present(self) -> Asking[list[Change]]:
         """An entry whose ID lies between all that can be read now and all that is not committed yet."""
+        # The replies bring this node every leader's latest moment, and its next frames pass that on.
+        # Otherwise a mark could come before an acknowledged write of a leader whose clock is ahead.
+        yield from _ask_heads(HEAD, self.shards())
         heads = yield from self._heads(PASS)
         self.told = self.after = (min(head.position.moment for head in heads), LAST)
         return [progress(self.told)]
