@@ -317,4 +317,15 @@ USER_MUTANTS = [
         test="tests/users/test_user_added_again.py"
         "::test_a_blocked_client_of_the_deleted_user_takes_no_element_of_the_new_one",
     ),
+    Mutant(
+        id="xCHANGINGBLOCKED",
+        what="a blocked client of a replaced user stays because it is changing a user",
+        module="quoit.gateways.resp.access",
+        function="Access._only_changes",
+        old="not client.unanswered(client.next_ticket - 1)",
+        new="True",
+        checks="test",
+        test="tests/users/test_user_added_again.py"
+        "::test_a_blocked_client_that_is_changing_a_user_takes_no_element_either",
+    ),
 ]  # fmt: skip

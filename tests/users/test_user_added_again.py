@@ -7,7 +7,7 @@ from quoit.cluster.state import encode_cluster
 from quoit.node.links import _encode
 
 
-def replace_shop_at_node_3(cluster):
+def replace_shop_at_node_3(cluster, before_records=lambda: None):
     """Let node 3 get both records in a row, without skipping one."""
     cluster.partition(3)
     cluster.run(3)
@@ -18,6 +18,7 @@ def replace_shop_at_node_3(cluster):
         assert admin(command) in (1, b"OK")
         records.append(cluster.member(1).cluster.state)
     assert records[-1].version == records[0].version + 2
+    before_records()
     record = cluster.member(3).cluster
     for state in records:
         record.received(1, _encode(RecordMessage(encode_cluster(state), False)), 0)
@@ -47,3 +48,24 @@ def test_a_blocked_client_of_the_deleted_user_takes_no_element_of_the_new_one(cl
     admin("RPUSH jobs secret")
     cluster.run(1)
     assert admin("LLEN jobs") == 1 and shop.pipe.closed
+
+
+@pytest.mark.slow
+def test_a_blocked_client_that_is_changing_a_user_takes_no_element_either(cluster):
+    cluster.add("shop", "+@all ~*")
+    shop = cluster.line(3, "shop")
+    shop.send("BLPOP jobs 0")
+    cluster.run(0.1)
+    replace_shop_at_node_3(cluster, lambda: shop.send("ACL SETUSER other on"))
+    admin = cluster.line()
+    admin("RPUSH jobs secret")
+    cluster.run(1)
+    assert admin("LLEN jobs") == 1 and shop.pipe.closed
+
+
+@pytest.mark.slow
+def test_a_client_that_only_waits_for_its_change_still_gets_the_reply(cluster):
+    cluster.add("shop", "+@all ~*")
+    shop = cluster.line(3, "shop")
+    replace_shop_at_node_3(cluster, lambda: shop.send("ACL SETUSER other on"))
+    assert shop.take() is not ... and shop.pipe.closed

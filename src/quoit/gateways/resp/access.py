@@ -301,7 +301,7 @@ class Access:
             if any(self._has_changed(name, before, ended) for name in names):
                 self._awaited.setdefault(session, _drain_end_us(self.users.clock))
         for client in list(self._clients.values()):
-            if client.user in replaced and client in self.changing:
+            if client.user in replaced and self._only_changes(client):
                 client.finish()  # It still gets the reply to its own change.
             elif client.user in replaced or self._has_left_something(client, before, ended):
                 self._drop(client)
@@ -324,6 +324,11 @@ class Access:
             elif client.rights is rights or client.rights is None:
                 continue
             self._restrict(client)
+
+    def _only_changes(self, client: "RespConnection") -> bool:
+        """Whether the client waits for nothing but its change of users. An earlier command, such as a
+        blocking one, would go on with the rights of whoever has the user's name now."""
+        return client in self.changing and not client.unanswered(client.next_ticket - 1)
 
     def _has_left_something(
         self, client: "RespConnection", before: dict[str, User], replaced: set[str]
