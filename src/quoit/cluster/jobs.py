@@ -65,11 +65,12 @@ def job_view(
     seen = seen if seen is not None and running else Observed()
     sent, size = copied(job.steps, seen)
     moved, least = job.moved + sent, job.bytes_min + size
-    seconds = max(0.001, ((now_ms if running else job.ended_ms) - job.begun_ms) / 1000)
+    # The record's time can be ahead of this node's clock. The job's duration is unknown then.
+    seconds = ((now_ms if running else job.ended_ms) - job.begun_ms) / 1000
     node = state.node(job.node)
     shards = {step.shard for step in job.steps}
     running_now = [request for shard, request in seen.under_way().items() if shard in shards]
-    eta_s = -1 if why and not running_now else _eta(job, moved, seconds)
+    eta_s = -1 if seconds <= 0 or (why and not running_now) else _eta(job, moved, seconds)
     return JobView(
         id=job.id,
         kind=job.kind,
@@ -83,7 +84,7 @@ def job_view(
         moved=moved,
         bytes_min=least,
         over=moved / least if least else 0.0,
-        rate=moved / seconds,
+        rate=moved / seconds if seconds > 0 else 0.0,
         eta_s=eta_s if running else 0,
         begun_ms=job.begun_ms,
         ended_ms=job.ended_ms,

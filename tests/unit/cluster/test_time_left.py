@@ -26,6 +26,14 @@ def test_the_time_left_is_unknown_while_a_job_waits_for_a_node():
     assert view.eta_s == -1
 
 
+def test_a_job_has_no_rate_while_the_clock_is_behind_its_beginning():
+    """The record's time stays ahead for long after its leader's clock was."""
+    state, _ = after_one_step()
+    job = state.running()
+    view = job_view(state, job, job.begun_ms - 1)
+    assert (view.rate, view.eta_s) == (0, -1)
+
+
 def test_the_console_says_that_a_job_waits_while_the_record_has_no_leader():
     member = large_member(4, 4, down=(1, 2))
     member.cluster.state = replace(member.cluster.state, jobs=after_one_step()[0].jobs)
