@@ -328,4 +328,15 @@ USER_MUTANTS = [
         test="tests/users/test_user_added_again.py"
         "::test_a_blocked_client_that_is_changing_a_user_takes_no_element_either",
     ),
+    Mutant(
+        id="xOUSTEDCHANGE",
+        what="a deleted user's waiting change gets the rights of a new user with that name",
+        module="quoit.gateways.resp.access",
+        function="Access.author",
+        old="client in self._ousted",
+        new="False",
+        checks="test",
+        test="tests/users/test_user_added_again.py"
+        "::test_a_waiting_change_of_the_deleted_user_does_not_get_the_rights_of_the_new_one",
+    ),
 ]  # fmt: skip

@@ -1,4 +1,4 @@
-"""A user is deleted and added again so quickly that a node has no tick between the two records."""
+"""A user is deleted and added again before a node has ended what its clients have under way."""
 
 import pytest
 
@@ -69,3 +69,48 @@ def test_a_client_that_only_waits_for_its_change_still_gets_the_reply(cluster):
     shop = cluster.line(3, "shop")
     replace_shop_at_node_3(cluster, lambda: shop.send("ACL SETUSER other on"))
     assert shop.take() is not ... and shop.pipe.closed
+
+
+def hold_a_change_of_ada(cluster, step):
+    """Let ada's change wait for a thread of node 2. Returns her client, and a function that ends the wait."""
+    cluster.add("ada", "+@all ~*")
+    ada, waiting = cluster.line(2, "ada"), []
+    logins = ada.connection.gateway.access.logins
+    usual = getattr(logins, step)
+    setattr(logins, step, lambda *job: waiting.append(job))
+    ada.send("ACL SETUSER ada >old")
+    cluster.run(0.1)
+    setattr(logins, step, usual)
+
+    def go_on():
+        usual(*waiting.pop())
+        cluster.run(1)
+
+    return ada, go_on
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("step", ["offload", "offload_audit"])
+@pytest.mark.parametrize("hangs_up", [False, True])
+def test_a_waiting_change_of_the_deleted_user_does_not_get_the_rights_of_the_new_one(
+    cluster, step, hangs_up
+):
+    ada, go_on = hold_a_change_of_ada(cluster, step)
+    if hangs_up:
+        ada.connection.connection_lost(None)
+    admin = cluster.line()
+    assert admin("ACL DELUSER ada") == 1
+    assert admin("ACL SETUSER ada on >new +@all ~*") == b"OK"
+    go_on()
+    assert "WRONGPASS" in str(cluster.line()("AUTH ada old"))
+    assert hangs_up or ada.take().startswith("NOPERM")
+
+
+@pytest.mark.slow
+def test_a_waiting_change_goes_on_if_another_user_is_added_again(cluster):
+    cluster.add("shop", "+@all ~*")
+    ada, go_on = hold_a_change_of_ada(cluster, "offload_audit")
+    assert cluster.line()("ACL DELUSER shop") == 1
+    cluster.add("shop", "+@all ~*")
+    go_on()
+    assert ada.take() == b"OK"

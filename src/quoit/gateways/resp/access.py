@@ -50,6 +50,7 @@ class Access:
 
     users      the node's service, once a client has connected
     changing   the clients whose latest command changes users, and so waits for all others
+    _ousted    those of them whose user was deleted since, and whose name another one has now
     _draining  client -> its first ticket after each change of its rules -> when to disconnect it unless the
                earlier commands have ended. A later change must not give these more time
     _gone      session of a disconnected client, while its commands still run -> the users who sent them
@@ -62,6 +63,7 @@ class Access:
         self.logins = logins
         self.users: Users | None = None
         self.changing: set[RespConnection] = set()
+        self._ousted: set[RespConnection] = set()
         self._clients = clients
         self._auditing: dict[RespConnection, int] = {}
         self._draining: dict[RespConnection, dict[int, int]] = {}
@@ -89,6 +91,15 @@ class Access:
     def end_audit(self, client: "RespConnection") -> None:
         """Note that the client's change does not wait for the audit log."""
         self._auditing.pop(client, None)
+
+    def author(self, client: "RespConnection") -> User | None:
+        """The user who has sent the client's change, with its present rights. None if it was deleted."""
+        return None if client in self._ousted else self.logins.user(client.user)
+
+    def end_change(self, client: "RespConnection") -> None:
+        """Note that the client's change has its reply."""
+        self.changing.discard(client)
+        self._ousted.discard(client)
 
     # Logging in
 
@@ -292,6 +303,7 @@ class Access:
         replaced = _maybe_replaced(before, self.logins.stored) if skipped else set()
         # Any client of a user who has just been added is left over from a deleted one with that name.
         replaced |= self.logins.stored.keys() - before.keys() - {DEFAULT}
+        self._ousted |= {client for client in self.changing if client.user in replaced}
         # The first record also ends the commands of clients that have hung up or logged out.
         overruled = set() if had_record else {DEFAULT} & self.logins.stored.keys()
         ended = replaced | overruled

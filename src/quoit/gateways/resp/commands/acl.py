@@ -248,7 +248,7 @@ def _change(connection: "RespConnection", ticket: int, plan: Callable[[], _Plan]
             answer(resp.error(_FAILED))
         elif isinstance(change, bytes):
             answer(change)
-        elif not is_owner and (denial := _denial(by, access.logins.user(by), change)):
+        elif not is_owner and (denial := _denial(by, access.author(connection), change)):
             # Hashing can take long, and whoever took the right away meanwhile has not waited for it.
             answer(resp.error(f"NOPERM {denial.text(by)}"))
         else:
@@ -261,7 +261,7 @@ def _change(connection: "RespConnection", ticket: int, plan: Callable[[], _Plan]
         answer(_reply(outcome, success))
 
     def answer(reply: bytes) -> None:
-        access.changing.discard(connection)
+        access.end_change(connection)
         connection.host.commands.reply(connection.session, ticket, reply)
 
     def go_on(reply: bytes) -> bytes:
