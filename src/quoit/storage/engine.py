@@ -60,6 +60,13 @@ _BEHIND_ALL = b"y"
 """No record has this key or a greater one."""
 _SLOT_BYTES = 4
 """The key of a page begins with so many bytes for its kind, database and slot."""
+_UNCACHE_ALL = 10_000
+"""RocksDB looks up each block of a replaced table, which takes about 12 ms per GB before compression."""
+_UNCACHE_DENSE = 300
+"""RocksDB gives up on a table once fewer than one in twenty blocks were cached, so the size of the cache
+limits the work."""
+_SMALL_STORE_BYTES = 64 * 1024 * 1024
+"""Larger tables can fill RocksDB's cache anyway."""
 
 
 class RocksEngine:
@@ -71,6 +78,7 @@ class RocksEngine:
     _repeats   the greatest of these numbers, minus one
     _drops     how many collections were deleted in that time
     _survived  how many of RocksDB's failures were followed by a flush that succeeded
+    _uncaching  the `uncache_aggressiveness` that RocksDB has
     """
 
     def __init__(
@@ -95,14 +103,24 @@ class RocksEngine:
         self._closed = False
         self._greatest = max(self._new_starts(), default=b"!")
         self._ranges: Counter[tuple[bytes, bytes]] = Counter()
-        self._repeats = self._drops = self._survived = 0
+        self._repeats = self._drops = self._survived = self._uncaching = 0
         if not read_only:
             self._room.look_ahead()
-            # Otherwise the blocks of tables that compaction has replaced stay in the cache, and even a small
-            # store needs more and more memory for hours. With a lower number, RocksDB gives up on a table
-            # whose first blocks are not in the cache.
-            self._rocks.set_options(uncache_aggressiveness="10000")
+            self._choose_uncaching()
             self._room.hold_back(0)
+
+    def _choose_uncaching(self) -> None:
+        """Tell RocksDB how hard to look for the cached blocks of a table that compaction has replaced. If
+        they stay, even a small store needs more and more memory for hours.
+
+        The cursor that is the last to use such tables does that work when it ends, and holds the GIL. So a
+        store that has once been large never gets the full search again: a cursor may have its tables."""
+        if self._uncaching != _UNCACHE_DENSE:
+            is_small = self._rocks.table_bytes() <= _SMALL_STORE_BYTES
+            wanted = _UNCACHE_ALL if is_small else _UNCACHE_DENSE
+            if wanted != self._uncaching:
+                self._uncaching = wanted
+                self._rocks.set_options(uncache_aggressiveness=str(wanted))
 
     def _new_starts(self) -> list[bytes]:
         """The first key of each new table."""
@@ -221,6 +239,7 @@ class RocksEngine:
         failures = self._rocks.failures()
         self._room.flush()
         self._survived = failures
+        self._choose_uncaching()
 
     @property
     def reserve_bytes(self) -> int:
