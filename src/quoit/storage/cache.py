@@ -38,16 +38,19 @@ class RecordCache:
         self.bytes_max = bytes_max
         self.values: dict[bytes, bytes] = {}
         self.used: set[bytes] = set()
+        self._upcoming: deque[bytes] = deque()
+        self._visited: deque[bytes] = deque()
         self.clear()
 
     def clear(self) -> None:
-        """Remove all entries."""
+        """Remove all entries. The containers stay, because garbage collection skips only those that existed
+        at the node's start (runtime/memory.py). It would block the node to visit each key in new ones."""
         self.values.clear()
         self.used.clear()
         self.bytes = 0
         self._listed = 0
-        self._upcoming: deque[bytes] = deque()
-        self._visited: deque[bytes] = deque()
+        self._upcoming.clear()
+        self._visited.clear()
 
     def update(self, items: dict[bytes, bytes], key_bytes: int, value_bytes: int) -> None:
         """Add items that were written or were read from the engine. `key_bytes` and `value_bytes` are the

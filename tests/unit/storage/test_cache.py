@@ -1,6 +1,8 @@
 """The record cache stays within its size. A follower writes records that it has not read before."""
 
+import gc
 import random
+from collections import deque
 
 import pytest
 
@@ -35,3 +37,18 @@ def test_the_cache_evicts_as_much_as_large_batches_add(count: int, value_bytes: 
         keys = [b"m%d:%d" % (batch, number) for number in range(count)]
         engine.write([([], dict.fromkeys(keys, bytes(value_bytes)))])
         assert size_of(engine.cache) <= 3_000_000
+
+
+def test_a_garbage_collection_does_not_visit_the_keys_of_a_cache_that_was_cleared() -> None:
+    """A node freezes its objects at the start (runtime/memory.py). The visit would block it for about 0.1 s
+    per GiB of cache."""
+    cache = RecordCache(10_000)
+    gc.freeze()
+    try:
+        cache.clear()
+        cache.update({b"m%03d" % number: b"v" for number in range(100)}, 400, 100)
+        visited = gc.get_referents(*(one for one in gc.get_objects() if isinstance(one, deque)))
+    finally:
+        gc.unfreeze()
+    assert b"m099" in cache.values
+    assert b"m099" not in visited
