@@ -291,3 +291,7 @@ def test_pcall_returns_the_message_that_an_error_inherits(shard):
 def test_the_handler_of_xpcall_is_called_for_its_own_error(shard):
     script = "local n = 0 xpcall(error, function() n = n + 1 assert(n == 3) end) return n"
     assert shard.run("EVAL", script, 0) == b":3\r\n"
+
+
+def test_a_size_in_a_format_of_struct_has_only_the_digits_of_ascii() -> None:
+    assert "invalid format option" in text_of(r"return select(2, pcall(struct.pack, 'i\178', 1))")

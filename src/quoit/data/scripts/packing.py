@@ -38,7 +38,7 @@ def _options(format_: object) -> Iterator[tuple[str, int, str, int]]:
         at += 1
         begin = at
         if option in "iIc!":
-            while at < len(text) and text[at].isdigit():
+            while at < len(text) and text[at].isdecimal():
                 at += 1
         given = int(text[begin:at].lstrip("0")[:10] or 0) if at > begin else -1
         if option in "<>":
