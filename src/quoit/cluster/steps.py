@@ -83,7 +83,7 @@ def begin_steps(state: ClusterState, seen: Observed, left: list[Step], out: Deci
         if request.kind == "remove-replica" and not _can_lose(
             state, seen, request.node, report.members
         ):
-            outdated += _is_outdated(report.members, seen)
+            outdated += _is_outdated(state, seen, step.shard, left)
             if outdated == len(left) and not under_way:
                 reason = f"{SUPERSEDED}: shard {step.shard} has lost another replica since the plan was made"
                 out.propose(state, cancel_job(state, seen, state.jobs[-1].id, reason))
@@ -171,10 +171,16 @@ def _health(state: ClusterState, seen: Observed, node: int) -> int:
     return 1 if load is not None and (load.is_full or load.sync_us > limit) else 2
 
 
-def _is_outdated(members: Members, seen: Observed) -> bool:
+def _is_outdated(state: ClusterState, seen: Observed, shard: int, left: list[Step]) -> bool:
     """Whether a replica that one of the last steps of a job should remove has to stay for good. An operation
-    of an earlier job may have removed another one after this job was planned."""
-    return seen.connected.issuperset(members.voters)
+    of an earlier job may have removed another one after this job was planned. And if the shard had no leader
+    then, the job may have overlooked a voter on a lost node, which a new plan would replace."""
+    away = set(seen.shards[shard].members.voters) - seen.connected
+    allowed = {node.id for node in holders(state)}
+    if len(allowed) < state.settings.replication_factor:
+        return not away  # A new plan might keep the lost voter, too.
+    planned = {step.remove for step in left if step.shard == shard}
+    return away.isdisjoint(allowed | planned)
 
 
 def is_blocked(shard: int, report: ShardReport, seen: Observed, out: Decision) -> bool:
