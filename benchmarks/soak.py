@@ -8,9 +8,9 @@ middle of a command. Each minute it prints what every node has used on average.
 
 The exit status is 1 if a command failed, or if a node used more in the last third of the time than in the
 third before. The log is counted apart from the other files, because it grows and shrinks by whole segments.
-It must stay below a fixed size. So must two things that are left out of the memory's growth. One is the log
-entries in memory, whose sum depends on how many shards have the busy keys. The other is the chronicle, which
-takes hours to fill, and is left out of the disk, too.
+It must stay below a fixed size. The log entries in memory and the chronicle have fixed limits, too, and do
+not count as growth. The size of the entries depends on how many shards have the busy keys, and the
+chronicle takes hours to fill.
 
 With --faults, every 30 seconds a node is killed, joins or is removed, or a shard splits or merges: faults.py.
 All clients then come from `quoit.connect`, and three more of them know what the store must hold: ledger.py.
@@ -321,7 +321,8 @@ def _without_faults(cluster: LocalCluster, options: argparse.Namespace) -> list[
 
 
 def _rest_of_memory(used: dict[str, float]) -> float:
-    """The memory without log entries and chronicle, which takes about as much there as on disk."""
+    """The memory without log entries and the chronicle. The size of the chronicle's files is an estimate
+    of its size in memory."""
     chronicle = min(used["chronicle MB"], CHRONICLE_SCENE_BYTES_MAX / 1e6)
     return used["memory MB"] - used["entries MB"] - chronicle
 

@@ -86,7 +86,7 @@ class SingleClient(redis.Redis):
 class AsyncSingleClient(redis.asyncio.Redis):
     """Like SingleClient, for asyncio.
 
-    _calls       the event loop of each token
+    _calls       token of a command that is under way -> the event loop in which it runs
     _is_closing  whether the last of `_calls` has to release the connection. As in redis-py, a command that
                  begins after `aclose` opens the client again
     """

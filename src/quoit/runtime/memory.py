@@ -14,7 +14,7 @@ _COLLECT_S = 60.0
 _TRIM_S = 5.0
 """The shortest time between two returns of free memory. The longest is _COLLECT_S."""
 _WAIT_RATIO = 2000
-"""Each of the two jobs waits so many times as long as it took."""
+"""After a collection or a return of memory, the node waits this many times its duration before the next."""
 _TRIMMED_BYTES_MAX = 512 * 1024 * 1024
 """A larger process keeps its free memory. Giving it back could block the node long enough for an election."""
 
@@ -47,8 +47,8 @@ def _collect(loop: asyncio.AbstractEventLoop) -> None:
 
 
 def _trim(loop: asyncio.AbstractEventLoop) -> None:
-    """Give free memory back to the system. By itself, glibc only gives back the end of each heap. New values
-    spread over all its holes within a minute, so a node would stay near the highest peak that it ever had."""
+    """Give free memory back to the system. By itself, glibc only gives back the end of each heap, so a
+    node would stay near its highest peak. New values soon touch the free pages again, so this runs often."""
     began_s = thread_time()
     if _malloc_trim is not None and 0 < (resident_bytes() or 0) <= _TRIMMED_BYTES_MAX:
         _malloc_trim(0)
