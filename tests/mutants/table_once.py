@@ -206,8 +206,8 @@ ONCE_MUTANTS = [
     Mutant(
         id="xI14",
         what="a shard is cut where its receipts are, and one half gets all keys",
-        module="quoit.node.services.splitting",
-        function="Splitting._census",
+        module="quoit.node.services.counting",
+        function="Counting.census",
         old="Census(replica.slot_records())",
         new="Census(replica.records())",
         checks="EXPECT",

@@ -150,8 +150,8 @@ TESTED_MUTANTS = [
     Mutant(
         id="xZ15",
         what="lost keys stay in the count",
-        module="quoit.node.services.splitting",
-        function="Splitting._correct",
+        module="quoit.node.services.counting",
+        function="Counting._correct",
         old="replica.correct_counts(errors, self.clock.now_us())",
         new="replica.is_counted = True",
         checks="test",

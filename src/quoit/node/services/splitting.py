@@ -1,7 +1,7 @@
 """Changes the slots of a shard that this node leads: splits it (shard/splitting.py), or merges it with its
 neighbour (shard/merging.py).
 
-    count    count the keys of each slot, while commands go on
+    count    count the keys of each slot, while commands go on (counting.py)
     flush    let all members write their engines' buffers to disk. A half takes part in elections only after a
              flush, which is short if there was one just before
     probe    with write-all, wait until all voters have stored an entry (shard/chores.py)
@@ -23,6 +23,7 @@ from quoit.node.dispatcher import Dispatcher
 from quoit.node.links import Links
 from quoit.node.service import Service, reader
 from quoit.node.services.announcements import Announcements
+from quoit.node.services.counting import Counting
 from quoit.node.services.participant import run_step
 from quoit.node.shards import Shards
 from quoit.quorum.agreement import GIVE, SPLIT, TAKE
@@ -36,10 +37,6 @@ from quoit.shard.splitting import Census, Split, encode_split
 
 __all__ = ["Splitting"]
 
-_RECORDS_PER_TICK = 2000
-_BYTES_PER_TICK = 16 << 20
-_COUNTS_PER_TICK = 4
-"""So many shards count their keys at a time. The others wait until these are done."""
 _LOCK_US = 300_000
 """If the shard cannot be locked in this time, its commands go on, and it is tried again after `_PAUSE_US`."""
 _LOCK_US_MAX = 1_200_000
@@ -120,8 +117,6 @@ class Splitting(Service):
     """splits  shard -> the split that is under way
     next_lock  the number of the next request for a lock
     offer_us   when to repeat the offers of shards that have given their slots away
-    counts     how many shards have counted keys in the latest tick
-    correcting  the shards whose corrections of counts wait as chores
     unanswered  the requests that wait for this node's flush, with their senders
     """
 
@@ -148,8 +143,7 @@ class Splitting(Service):
         # Numbers of transactions are smaller.
         self.next_lock = 1 << 62
         self.offer_us = 0
-        self.counts = 0
-        self.correcting: set[int] = set()
+        self.counting = Counting(clock)
         self.unanswered: set[tuple[int, FlushRequest]] = set()
 
     def begin(self, shard: int, at: int, child: int, epoch: int) -> str:
@@ -280,17 +274,13 @@ class Splitting(Service):
         """Each tick counts some keys, or looks whether the next step is possible. A wait for room can take
         days, so it does not count."""
         if not self.splits:
-            return bool(self.counts)
-        return bool(self.counts) or not all(one.lacks_room for one in self.splits.values())
+            return bool(self.counting.counts)
+        return bool(self.counting.counts) or not all(one.lacks_room for one in self.splits.values())
 
     def tick(self, now_us: int) -> None:
         if now_us >= self.offer_us:
             self._offer(now_us)
-        self.counts = 0
-        for served in self.shards.serving.values():
-            # A shard that has given its slots away would find nothing to count.
-            if not served.is_counted and served.state.given is None:
-                self._recount(served)
+        self.counting.tick(self.shards.serving.values(), self._will_split)
         wait_us = self.commands.outcome_wait_us
         for shard, split in list(self.splits.items()):
             replica = self.shards.serving.get(shard)
@@ -333,45 +323,11 @@ class Splitting(Service):
         self.unanswered.discard((peer, request))
         self.links.send(peer, self.number, Flushed(request.shard, request.child))
 
-    def _census(self, replica: Replica) -> Census | None:
-        """The shard's census if it is done. Otherwise it goes on, if this tick has time left."""
-        if replica.census is not None and replica.census.done:
-            return replica.census
-        if self.counts < _COUNTS_PER_TICK:
-            self.counts += 1
-            if replica.census is None:
-                replica.census = Census(replica.slot_records())
-            replica.census.step(_RECORDS_PER_TICK, _BYTES_PER_TICK)
-        return None
-
-    def _recount(self, replica: Replica) -> None:
-        """Correct counts that may be wrong. That takes an entry, because all replicas must agree."""
-        census = self._census(replica)
-        if census is None:
-            return
-        if census.errors_of(replica.state.counts):
-            if replica.id not in self.correcting:
-                self.correcting.add(replica.id)
-                give_up = partial(self.correcting.discard, replica.id)
-                begin_chore(replica, partial(self._correct, replica), give_up)
-        else:
-            replica.is_counted = True
-            split = self.splits.get(replica.id)
-            if split is None or split.kind != SPLIT:
-                replica.census = None
-
-    def _correct(self, replica: Replica) -> None:
-        self.correcting.discard(replica.id)
-        census = replica.census
-        if (
-            census is not None
-            and census.done
-            and (errors := census.errors_of(replica.state.counts))
-        ):
-            replica.correct_counts(errors, self.clock.now_us())
+    def _will_split(self, shard: int) -> bool:
+        return shard in self.splits and self.splits[shard].kind == SPLIT
 
     def _count(self, replica: Replica, split: Running, now_us: int) -> None:
-        if not replica.is_counted or self._census(replica) is None:
+        if not replica.is_counted or self.counting.census(replica) is None:
             return
         if now_us >= split.since_us and not replica.core.members.learners:
             split.phase = FLUSHING

@@ -2,7 +2,7 @@
 
 import pytest
 
-from quoit.node.services import digests, expiry, splitting
+from quoit.node.services import counting, digests, expiry
 from quoit.storage.memory import MemoryEngine
 from tests.unit.node.harness import Client, Cluster
 from tests.unit.node.splits.test_splitting import HALF
@@ -44,7 +44,7 @@ class Reads:
 @pytest.fixture(autouse=True)
 def small_steps(monkeypatch):
     monkeypatch.setattr(digests, "_BYTES_PER_TICK", MOST)
-    monkeypatch.setattr(splitting, "_BYTES_PER_TICK", MOST)
+    monkeypatch.setattr(counting, "_BYTES_PER_TICK", MOST)
     monkeypatch.setattr(expiry, "_SWEEP_BYTES", MOST)
     monkeypatch.setattr(expiry, "_STEP_BYTES", MOST)
 
@@ -145,7 +145,7 @@ def test_few_large_values_expire_in_each_tick():
 
 @pytest.mark.parametrize("reason", ["splits", "lost keys"])
 def test_the_counts_of_many_shards_share_a_tick(monkeypatch, reason):
-    monkeypatch.setattr(splitting, "_RECORDS_PER_TICK", 1)
+    monkeypatch.setattr(counting, "_RECORDS_PER_TICK", 1)
     client = filled(shards=8)
     client.cluster.pass_s(3)  # The leaders sample their records for the first reports.
     reads = Reads(client.cluster, monkeypatch)

@@ -3,7 +3,7 @@
 import pytest
 
 from quoit.base.slots import home_slot, slot_of
-from quoit.node.services import splitting
+from quoit.node.services import counting
 from quoit.shard.splitting import Census
 from tests.unit.node.harness import Client, Cluster
 
@@ -12,7 +12,7 @@ KEYS = 40
 
 @pytest.fixture(autouse=True)
 def small_steps(monkeypatch):
-    monkeypatch.setattr(splitting, "_RECORDS_PER_TICK", 2)
+    monkeypatch.setattr(counting, "_RECORDS_PER_TICK", 2)
 
 
 def client_of(cluster, db):
