@@ -122,6 +122,17 @@ ONCE_MUTANTS = [
         test=_MORE + "test_a_jump_of_the_clock_forgets_no_receipt",
     ),
     Mutant(
+        id="xI8f",
+        what="a follower judges the age of receipts by its own clock",
+        module="quoit.shard.replica",
+        function="Replica.complete",
+        old="follow(self.state.stamp_ms,",
+        new="follow(self.now_ms(),",
+        checks="test",
+        test="tests/unit/node/receipts/test_age_across_leaders.py"
+        "::test_a_clock_that_was_ahead_for_a_while_makes_no_later_receipt_old",
+    ),
+    Mutant(
         id="xI8s",
         what="the receipt of a skipped command is ahead of the log, and keeps all later receipts",
         module="quoit.shard.repeats",

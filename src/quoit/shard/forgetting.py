@@ -29,7 +29,7 @@ from quoit.shard.receipt_format import (
     with_reply,
 )
 
-__all__ = ["FORGET_MS", "Forgetting"]
+__all__ = ["FORGET_MS", "Forgetting", "Marks"]
 
 FORGET_MS = 120_000
 """How long receipts are kept if nothing follows in their place. Repetitions come much earlier."""
@@ -47,7 +47,12 @@ _LARGE = 1024
 _FORGOTTEN_MAX = 2000
 """How many receipts one entry of the log deletes at most, and how many large replies. It must be more than a
 batch adds (limits.BATCH_COMMANDS_MAX)."""
+_MARKS_MAX = 32
+"""A node adds at most 16 marks within FORGET_MS, half of them as the leader."""
 _WITHOUT_DATA = (b"", TOO_OLD, b"+OK\r\n")
+
+Marks = deque[tuple[int, int]]
+"""See `Forgetting._marks`."""
 
 
 class Forgetting:
@@ -61,13 +66,15 @@ class Forgetting:
     _pinned    those that stay only because of a pin. None of them is in `_lasting`
     _forgets   whether old receipts are deleted
     _next_ms   when to look for old receipts again
-    _marks     (the node's monotonic clock, the shard's time) at some moments when this node led. Receipts up
+    _marks     (the node's monotonic clock, the shard's time) at some moments. Receipts up
                to that time are at least as old. The shard's time can jump, for instance when another node
                begins to lead, so it cannot say how old a receipt is
+    _mark_us   when to add the next mark as the leader
     """
 
     __slots__ = (
-        "_applied", "_forgets", "_large", "_large_bytes", "_lasting", "_marks", "_next_ms", "_pinned",
+        "_applied", "_forgets", "_large", "_large_bytes", "_lasting", "_mark_us", "_marks", "_next_ms",
+        "_pinned",
     )  # fmt: skip
 
     def __init__(self, applied: Mapping[bytes, bytes]) -> None:
@@ -82,7 +89,8 @@ class Forgetting:
         self._next_ms = 0
         self._large: list[dict[bytes, int]] = [{}, {}, {}]
         self._large_bytes = [0, 0, 0]
-        self._marks: deque[tuple[int, int]] = deque()
+        self._marks: Marks = deque(maxlen=_MARKS_MAX)
+        self._mark_us = 0
 
     def count(self, changes: Kept) -> None:
         """These changes are about to be applied."""
@@ -198,11 +206,29 @@ class Forgetting:
                 if key not in in_flight:
                     old[key] = with_reply(self._applied[key], TOO_LARGE)
 
+    def follow(self, stamp_ms: int, now_us: int) -> None:
+        """As a follower, this node has applied the entries up to this stamp. If only leaders counted the age
+        of receipts, none would go while the leaders change often. More may come with the same stamp."""
+        marks = self._marks
+        if not marks or now_us >= marks[-1][0] + FORGET_MS * 125:
+            marks.append((now_us, stamp_ms - 1))
+
+    def marks(self, stamp_ms: int) -> Marks:
+        """What this node knows of the age of the receipts up to `stamp_ms`, the last applied stamp. Later
+        receipts may be younger than the times that it saw as the leader, but their stamps are above that."""
+        known = [(now_us, min(seen_ms, stamp_ms)) for now_us, seen_ms in self._marks]
+        return deque(known, maxlen=_MARKS_MAX)
+
+    def inherit(self, marks: Marks) -> None:
+        """The shard has just split off, with a copy of the receipts of which its parent knew this."""
+        self._marks = marks
+
     def _forget_before(self, now_ms: int, now_us: int) -> int:
         """Receipts up to this stamp have been here for FORGET_MS, whatever the clocks of the nodes say."""
         marks = self._marks
-        if not marks or now_us >= marks[-1][0] + FORGET_MS * 125:
+        if now_us >= self._mark_us:
             marks.append((now_us, now_ms))
+            self._mark_us = now_us + FORGET_MS * 125
         old_us = now_us - FORGET_MS * 1000
         while len(marks) > 1 and marks[1][0] <= old_us:
             marks.popleft()
@@ -222,9 +248,8 @@ class Forgetting:
         self._forgets = False
 
     def stop(self, stamp_ms: int) -> None:
-        """This node does not lead the shard any more. Other leaders' receipts may be younger than the times
-        that it saw, but their stamps are above `stamp_ms`, the last applied one."""
-        self._marks = deque([(now_us, min(seen_ms, stamp_ms)) for now_us, seen_ms in self._marks])
+        """This node does not lead the shard any more. `stamp_ms` is the last applied stamp."""
+        self._marks = self.marks(stamp_ms)
         self._next_ms = 0
 
 

@@ -29,6 +29,7 @@ from quoit.quorum.agreement import (
     Entry,
 )
 from quoit.quorum.members import Members, decode_members
+from quoit.shard.forgetting import Marks
 from quoit.shard.intents import transactions_range
 from quoit.shard.locks import Locks
 from quoit.shard.merging import Take, decode_take
@@ -56,11 +57,13 @@ class Child(msgspec.Struct):
 
     epoch      since when it has them. The parent's epoch may have risen again before the node looks
     deletions  what the parent knew about deleted keys, so that a WATCH survives the split
+    marks      what it knew about the age of its receipts
     """
 
     place: ShardRange
     epoch: int
     deletions: Deletions
+    marks: Marks
 
 
 class StateMachine:
@@ -281,7 +284,8 @@ class StateMachine:
             # Otherwise this node learns late of the split, and its replica of the child is a leader's copy.
             groups += self._copies(split)
             groups.append(([], {state_key(split.child): encode_state(child)}))
-        self.children.append(Child(place, state.epoch, self.deletions.copy()))
+        marks = self.receipts.forgetting.marks(state.stamp_ms - 1)
+        self.children.append(Child(place, state.epoch, self.deletions.copy(), marks))
         self._go_on()
         self.take_slots(state.slot_low, split.at - 1)
 
