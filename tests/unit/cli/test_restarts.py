@@ -247,6 +247,30 @@ def test_old_and_new_workers_stay_in_the_zone_of_their_machine(
     assert [worker.config.zone for worker in workers] == [zone] * given["workers"]
 
 
+@pytest.mark.parametrize(
+    ("first", "given", "zone"),
+    [
+        ("1=127.0.0.1:2@rack1", {}, "rack1"),
+        ("1=127.0.0.1:2@rack1", {"zone": "db"}, "db"),
+        ("1=127.0.0.1:2@rack1", {"node_id": JOINED}, "db"),
+        ("1=127.0.0.1:2", {}, "db"),
+    ],
+)
+def test_a_new_worker_without_a_node_id_or_zone_takes_the_zone_of_the_first_peer(
+    first: str, given: dict[str, Any], zone: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """This pins a limit of docs/how-to/change-a-cluster.md. The machine's recorded zone is `db`."""
+    monkeypatch.setattr(worker_settings, "open_ports", lambda settings, *_: (settings, {}))
+    directory = tmp_path / "worker-1"
+    create(directory, JOINED)
+    nodes = (NodeRecord(id=JOINED, name="db-1", zone="db", state=LIVE),)
+    write_record(RealDisk(str(directory)), ClusterState(version=1, nodes=nodes))
+    values = {"data_dir": str(tmp_path), "workers": 2, "join": "127.0.0.1:1", "peers": [first]}
+    worker_settings.remember_workers(settled({**values, "node_id": 0, **given}))
+    _, new = worker_settings.workers_of(given, {**values, **given})
+    assert new.config.zone == zone
+
+
 def test_listed_workers_that_the_cluster_has_numbered_start_after_a_change_of_their_zone(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
