@@ -1,11 +1,13 @@
 """A job that cannot go on does not estimate its time left."""
 
+import pytest
 from msgspec.structs import replace
 
 from quoit.cluster.changes import Progress
 from quoit.cluster.decide import decide
 from quoit.cluster.jobs import job_view
 from quoit.cluster.overview import frame_of
+from tests.known_limits import beyond
 from tests.unit.cluster.large import large_member
 from tests.unit.cluster.test_decide import after, begun
 
@@ -32,6 +34,15 @@ def test_a_job_has_no_rate_while_the_clock_is_behind_its_beginning():
     job = state.running()
     view = job_view(state, job, job.begun_ms - 1)
     assert (view.rate, view.eta_s) == (0, -1)
+
+
+@pytest.mark.parametrize("ahead_ms", [0, beyond("a job's start has the record's time", 59_000)])
+def test_the_rate_of_a_job_counts_the_whole_minute_that_it_has_run(ahead_ms):
+    """The record's time is ahead of the node's clock by `ahead_ms`."""
+    state, _ = after_one_step()
+    job = state.running()
+    view = job_view(state, job, job.begun_ms + 60_000 - ahead_ms)
+    assert view.rate == view.moved / 60
 
 
 def test_the_console_says_that_a_job_waits_while_the_record_has_no_leader():
