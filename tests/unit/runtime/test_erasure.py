@@ -13,6 +13,7 @@ import pytest
 
 import quoit
 from quoit.base.errors import BadRequest, DiskFault
+from quoit.cli import auto_join
 from quoit.client.simulated import SimulatedCluster
 from quoit.gateways.resp.gateway import RespGateway, RespSettings
 from quoit.node.services import snapshots
@@ -442,6 +443,33 @@ def test_a_round_names_what_a_salvage_has_left_behind(tmp_path, name):
         await driver.stop()
         assert str(left).removesuffix("/000012.sst") in problem
         assert not driver.erasure.problem
+
+    asyncio.run(main())
+
+
+@pytest.mark.slow
+def test_a_round_neither_erases_nor_names_the_files_of_a_refused_start(tmp_path):
+    """A limit: docs/how-to/audit-and-erase.md"""
+    word, directory = secrets.token_urlsafe(36), tmp_path / "n1"
+
+    async def started_with_word():
+        driver = Driver(options(tmp_path, engine="rocks"))
+        await driver.start()
+        assert await Client(driver).ask("SET", "a", word) == b"+OK\r\n"
+        return driver
+
+    async def main():
+        await (await started_with_word()).stop()
+        auto_join._set_aside(directory)
+        (aside,) = directory.glob("refused-*")
+        kept = {f"{aside.name}/{name}" for name in files_with(aside, word)}
+        driver = await started_with_word()
+        await Client(driver).ask("DEL", "a")
+        assert set(files_with(directory, word)) > kept
+        await driver.erasure._try(driver.clock.wall_ms() + 1)
+        await driver.stop()
+        assert not driver.erasure.problem
+        assert kept and set(files_with(directory, word)) == kept
 
     asyncio.run(main())
 
