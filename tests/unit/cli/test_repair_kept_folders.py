@@ -1,0 +1,78 @@
+"""Which of several folders `before-repair*` has the files from before the last repair. The manual says to use
+the one with the highest number (docs/explanation/storage-and-damage.md)."""
+
+import shutil
+from pathlib import Path
+
+import pytest
+
+from quoit.cli import main
+from quoit.quorum.agreement import EMPTY, Entry
+from quoit.runtime.disk import RealDisk
+from quoit.storage.api import ShardUpdate
+from quoit.storage.log import Log
+from quoit.storage.log_format import segment_name
+from tests.known_limits import beyond
+from tests.unit.cli.test_repair import damage, directory
+from tests.unit.storage.helpers import write
+
+__all__ = ["directory"]
+
+pytestmark = pytest.mark.slow
+
+
+def repair(directory: Path) -> None:
+    assert main.dispatch(["repair", str(directory), "--accept-loss"]) == 0
+
+
+def kept(directory: Path) -> list[Path]:
+    return sorted(directory.glob("before-repair*"))
+
+
+def segments(directory: Path) -> dict[str, bytes]:
+    return {path.name: path.read_bytes().rstrip(b"\0") for path in directory.glob("log/*.log")}
+
+
+def lose_a_new_entry(directory: Path) -> None:
+    log, _ = Log.open(RealDisk(str(directory / "log")), 1 << 16)
+    entry = Entry(log.last_indexes()[0] + 1, 1, EMPTY, b"intact")
+    write(log, ShardUpdate(0, None, [entry], None, None))
+    log.close()
+    path = directory / "log" / segment_name(log.segment)
+    path.write_bytes(path.read_bytes().replace(b"intact", b"broken"))
+
+
+def test_a_repair_takes_the_next_number_after_an_incomplete_folder(directory: Path) -> None:
+    """A repair that is killed while it links the files cannot remove its folder."""
+    (directory / "before-repair" / "log").mkdir(parents=True)
+    damage(directory)
+    before = segments(directory)
+    repair(directory)
+    assert [one.name for one in kept(directory)] == ["before-repair", "before-repair-2"]
+    assert [segments(one) for one in kept(directory)] == [{}, before]
+
+
+def test_a_repair_that_finds_nothing_missing_adds_no_number(directory: Path) -> None:
+    damage(directory)
+    before = segments(directory)
+    repair(directory)
+    repair(directory)
+    assert [segments(one) for one in kept(directory)] == [before]
+
+
+@pytest.mark.parametrize(
+    "deleted",
+    [None, "before-repair-2", beyond("a repair takes the lowest free number", "before-repair")],
+)
+def test_the_highest_number_has_the_files_from_before_the_last_repair(
+    directory: Path, deleted: str | None
+) -> None:
+    for _ in range(2):
+        lose_a_new_entry(directory)
+        repair(directory)
+    if deleted:
+        shutil.rmtree(directory / deleted)
+    lose_a_new_entry(directory)
+    before = segments(directory)
+    repair(directory)
+    assert segments(kept(directory)[-1]) == before
