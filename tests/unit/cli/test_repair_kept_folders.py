@@ -2,6 +2,7 @@
 the one with the highest number (docs/explanation/storage-and-damage.md)."""
 
 import shutil
+from contextlib import suppress
 from pathlib import Path
 
 import pytest
@@ -76,3 +77,20 @@ def test_the_highest_number_has_the_files_from_before_the_last_repair(
     before = segments(directory)
     repair(directory)
     assert segments(kept(directory)[-1]) == before
+
+
+def test_the_highest_number_has_the_repaired_log_if_the_second_run_was_interrupted_too(
+    directory: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def interrupted(*_: object, **__: object) -> None:
+        raise KeyboardInterrupt
+
+    damage(directory)
+    before = segments(directory)
+    repair(directory)
+    repaired = segments(directory)
+    with monkeypatch.context() as patch, suppress(KeyboardInterrupt):
+        patch.setattr("quoit.runtime.alone.open_log", interrupted)
+        main.dispatch(["repair", str(directory), "--accept-loss"])
+    repair(directory)
+    assert [segments(one) for one in kept(directory)] == [before, repaired]
