@@ -9,8 +9,10 @@ from redis._parsers import _AsyncHiredisParser, _AsyncRESP3Parser
 
 import quoit
 from quoit.client.simulated import SimulatedCluster
+from quoit.client.testing import MemoryStore
 from tests.client.fake import FakeNode
 from tests.client.test_cache import _CHANGED, _needs_redis_py
+from tests.real.nodes import PATIENCE_S
 
 
 @pytest.mark.slow
@@ -78,3 +80,41 @@ def test_the_news_of_a_broken_redirection_is_no_reply(parser: Any) -> None:
     broken = b">2\r\n$21\r\ntracking-redir-broken\r\n:7\r\n"
     with closing(FakeNode(broken + b"+stale\r\n", b"+v\r\n")) as node:
         asyncio.run(main(node))
+
+
+@pytest.mark.parametrize("reads_first", [False, True])
+def test_in_memory_a_reader_of_news_does_not_get_the_replies_to_earlier_commands(
+    quoit_memory: MemoryStore, reads_first: bool
+) -> None:
+    async def main() -> None:
+        async with quoit_memory.async_client(protocol=3, single_connection_client=True) as db:
+            await db.execute_command("CLIENT TRACKING", "ON", "BCAST")
+            quoit_memory.client().set("k", "v")
+            connection: Any = db.connection
+            if reads_first:
+                await connection.read_response(push_request=True)
+            await connection.send_command("ECHO", "stale")
+            if not reads_first:
+                await connection.read_response(push_request=True)
+            assert [await db.get("k"), await db.echo("new")] == [b"v", b"new"]
+
+    asyncio.run(main())
+
+
+def test_in_memory_a_reader_waits_for_news_while_other_tasks_use_its_connection(
+    quoit_memory: MemoryStore,
+) -> None:
+    async def main() -> None:
+        async with quoit_memory.async_client(protocol=3, single_connection_client=True) as db:
+            await db.execute_command("CLIENT TRACKING", "ON")
+            connection: Any = db.connection
+            for value in (None, b"v"):
+                reader = asyncio.ensure_future(connection.read_response(push_request=True))
+                await asyncio.sleep(0)
+                assert await db.get("k") == value
+                await asyncio.sleep(0)
+                assert not reader.done()
+                quoit_memory.client().set("k", "v")
+                await asyncio.wait_for(reader, PATIENCE_S)
+
+    asyncio.run(main())

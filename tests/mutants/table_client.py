@@ -918,6 +918,17 @@ CLIENT_MUTANTS = [
         test="tests/client/test_pops_of_closed_loops.py::test_closing_the_client_ends_the_pop",
     ),
     Mutant(
+        id="xCNEWSMEMORY",
+        what="a task in memory gets the replies to earlier commands after it has read an invalidation",
+        module="quoit.client.memory_async",
+        function="AsyncMemoryConnection.read_response",
+        old="has_subscriber(self)",
+        new="True",
+        checks="test",
+        test="tests/client/test_news_before_replies.py"
+        "::test_in_memory_a_reader_of_news_does_not_get_the_replies_to_earlier_commands",
+    ),
+    Mutant(
         id="xCSINGLE1",
         what="a thread shares its connection with the command of a client that was closed",
         module="quoit.client.single",

@@ -14,6 +14,7 @@ from quoit.client.interrupts import raise_own
 from quoit.client.memory_channel import LOST, SILENT, Channel, Common, is_news
 from quoit.client.packing import as_pipeline
 from quoit.client.retries import AsyncSingleAttempt
+from quoit.client.rule import has_subscriber
 from quoit.client.signals import uninterrupted
 from quoit.client.versions import AsyncConnectionBase
 
@@ -145,12 +146,7 @@ class AsyncMemoryConnection(Common, AsyncConnectionBase, AsyncAbstractConnection
 
     async def process_invalidation_messages(self) -> None:
         while self._writer is not None and (self._channel.pipe.replies or self._replies.has_data()):
-            channel, listens = self._channel, self._channel.listens
-            try:
-                await self.read_response(push_request=True)
-            finally:
-                # A listener would keep the replies to interrupted commands.
-                channel.listens = listens
+            await self.read_response(push_request=True)
 
     async def read_response(
         self,
@@ -160,14 +156,18 @@ class AsyncMemoryConnection(Common, AsyncConnectionBase, AsyncAbstractConnection
         disconnect_on_error: bool = True,
         **options: Any,
     ) -> Any:
-        if options.get("push_request") and self._writer is not None:
-            # PubSub.run reads before another task subscribes to the first channel.
-            self._channel.listens = True
+        wants_message = bool(options.get("push_request"))
+        if wants_message and self._writer is not None and not self._channel.listens:
+            # PubSub.run reads before another task subscribes to the first channel. A reader of invalidations
+            # is no listener, or its next command would get a reply that it has left unread.
+            self._channel.listens = has_subscriber(self)
         while True:
             try:
-                reply = await self._read(not disable_decoding, timeout, disconnect_on_error)
+                reply = await self._read(
+                    not disable_decoding, timeout, disconnect_on_error, wants_message=wants_message
+                )
             except redis.ConnectionError as error:
-                if not options.get("push_request"):
+                if not wants_message:
                     self._check_outcome(error)
                 raise
             if isinstance(reply, redis.ConnectionError):
@@ -181,17 +181,19 @@ class AsyncMemoryConnection(Common, AsyncConnectionBase, AsyncAbstractConnection
             handle = getattr(self._parser, "invalidation_push_handler_func", None)
             if handle is not None:
                 await handle(reply)
-            if options.get("push_request"):
+            if wants_message:
                 return None
 
-    async def _read(self, decode: bool, timeout: float | None, disconnect_on_error: bool) -> Any:
+    async def _read(
+        self, decode: bool, timeout: float | None, disconnect_on_error: bool, *, wants_message: bool
+    ) -> Any:
         if self._writer is None:
             # Since 8.2, redis-py lets other tasks run between the replies to a long pipeline.
             raise redis.ConnectionError(
                 LOST if len(self._sent) > 1 else "the connection was closed"
             )
         channel = self._channel
-        if channel.must_wait(self._replies):
+        if channel.must_wait(self._replies, wants_message=wants_message):
             try:
                 if timeout is None and channel.is_monitor():
                     if not await self._wait(self._monitor_s):

@@ -71,8 +71,8 @@ class Channel:
     user    the thread that has sent a command and not put the connection back, or 0
     owes    the number of replies that nobody has read. Without a cache, only those to the latest command or
             pipeline count
-    listens  the client has been a subscriber, or has asked for messages. Such clients send commands without
-             reading the replies first, and go on reading while they have no channels
+    listens  the client has been a subscriber, or its PubSub has asked for messages. Such clients send
+             commands without reading the replies first, and go on reading while they have no channels
     """
 
     served: RespConnection
@@ -203,16 +203,16 @@ class Channel:
         self.owes = 0
         return False
 
-    def must_wait(self, reader: Any) -> bool:
-        """Whether the client is a subscriber, watches the others (MONITOR), or has sent a blocking command,
-        and nothing has come."""
+    def must_wait(self, reader: Any, *, wants_message: bool = False) -> bool:
+        """Whether the client wants a message, is a subscriber, watches the others (MONITOR), or has sent a
+        blocking command, and nothing has come."""
         if self.pipe.replies or reader.has_data():
             return False
         # Unlike in `is_spoiled`, `left` does not count: a single client goes on with its transaction.
         if self.pipe.closed or not self.ready or self.store.damaged:
             return False
         served = self.served
-        if self.is_subscriber() or self.is_monitor():
+        if wants_message or self.is_subscriber() or self.is_monitor():
             return True
         # Another thread may have ended the blocking command, and not have written its reply yet.
         with self.store.lock:
