@@ -1,6 +1,7 @@
 """A client with a single connection is closed in the middle of a transaction."""
 
 from collections.abc import Callable
+from contextlib import suppress
 from typing import Any
 
 import pytest
@@ -9,6 +10,7 @@ import redis
 from quoit.client.simulated import SimulatedCluster
 from quoit.client.testing import MemoryStore
 from tests.client.plain import Plain
+from tests.known_limits import beyond
 
 
 @pytest.fixture(params=["memory", "cluster"])
@@ -50,3 +52,36 @@ def test_its_connection_stays_open_after_a_complete_transaction(db: Any) -> None
         single.execute_command("MULTI")
         single.execute_command("EXEC")
     assert db.client_id() == before
+
+
+@pytest.mark.parametrize(
+    "is_closed",
+    [False, beyond("closing ends the WATCH, and later commands get no error for that", True)],
+)
+def test_a_transaction_that_goes_on_does_not_overwrite_a_newer_value(
+    db: Any, is_closed: bool
+) -> None:
+    """Another thread or task may close the client between two commands of the transaction."""
+    with db.client() as single:
+        single.execute_command("WATCH", "k")
+        if is_closed:
+            (single.aclose if isinstance(single, Plain) else single.close)()
+        db.set("k", "newer")
+        with suppress(redis.WatchError):
+            single.execute_command("MULTI")
+            single.execute_command("SET", "k", "older")
+            single.execute_command("EXEC")
+    assert db.get("k") == b"newer"
+
+
+@pytest.mark.parametrize(
+    "end", ["UNWATCH", beyond("the client takes it for the end", "EXEC", raises=redis.WatchError)]
+)
+def test_an_exec_without_multi_leaves_no_watch_in_the_pool(end: str) -> None:
+    """The node refuses such an EXEC, and goes on watching."""
+    db = SimulatedCluster(nodes=1).client()
+    with db.client() as single, suppress(redis.ResponseError):
+        single.execute_command("WATCH", "k")
+        single.execute_command(end)
+    db.set("k", 1)
+    assert db.pipeline().incr("n").execute() == [1]
