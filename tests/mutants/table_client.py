@@ -396,9 +396,9 @@ CLIENT_MUTANTS = [
         id="xA14",
         redis_py_before=(8, 2),
         what="a client in memory with a cache gets the replies to an interrupted pipeline",
-        module="quoit.client.memory",
-        function="MemoryConnection._owed",
-        old="replies + self._sock.owes",
+        module="quoit.client.memory_channel",
+        function="Channel.send",
+        old="self.owes + replies",
         new="1",
         checks="test",
         test="tests/client/test_cache.py::"
@@ -927,6 +927,17 @@ CLIENT_MUTANTS = [
         checks="test",
         test="tests/client/test_news_before_replies.py"
         "::test_in_memory_a_reader_of_news_does_not_get_the_replies_to_earlier_commands",
+    ),
+    Mutant(
+        id="xCUNREADMEMORY",
+        what="a client in memory gets a reply that a library has left unread",
+        module="quoit.client.memory_channel",
+        function="Channel.send",
+        old="self.owes + replies",
+        new="replies",
+        checks="test",
+        test="tests/client/test_replies_left_unread.py"
+        "::test_later_commands_get_their_own_replies_after_an_error_has_ended_the_reading",
     ),
     Mutant(
         id="xCSINGLE1",

@@ -89,16 +89,12 @@ class MemoryConnection(Common, NewsReader, AbstractConnection):
             # There may be news among the replies that are discarded.
             self.forget_cached()
         # `send` fails if an exception in another thread has made the node start again.
-        if self._must_reopen(channel) or not channel.send(command, self._owed(replies)):
+        if self._must_reopen(channel) or not channel.send(command, replies):
             self.disconnect()
             # It also fails if another thread has closed the connection, which ends a WATCH.
             self._check_transaction()
             self.connect_check_health(check_health=False)
-            self._open_channel().send(command, self._owed(replies))
-
-    def _owed(self, replies: int) -> int:
-        """The channel's `owes` after it has sent commands with so many replies."""
-        return replies + self._sock.owes if self.has_cache and self._sock is not None else replies
+            self._open_channel().send(command, replies)
 
     def send_packed_command(self, command: Any, check_health: bool = True) -> None:
         command = as_pipeline(command)

@@ -69,8 +69,8 @@ class Channel:
     first_db  the database in which the latest command, pipeline or transaction began
     progress  how far the store got with the latest command or pipeline. An exception counts as "cut"
     user    the thread that has sent a command and not put the connection back, or 0
-    owes    the number of replies that nobody has read. Without a cache, only those to the latest command or
-            pipeline count
+    owes    the number of replies that nobody has read. For a client that `listens`, only those to the latest
+            command or pipeline count, because it may get them as messages
     listens  the client has been a subscriber, or its PubSub has asked for messages. Such clients send
              commands without reading the replies first, and go on reading while they have no channels
     """
@@ -95,14 +95,14 @@ class Channel:
     def _connect(self) -> None:
         self.served = self.store.connect(self.pipe)
 
-    def send(self, command: Any, owed: int = 1) -> bool:
+    def send(self, command: Any, replies: int = 1) -> bool:
         """Run one or more packed commands. Returns False if the client should connect again and repeat this,
         because nothing was done, and the connection was not in a transaction."""
         data = command if isinstance(command, bytes) else b"".join(command)
         self.user = get_ident()
         if self.served.subscriptions is not None:
             self.listens = True
-        self.owes = owed
+        self.owes = replies if self.listens else self.owes + replies
         was_bound, self.is_bound = self.in_transaction(), False
         if not was_bound:
             self.outer = id(sys.exc_info()[1])
