@@ -1,10 +1,11 @@
 """A program with its own cache reads invalidations while a reply is missing."""
 
 import asyncio
-from contextlib import closing
+from contextlib import closing, suppress
 from typing import Any
 
 import pytest
+import redis
 from redis._parsers import _AsyncHiredisParser, _AsyncRESP3Parser
 
 import quoit
@@ -12,6 +13,7 @@ from quoit.client.simulated import SimulatedCluster
 from quoit.client.testing import MemoryStore
 from tests.client.fake import FakeNode
 from tests.client.test_cache import _CHANGED, _needs_redis_py
+from tests.known_limits import limit
 from tests.real.nodes import PATIENCE_S
 
 
@@ -118,3 +120,12 @@ def test_in_memory_a_reader_waits_for_news_while_other_tasks_use_its_connection(
                 await asyncio.wait_for(reader, PATIENCE_S)
 
     asyncio.run(main())
+
+
+@limit("in memory, only asyncio waits for news", raises=redis.ConnectionError)
+def test_in_memory_a_thread_waits_for_news(quoit_memory: MemoryStore) -> None:
+    with quoit_memory.client(protocol=3, single_connection_client=True) as db:
+        db.execute_command("CLIENT TRACKING", "ON")
+        connection: Any = db.connection
+        with suppress(redis.TimeoutError):
+            connection.read_response(push_request=True, timeout=0.01)
