@@ -14,7 +14,7 @@ def replace_shop_at_node_3(cluster, before_records=lambda: None):
     admin = cluster.line()
     assert admin("ACL DELUSER nobody") == 0  # This brings node 1 up to date.
     records = [cluster.member(1).cluster.state]
-    for command in ("ACL DELUSER shop", "ACL SETUSER shop on >new +@all ~*"):
+    for command in ("ACL DELUSER shop", "ACL SETUSER shop on >new +@all ~* &*"):
         assert admin(command) in (1, b"OK")
         records.append(cluster.member(1).cluster.state)
     assert records[-1].version == records[0].version + 2
@@ -114,3 +114,31 @@ def test_a_waiting_change_goes_on_if_another_user_is_added_again(cluster):
     cluster.add("shop", "+@all ~*")
     go_on()
     assert ada.take() == b"OK"
+
+
+WAITING = {
+    "transaction": ["MULTI", "GET secret"],
+    "subscription": ["SUBSCRIBE news"],
+    "tracking": ["HELLO 3", "CLIENT TRACKING on BCAST"],
+    "changes": ["XREAD BLOCK 0 STREAMS __keyspace@0__:* $"],
+    "script": ["BLPOP jobs 0", ["EVAL", "return redis.call('GET', 'secret')", "0"]],
+}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("kind", WAITING)
+def test_nothing_that_the_deleted_user_has_begun_shows_later_data(cluster, kind):
+    cluster.client(3).xread({"__keyspace@0__:*": "+"})  # This waits until the cluster has moments.
+    cluster.add("shop", "+@all ~* &*")
+    shop = cluster.line(3, "shop")
+    shop.send(*WAITING[kind])
+    cluster.run(0.2)
+    replace_shop_at_node_3(cluster)
+    admin = cluster.line()
+    for command in ("MSET secret hush hush 1", "RPUSH jobs 1", "PUBLISH news hush"):
+        assert not isinstance(admin(command), str)
+    if kind == "transaction" and not shop.pipe.closed:
+        shop.send("EXEC")
+    cluster.run(1)
+    assert b"hush" not in b"".join(shop.pipe.replies)
+    assert shop.pipe.closed
