@@ -5,6 +5,7 @@ import pytest
 from quoit.cluster.record import RecordMessage
 from quoit.cluster.state import encode_cluster
 from quoit.node.links import _encode
+from tests.known_limits import beyond
 
 
 def replace_shop_at_node_3(cluster, before_records=lambda: None):
@@ -142,3 +143,22 @@ def test_nothing_that_the_deleted_user_has_begun_shows_later_data(cluster, kind)
     cluster.run(1)
     assert b"hush" not in b"".join(shop.pipe.replies)
     assert shop.pipe.closed
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "cut_s", [6, beyond("the record's leader does not check who has sent a change", 0)]
+)
+def test_a_change_from_a_node_that_was_cut_off_gives_the_new_user_no_old_password(cluster, cut_s):
+    """`cut_s` is how long the cut goes on after the new user was added."""
+    _, go_on = hold_a_change_of_ada(cluster, "offload_audit")
+    cluster.partition(2)
+    cluster.run(3.5)  # Now changes no longer wait for node 2.
+    go_on()
+    admin = cluster.line()
+    assert admin("ACL DELUSER ada") == 1
+    assert admin("ACL SETUSER ada on >new +@all ~*") == b"OK"
+    cluster.run(cut_s)
+    cluster.heal()
+    cluster.run(5)
+    assert "WRONGPASS" in str(cluster.line()("AUTH ada old"))
