@@ -416,10 +416,21 @@ FEED_MUTANTS = [
         what="the present ID comes before an acknowledged write of a leader whose clock is ahead",
         module=_READER,
         function="FeedReader.present",
-        old="yield from _ask_heads(HEAD, self.shards())",
+        old="yield from self._heads(HEAD)",
         new="pass",
         checks="test",
         test="tests/unit/node/backups/test_start_of_feed.py"
         "::test_a_new_consumer_does_not_get_a_write_that_was_acknowledged_before_it_began",
+    ),
+    Mutant(
+        id="xPLUSSPLIT",
+        what="the present ID comes before an acknowledged write in a shard of which the node has not heard",
+        module=_READER,
+        function="FeedReader.present",
+        old="yield from self._heads(HEAD)",
+        new="yield from _ask_heads(HEAD, self.shards())",
+        checks="test",
+        test="tests/unit/node/backups/test_start_of_feed.py"
+        "::test_the_present_id_follows_a_write_in_a_shard_of_which_the_node_has_not_heard_yet",
     ),
 ]

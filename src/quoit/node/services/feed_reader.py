@@ -162,7 +162,8 @@ class FeedReader:
         """An entry whose ID lies between all that can be read now and all that is not committed yet."""
         # The replies bring this node every leader's latest moment, and its next frames pass that on.
         # Otherwise a mark could come before an acknowledged write of a leader whose clock is ahead.
-        yield from _ask_heads(HEAD, self.shards())
+        # The replies must cover all slots, because this node may not have heard of a split yet.
+        yield from self._heads(HEAD)
         heads = yield from self._heads(PASS)
         self.told = self.after = (min(head.position.moment for head in heads), LAST)
         return [progress(self.told)]
