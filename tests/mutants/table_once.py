@@ -1118,4 +1118,15 @@ ONCE_MUTANTS = [
         test="tests/unit/node/receipts/test_replies_of_earlier_copies.py::"
         "test_a_large_reply_without_a_job_does_not_hide_a_later_pop",
     ),
+    Mutant(
+        id="xLargePop3",
+        what="a node drops a job that has reached it, because no leader answers the repetition",
+        module="quoit.node.large_pops",
+        function="LargePops.final_reply",
+        old='reply[:1] == b"-" and reply != OVERTAKEN',
+        new="reply == TOO_LARGE",
+        checks="test",
+        test="tests/unit/node/receipts/test_replies_of_earlier_copies.py::"
+        "test_a_job_that_has_reached_the_node_survives_a_failed_repetition",
+    ),
 ]

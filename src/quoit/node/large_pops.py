@@ -3,7 +3,8 @@
 A node repeats a pop as soon as it doubts the leader, and the receipt may then only say that the reply is
 lost. But the reply to an earlier copy can still arrive, and nothing else has the popped elements. So the
 node collects that reply, and passes it on instead of the error. If the error comes first, the pop waits for
-as long as it would have without the repetition.
+as long as it would have without the repetition. A collected reply also replaces the error of a repetition
+that no leader has answered.
 
 This needs a reply which proves that its copy is the one that took effect. Most transactions and scripts can
 return much and change nothing, and a later copy of them would then run again.
@@ -18,7 +19,7 @@ from quoit.data.table import is_nothing
 from quoit.shard.batch import Transaction, pops
 from quoit.shard.items import Item
 from quoit.shard.receipt_format import TOO_LARGE
-from quoit.shard.receipts import Once
+from quoit.shard.receipts import OVERTAKEN, Once
 
 __all__ = ["LargePops"]
 
@@ -85,7 +86,8 @@ class LargePops:
             return
         pop = copy.pop
         pop.requests.remove(request)
-        if len(reply) > limits.REPLY_BYTES_SMALL and not (reply[:1] == b"-" or is_nothing(reply)):
+        own = reply.removeprefix(b"*1\r\n")  # A transaction wraps the reply of its command.
+        if len(own) > limits.REPLY_BYTES_SMALL and not (own[:1] == b"-" or is_nothing(reply)):
             pop.reply = reply
         if pop.item.once in self._waiting and not _may_arrive(pop):
             self._answer(pop.shard, pop.item, TOO_LARGE)
@@ -114,7 +116,9 @@ class LargePops:
         self._waiting.pop(once, None)
         for request in pop.requests:
             del self._copies[request]
-        return pop.reply if reply == TOO_LARGE else reply
+        # After OVERTAKEN, the client has left, and another attempt may have the elements.
+        has_failed = reply[:1] == b"-" and reply != OVERTAKEN
+        return pop.reply if has_failed and pop.reply != TOO_LARGE else reply
 
 
 def _may_arrive(pop: _Pop) -> bool:

@@ -97,6 +97,46 @@ def test_a_rescued_job_goes_back_if_its_worker_has_left(counts):
     assert jobs_left(cluster) == 2
 
 
+def fail_repetition(cluster, worker, fault):
+    """The node repeats the pop, and then gets the first reply. No leader answers the repetition."""
+    leader, others = cluster.leader(), [one for one in cluster.nodes if one != worker.number]
+    cluster.slow |= {(worker.number, other) for other in others}
+    cluster.pass_ms(700)
+    assert worker.node.commands.counters["writes_repeated"] == 1
+    cluster.release((leader, worker.number))
+    cluster.run()
+    if fault == "no leader":
+        for other in others:
+            cluster.disconnect(worker.number, other)
+    cluster.pass_s(6)
+    for other in others:
+        cluster.connect(worker.number, other)
+    cluster.release()
+    cluster.pass_s(2)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("fault", ["no leader", "no answer"])
+@pytest.mark.parametrize("counts", [False, True])
+@pytest.mark.parametrize("line", [*POPS, "BLPOP jobs 1"])
+def test_a_job_that_has_reached_the_node_survives_a_failed_repetition(line, counts, fault):
+    cluster, worker, ticket = pop_slowly(line, counts=counts)
+    fail_repetition(cluster, worker, fault)
+    assert len(worker.replies[ticket]) > len(JOB)
+    assert jobs_left(cluster) == 1
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("fault", ["no leader", "no answer"])
+@pytest.mark.parametrize("counts", [False, True])
+@pytest.mark.parametrize("size", [2000, len(JOB)])
+def test_such_a_job_goes_back_once_if_its_worker_has_left(size, counts, fault):
+    cluster, worker, _ = pop_slowly("BLPOP jobs 0", counts=counts, job=JOB[:size])
+    worker.node.commands.close_session(worker.session)
+    fail_repetition(cluster, worker, fault)
+    assert jobs_left(cluster) == 2
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize("end", ["time-out", "unblock", "hang-up"])
 @pytest.mark.parametrize(
