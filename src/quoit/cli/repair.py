@@ -344,10 +344,12 @@ def _keep(directory: Path) -> Path:
     segment, so that is left out."""
     from quoit.storage.log_format import SPARE
 
-    number, kept = 1, directory / _KEPT
-    while kept.exists():
-        number += 1
-        kept = directory / f"{_KEPT}-{number}"
+    # People may have deleted earlier folders, and the highest number has to be the newest.
+    ends = [one.name.removeprefix(f"{_KEPT}-") for one in directory.glob(f"{_KEPT}-*")]
+    last = max((int(end) for end in ends if end.isdecimal()), default=0)
+    kept = directory / _KEPT
+    if last or kept.exists():
+        kept = directory / f"{_KEPT}-{max(last, 1) + 1}"
     kept.mkdir(0o700)
     try:
         for name in _PARTS:

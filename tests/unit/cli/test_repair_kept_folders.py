@@ -13,7 +13,6 @@ from quoit.runtime.disk import RealDisk
 from quoit.storage.api import ShardUpdate
 from quoit.storage.log import Log
 from quoit.storage.log_format import segment_name
-from tests.known_limits import beyond
 from tests.unit.cli.test_repair import damage, directory
 from tests.unit.storage.helpers import write
 
@@ -61,10 +60,7 @@ def test_a_repair_that_finds_nothing_missing_adds_no_number(directory: Path) -> 
     assert [segments(one) for one in kept(directory)] == [before]
 
 
-@pytest.mark.parametrize(
-    "deleted",
-    [None, "before-repair-2", beyond("a repair takes the lowest free number", "before-repair")],
-)
+@pytest.mark.parametrize("deleted", [None, "before-repair-2", "before-repair"])
 def test_the_highest_number_has_the_files_from_before_the_last_repair(
     directory: Path, deleted: str | None
 ) -> None:
