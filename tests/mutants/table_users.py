@@ -339,4 +339,15 @@ USER_MUTANTS = [
         test="tests/users/test_user_added_again.py"
         "::test_a_waiting_change_of_the_deleted_user_does_not_get_the_rights_of_the_new_one",
     ),
+    Mutant(
+        id="xRELAYEDNAME",
+        what="a request that was passed on outlives its user, whose name was added again",
+        module="quoit.gateways.admin.guard",
+        function="Guard._caller",
+        old="request.setdefault(_WAY_IN, way_in) == way_in",
+        new="True",
+        checks="test",
+        test="tests/users/test_user_added_again_at_the_leader.py"
+        "::test_a_waiting_request_of_a_deleted_user_does_not_run",
+    ),
 ]  # fmt: skip

@@ -14,7 +14,6 @@ from quoit.cli.ports import choose
 from quoit.gateways.admin.audit import USER
 from quoit.gateways.admin.relay import Relay
 from quoit.gateways.admin.server import serve_admin
-from tests.known_limits import beyond
 from tests.unit.runtime.test_driver import options
 from tests.unit.runtime.test_erasure import until
 from tests.unit.runtime.test_tls import SECRET
@@ -36,11 +35,7 @@ def passed_on(host, port, path, body):
     [
         (["ACL SETUSER other on"], True),
         (["ACL DELUSER ops"], False),
-        beyond(
-            "the leader knows the user of a request that was passed on only by its name",
-            ["ACL DELUSER ops", "ACL SETUSER ops on >new +@all"],
-            False,
-        ),
+        (["ACL DELUSER ops", "ACL SETUSER ops on >new +@all"], False),
     ],
     ids=["unchanged", "deleted", "added again"],
 )

@@ -40,6 +40,9 @@ _WRONG = "the user or the password is wrong, or the user is switched off"
 _OPERATIONS = ("/v1/jobs/", "/v1/nodes/", "/v1/ring/", "/v1/shards/")
 _CREDENTIALS = ("/v1/certificates", "/v1/tokens")
 """What these paths hand out stays valid when the node learns that the caller's password was removed."""
+_WAY_IN: web.RequestKey[tuple[bool, tuple[str, ...]]] = web.RequestKey("way_in")
+"""How the user of a request that was passed on could log in when that arrived. By a later check, another user
+may have the name."""
 _NO_USERS = (
     "this node has not got the cluster's users since its start; nothing was changed; try again, or ask "
     "another node"
@@ -142,8 +145,10 @@ class Guard:
     async def _caller(self, request: web.Request) -> str | None:
         """The request's user, or None if it needs none. Raises Wrong."""
         name = await self._relay.vouched_for(request)
-        if name is not None and (self._logins.user(name) or User()).on:
-            return name
+        if name is not None and (user := self._logins.user(name) or User()).on:
+            way_in = (user.nopass, user.passwords)
+            if request.setdefault(_WAY_IN, way_in) == way_in:
+                return name
         credentials = _credentials(request.headers.get("Authorization", ""))
         if credentials is None and (name := self.sessions.user(token_of(request))) is not None:
             return name
