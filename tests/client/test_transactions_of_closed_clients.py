@@ -54,10 +54,7 @@ def test_its_connection_stays_open_after_a_complete_transaction(db: Any) -> None
     assert db.client_id() == before
 
 
-@pytest.mark.parametrize(
-    "is_closed",
-    [False, beyond("closing ends the WATCH, and later commands get no error for that", True)],
-)
+@pytest.mark.parametrize("is_closed", [False, True])
 def test_a_transaction_that_goes_on_does_not_overwrite_a_newer_value(
     db: Any, is_closed: bool
 ) -> None:
@@ -72,6 +69,17 @@ def test_a_transaction_that_goes_on_does_not_overwrite_a_newer_value(
             single.execute_command("SET", "k", "older")
             single.execute_command("EXEC")
     assert db.get("k") == b"newer"
+
+
+@pytest.mark.parametrize("command", [("UNWATCH",), (b"watch", "other"), ("WATCH other",)])
+def test_a_closed_client_may_begin_anew(db: Any, command: tuple[Any, ...]) -> None:
+    with db.client() as single:
+        single.execute_command("WATCH", "k")
+        (single.aclose if isinstance(single, Plain) else single.close)()
+        assert single.get("k") is None
+        single.execute_command(*command)
+        single.execute_command("MULTI")
+        assert single.execute_command("EXEC") == []
 
 
 @pytest.mark.parametrize(

@@ -11,6 +11,7 @@ from typing import Any
 
 import redis
 import redis.asyncio
+from redis.utils import str_if_bytes
 
 from quoit.client.locks import reentrant_lock
 
@@ -22,6 +23,30 @@ def _is_in_transaction(connection: Any) -> bool:
     plain = getattr(connection, "_conn", connection)  # The cache has a proxy.
     # The program may have chosen a `connection_class` of its own.
     return hasattr(plain, "is_in_transaction") and plain.is_in_transaction()
+
+
+class _Watch:
+    """Keeps a transaction from going on without its WATCH, which ends when the client is closed."""
+
+    def __init__(self) -> None:
+        self._is_on = self._is_lost = False
+
+    def sends(self, args: tuple[Any, ...]) -> None:
+        """The client is about to send this command."""
+        name = str_if_bytes(args[0]) if args else None
+        if not isinstance(name, str):
+            return
+        name = name.partition(" ")[0].upper()
+        if name in ("WATCH", "UNWATCH", "EXEC", "DISCARD", "RESET"):
+            self._is_on, self._is_lost = name == "WATCH", False
+        elif name == "MULTI" and self._is_lost:
+            self._is_lost = False
+            raise redis.WatchError("nothing was changed: the client was closed after WATCH")
+
+    def end(self) -> None:
+        """The client gives up its connection."""
+        if self._is_on:
+            self._is_on, self._is_lost = False, True
 
 
 class SingleClient(redis.Redis):
@@ -37,6 +62,7 @@ class SingleClient(redis.Redis):
         self._calls: set[object] = set()
         self._guard = reentrant_lock()
         self._is_closed = False
+        self._watch = _Watch()
         super().__init__(*args, **options)
 
     def execute_command(self, *args: Any, **options: Any) -> Any:
@@ -44,6 +70,7 @@ class SingleClient(redis.Redis):
         try:
             with self._guard:
                 self._calls.add(call)
+                self._watch.sends(args)
             return super().execute_command(*args, **options)
         finally:
             self._calls.discard(call)
@@ -60,6 +87,8 @@ class SingleClient(redis.Redis):
             if self._calls:
                 return None
             connection, self.connection = self.connection, None
+            if connection is not None:
+                self._watch.end()
             return connection
 
     def close(self) -> None:
@@ -94,9 +123,11 @@ class AsyncSingleClient(redis.asyncio.Redis):
     def __init__(self, *args: Any, **options: Any) -> None:
         self._calls: dict[object, asyncio.AbstractEventLoop | None] = {}
         self._is_closing = False
+        self._watch = _Watch()
         super().__init__(*args, **options)
 
     async def execute_command(self, *args: Any, **options: Any) -> Any:
+        self._watch.sends(args)
         call = object()
         self._is_closing = False
         try:
@@ -113,6 +144,7 @@ class AsyncSingleClient(redis.asyncio.Redis):
         if self._calls or (connection := self.connection) is None:
             return
         self.connection = None
+        self._watch.end()
         try:
             await connection.disconnect(nowait=True)
         finally:
