@@ -389,8 +389,17 @@ PAXOS_MUTANTS = [
         function="review_chores",
         old="core.hears(core.members.voters, now_us)",
         new="True",
-        checks="test",
-        test="tests/unit/node/agreement/test_write_all_outages.py"
-        "::test_a_chore_waits_on_if_one_voter_leaves_before_another_one_returns",
+        checks="EXPECT",
+        scenario="expired-between-two-outages",
+    ),
+    Mutant(
+        id="xWaChoreProbe",
+        what="a chore opens a write as soon as all voters answer heartbeats",
+        module="quoit.shard.chores",
+        function="begin_chore",
+        old="if needs_all and ",
+        new="if needs_all and not replica._expects_commit(host.clock.now_us()) and ",
+        checks="EXPECT",
+        scenario="expired-beside-a-hanging-disk",
     ),
 ]
