@@ -181,9 +181,8 @@ REPLICA_MUTANTS = [
         function="on_pre_vote",
         old="not _may_be_replaced_unnoticed(core, sender, message)",
         new="True",
-        checks="test",
-        test="tests/agreement/test_forgotten_promises.py::"
-        "test_a_leader_that_steps_down_while_it_adds_a_voter_does_not_heal_by_a_late_append",
+        checks="SOUND",
+        scenario="ruined-after-a-promotion",
     ),
     Mutant(
         id="xV5Removing",
@@ -289,9 +288,8 @@ REPLICA_MUTANTS = [
         function="_may_be_replaced_unnoticed",
         old=" or lacks_change",
         new="",
-        checks="test",
-        test="tests/agreement/test_forgotten_promises.py::"
-        "test_a_replaced_leader_does_not_heal_a_replica_that_lacks_a_committed_promotion",
+        checks="SOUND",
+        scenario="ruined-after-a-promotion",
     ),
     Mutant(
         id="xV5Empty",
