@@ -165,6 +165,21 @@ def test_a_key_that_expires_just_after_a_death_opens_no_write():
     assert read_without(cluster, leader, client) == ONE
 
 
+@pytest.mark.parametrize("line", ["GET brief", "SCAN 0 MATCH k", "KEYS *", "RANDOMKEY"])
+def test_a_command_that_comes_across_an_expired_key_leaves_its_deletion_open(line):
+    cluster, leader, away, client = with_a_receipt()
+    for number in ("", *range(20)):
+        client.ask("SET", f"brief{number}", "1", "PX", "500")
+    cluster.stop(away)
+    cluster.pass_s(2)
+    ticket = client.send(*line.split())
+    cluster.pass_s(12)
+    assert client.replies[ticket].startswith(b"-CLUSTERDOWN")
+    reader = Client(cluster, client.number)
+    assert reader.ask("GET", "k") == ONE
+    assert read_without(cluster, leader, reader).startswith(b"-CLUSTERDOWN")
+
+
 @pytest.mark.parametrize(
     "is_full", [False, beyond("an empty entry may use the last room of a follower's log", True)]
 )
