@@ -31,6 +31,11 @@ _PARTS = ("log", "data")
 _FILES = ("lock", "start", "damage.json")
 """The files that a repair may create beside these folders."""
 _SHOWN = 10
+_READERS = (
+    "Consumers of changes or backups have read this store's log. A consumer may now get changes twice, and "
+    "is not told which ones were undone. So before it goes on, take an ID with + and rebuild its result, as "
+    "after GONE. Give the backups a new place."
+)
 
 
 @app.command()
@@ -155,6 +160,7 @@ def _repair(
     from quoit.runtime.record_file import RECORD_FILE
     from quoit.runtime.spares import SparedEngine
     from quoit.shard.bridging import Bridged
+    from quoit.storage.history_files import read_wanted
     from quoit.storage.identity import IDENTITY_FILE
 
     bridged = Bridged()
@@ -182,6 +188,7 @@ def _repair(
         check_manifest(data, must_be_newest=True)
         versions = _read_all(data) if read_data and exists(data / "CURRENT") else None
         missing = _search_index(data) if read_data or accept_loss else {}
+        has_readers = accept_loss and read_wanted(RealDisk(str(directory / "log"))) > 0
         kept = _keep(directory) if accept_loss else None
         try:
             # RocksDB would create a missing folder without syncing its parent.
@@ -220,7 +227,8 @@ def _repair(
     text = f"{recovery.mended or found}. The node can be started."
     if kept is not None and recovery.lost:
         text += _where(kept)
-        return "\n".join([text, *_doubts(bridged, kept / _NAMES)])
+        warnings = [_READERS] if has_readers else []
+        return "\n".join([text, *_doubts(bridged, kept / _NAMES), *warnings])
     if kept is not None:
         shutil.rmtree(kept)
     return text

@@ -19,6 +19,7 @@ from quoit.runtime.disk import RealDisk
 from quoit.runtime.nodes_file import view_of, write_view
 from quoit.storage.api import ShardUpdate
 from quoit.storage.engine import RocksEngine
+from quoit.storage.history_files import Chores
 from quoit.storage.log import Log
 from quoit.storage.log_format import segment_name
 from tests.unit.storage.helpers import write
@@ -75,6 +76,21 @@ def test_later_writes_are_kept_unless_the_user_or_a_merge_forbids_it(
     data = logged(tmp_path)
     assert b"early-0" in data
     assert (b"later-0" in data) == keeps
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("was_asked", [False, True])
+def test_the_repair_warns_if_consumers_or_backups_have_read_the_log(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str], was_asked: bool
+) -> None:
+    with_gap(tmp_path, (EFFECTS, new_lists(b"later", 200)))
+    if was_asked:
+        Chores({}, frozenset(), wanted_ms=1_000).tidy(RealDisk(str(tmp_path / "log")))
+    repair = ["repair", str(tmp_path), "--accept-loss"]
+    assert main.dispatch(repair) == 0
+    assert ("changes twice" in capsys.readouterr().out) == was_asked
+    assert main.dispatch(repair) == 0
+    assert capsys.readouterr().out == "the log is sound. The node can be started.\n"
 
 
 def test_a_file_names_the_collections_if_there_are_many(
