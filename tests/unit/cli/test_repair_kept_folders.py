@@ -1,7 +1,9 @@
 """Which of several folders `before-repair*` has the files from before the last repair. The manual says to use
 the one with the highest number (docs/explanation/storage-and-damage.md)."""
 
+import os
 import shutil
+import subprocess
 from contextlib import suppress
 from pathlib import Path
 
@@ -13,6 +15,7 @@ from quoit.runtime.disk import RealDisk
 from quoit.storage.api import ShardUpdate
 from quoit.storage.log import Log
 from quoit.storage.log_format import segment_name
+from tests.known_limits import beyond
 from tests.unit.cli.test_repair import damage, directory
 from tests.unit.storage.helpers import write
 
@@ -90,3 +93,21 @@ def test_the_highest_number_has_the_repaired_log_if_the_second_run_was_interrupt
         main.dispatch(["repair", str(directory), "--accept-loss"])
     repair(directory)
     assert [segments(one) for one in kept(directory)] == [before, repaired]
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="only root can use the files of another user")
+@pytest.mark.parametrize(
+    "option", ["-a", beyond("the repair links root's copies, and so cannot give them away", "-R")]
+)
+def test_the_user_of_the_node_owns_the_files_that_root_has_put_back_and_repaired(
+    directory: Path, option: str
+) -> None:
+    damage(directory)
+    for path in (directory, *directory.rglob("*")):
+        os.chown(path, 1234, 5678)
+    repair(directory)
+    for name in ("log", "data"):
+        shutil.rmtree(directory / name)
+        subprocess.run(["cp", option, directory / "before-repair" / name, directory], check=True)
+    repair(directory)
+    assert {path.stat().st_uid for path in directory.glob("log/*")} == {1234}
