@@ -1,6 +1,8 @@
 """What consumers of changes and backups see after `quoit repair --accept-loss`. The repair replaces the
 entries behind a gap by new ones, which have later moments than all of them (shard/bridging.py)."""
 
+from contextlib import suppress
+
 import pytest
 
 from quoit.backup.archive import Archive
@@ -8,12 +10,14 @@ from quoit.backup.errors import Conflict
 from quoit.backup.place import open_place
 from tests.known_limits import beyond
 from tests.unit.node.backups.test_feed import Consumer
-from tests.unit.node.backups.test_history import back_up, restorable, values, write
+from tests.unit.node.backups.test_history import back_up, restorable, state, values, write
 from tests.unit.node.backups.test_old_segments import restart
+from tests.unit.node.backups.test_restored_feed import compact
 from tests.unit.node.damage.test_later_writes import Store
 
 NEW_IDS = "the changes behind the gap get new IDs, and the old ones give no GONE"
 ONE_MOMENT = "the changes behind the gap get the moment of the last one"
+NO_CHECK = "the log gives no checksum for the entry just before its first one"
 
 
 def go_on(store: Store, lost: list[int], *, is_damaged: bool) -> None:
@@ -88,3 +92,24 @@ def test_a_restore_has_the_kept_changes_up_to_its_time(tmp_path, is_damaged: boo
     assert first < moment < last
     assert values(archive, last) == {b"last"}
     assert values(archive, moment) == {b"later"}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("beyond_tip", [1, beyond(NO_CHECK, 0)])
+def test_a_backup_does_not_continue_a_past_that_the_repair_has_undone(
+    tmp_path, beyond_tip: int
+) -> None:
+    """The log is compacted up to the last entry of the previous backup, or one further."""
+    store, archive = Store(), Archive(open_place(str(tmp_path)))
+    write(store.cluster, "early")
+    back_up(store.cluster, archive)
+    first = store.sequence + 1
+    for _ in range(5):
+        write(store.cluster, "undone")
+    [tip] = back_up(store.cluster, archive).tips
+    store.repair(list(range(first, store.sequence + 1)))
+    while state(store.cluster).applied_index < tip.position.index + beyond_tip:
+        store.ask("INCR", "counter")
+    compact(store.cluster)
+    with suppress(Conflict):
+        assert values(archive, back_up(store.cluster, archive).moment) == {b"early"}
