@@ -133,6 +133,17 @@ ONCE_MUTANTS = [
         "::test_a_clock_that_was_ahead_for_a_while_makes_no_later_receipt_old",
     ),
     Mutant(
+        id="xI8m",
+        what="receipts that an older leader has merged are as old as their stamps say",
+        module="quoit.shard.forgetting",
+        function="Forgetting.note_merge",
+        old="if stamps:",
+        new="if False:",
+        checks="test",
+        test="tests/unit/node/receipts/test_age_after_a_merge.py"
+        "::test_a_write_counts_once_if_a_merge_has_left_its_receipt_an_early_stamp",
+    ),
+    Mutant(
         id="xI8s",
         what="the receipt of a skipped command is ahead of the log, and keeps all later receipts",
         module="quoit.shard.repeats",

@@ -223,6 +223,13 @@ class Forgetting:
         """The shard has just split off, with a copy of the receipts of which its parent knew this."""
         self._marks = marks
 
+    def note_merge(self, added: Kept) -> None:
+        """A merge adds these receipts, whose age begins now. A leader of a build up to bd7f650c may have left
+        them the stamps of a shard whose time is behind."""
+        stamps = [stamp_of(receipt) for receipt in added.values() if receipt is not None]
+        if stamps:
+            self._marks = self.marks(min(stamps) - 1)
+
     def _forget_before(self, now_ms: int, now_us: int) -> int:
         """Receipts up to this stamp have been here for FORGET_MS, whatever the clocks of the nodes say."""
         marks = self._marks

@@ -343,6 +343,7 @@ class StateMachine:
         receipts = self.receipts.merge(take.receipts)
         groups.append(([], receipts))
         self.receipts.apply(receipts)
+        self.receipts.forgetting.note_merge(receipts)
         self.deletions.reset(state.seq)
         self._go_on()
         self.take_slots(state.slot_low, take.slot_high)
