@@ -16,6 +16,19 @@ def test_a_hash_takes_many_large_values(shard, size):
     assert {shard.run("HSET", "h", name, bytes(size)) for name in NAMES[:60]} == {b":1\r\n"}
 
 
+@pytest.mark.parametrize(
+    "is_sorted", [True, beyond("names that follow one another in a scan share a page", False)]
+)
+@pytest.mark.parametrize(("count", "size"), [(500, 4096), (6000, 1024)])
+def test_a_hash_takes_large_values_for_the_members_of_a_set(shard, count, size, is_sorted):
+    shard.run("SADD", "ids", *(f"id:{number}" for number in range(count)))
+    names = shard.run("SSCAN", "ids", 0, "COUNT", count).split(b"\r\n")[5::2]
+    if is_sorted:
+        names.sort()
+    shard.view.bytes_max = BATCH_BYTES
+    assert {shard.run("HSET", "h", name, bytes(size)) for name in names[:80]} == {b":1\r\n"}
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize("kept", [350, beyond("the deletions must fit into one batch", 1)])
 def test_xtrim_removes_most_entries_of_a_long_stream(shard, kept):
