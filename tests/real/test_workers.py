@@ -13,6 +13,7 @@ import pytest
 
 from quoit.cli.cluster_client import ask_cluster
 from quoit.cli.ports import choose
+from quoit.gateways.resp.room import default_limit
 from tests.real.nodes import (
     PATIENCE_S,
     client_at,
@@ -125,3 +126,14 @@ def test_workers_survive_whoever_reads_their_messages(tmp_path: Path) -> None:
         os.close(writer)
         if machine.process is not None and machine.process.poll() is None:
             machine.process.kill()
+
+
+@pytest.mark.long
+def test_each_worker_lets_its_clients_hold_as_much_as_a_single_node_would(machine: Machine) -> None:
+    """This is in docs/how-to/size-a-cluster.md. Four workers together may allow all of the memory."""
+    name = "maxmemory-clients"
+    clients = [client_at(port) for port in (machine.resp, machine.resp + 10)]
+    assert [int(client.config_get(name)[name]) for client in clients] == [default_limit()] * 2
+    clients[0].config_set(name, "256mb")
+    limits = [int(client.config_get(name)[name]) for client in clients]
+    assert limits == [256 << 20, default_limit()]

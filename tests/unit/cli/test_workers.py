@@ -557,3 +557,32 @@ def test_the_supervisor_fails_if_a_worker_crashes_while_it_stops(
     end: str, code: int, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     assert supervise_script(f"echo banner; cat; {end}", monkeypatch, tmp_path) == code
+
+
+def test_a_worker_with_data_that_cannot_start_stops_the_whole_machine(
+    monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    """This is in docs/how-to/change-a-cluster.md. Another program may have its port, for example."""
+    configs = [ServeConfig(name=name, data_dir=str(tmp_path / name)) for name in ("n1", "n2")]
+    for config in configs:
+        Path(config.data_dir).mkdir()
+        Path(config.data_dir, "node.json").touch()
+    events = []
+
+    async def run() -> int:
+        machine = [Worker(config=config, words=[]) for config in configs]
+        supervisor = workers._Supervisor(machine, configs[0], Output(io.StringIO()))
+
+        async def runs(process: Any, log_format: str) -> int:
+            events.append(process.name)
+            if process.name == "n2":
+                return FAILED
+            process.up.set()
+            await supervisor.stop.wait()
+            return 0
+
+        monkeypatch.setattr(workers._Process, "run", runs)
+        return await asyncio.wait_for(supervisor.run(), 120)
+
+    assert asyncio.run(run()) == FAILED
+    assert events == ["n1", "n2"]
