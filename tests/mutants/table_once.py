@@ -144,6 +144,17 @@ ONCE_MUTANTS = [
         "::test_a_write_counts_once_if_a_merge_has_left_its_receipt_an_early_stamp",
     ),
     Mutant(
+        id="xI8o",
+        what="an outage makes a pop's receipt old before its node can ask for it",
+        module="quoit.shard.forgetting",
+        function="Forgetting.follow",
+        old="marks.clear()",
+        new="pass",
+        checks="test",
+        test="tests/unit/node/blocking/test_returns_after_outages.py"
+        "::test_a_job_goes_back_after_its_shard_has_had_no_majority",
+    ),
+    Mutant(
         id="xI8s",
         what="the receipt of a skipped command is ahead of the log, and keeps all later receipts",
         module="quoit.shard.repeats",

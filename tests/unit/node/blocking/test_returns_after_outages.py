@@ -1,0 +1,48 @@
+"""Nobody can ask for a receipt while its shard has no leader, so a long outage does not make it old."""
+
+import pytest
+
+from quoit.shard import forgetting, receipts
+from tests.unit.node.blocking.test_late_returns import abandon, length
+from tests.unit.node.harness import Client, Cluster
+
+pytestmark = pytest.mark.slow
+FORGET_MS = 4_000
+
+
+@pytest.fixture(autouse=True)
+def short_lives(monkeypatch):
+    monkeypatch.setattr(forgetting, "FORGET_MS", FORGET_MS)
+
+
+def after_outage():
+    """A pop's reply is lost, and its shard loses its majority. The worker's node stays connected to the next
+    leader, but a write of another client gets there first."""
+    cluster = Cluster(5, replication_factor=5)
+    leader = cluster.leader()
+    node, successor, *others = cluster.followers()
+    abandon(cluster, node)
+    cluster.pass_ms(10)
+    Client(cluster, leader).ask("INCR", "n")
+    cluster.pass_ms(100)
+    for number in (leader, *others):
+        cluster.stop(number)
+    cluster.release()
+    cluster.pass_ms(FORGET_MS * 5 // 4, tick_ms=50)
+    Client(cluster, successor).send("INCR", "n")
+    cluster.start(others[0])
+    cluster.settle()
+    cluster.pass_s(2)
+    return cluster
+
+
+def test_a_job_goes_back_after_its_shard_has_had_no_majority():
+    assert length(after_outage()) == 1
+
+
+def test_receipts_still_go_after_an_outage():
+    cluster = after_outage()
+    cluster.pass_ms(FORGET_MS * 5 // 4, tick_ms=50)
+    Client(cluster, cluster.leader()).ask("INCR", "n")
+    kept = cluster.engines[cluster.leader()].scan(*receipts.receipts_range(0))
+    assert not any(b"job" in receipt for _, receipt in kept)
