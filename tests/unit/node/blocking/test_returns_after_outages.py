@@ -1,9 +1,10 @@
-"""Nobody can ask for a receipt while its shard has no leader, so a long outage does not make it old."""
+"""A node can ask what its pop has taken only when the shard works again, so the receipt has to last."""
 
 import pytest
 
 from quoit.shard import forgetting, receipts
-from tests.unit.node.blocking.test_late_returns import abandon, length
+from tests.known_limits import beyond
+from tests.unit.node.blocking.test_late_returns import abandon, length, lose_replies
 from tests.unit.node.harness import Client, Cluster
 
 pytestmark = pytest.mark.slow
@@ -46,3 +47,27 @@ def test_receipts_still_go_after_an_outage():
     Client(cluster, cluster.leader()).ask("INCR", "n")
     kept = cluster.engines[cluster.leader()].scan(*receipts.receipts_range(0))
     assert not any(b"job" in receipt for _, receipt in kept)
+
+
+@pytest.mark.only("paxos")
+@pytest.mark.parametrize(
+    "forget_ms",
+    [120_000, beyond("a leader also counts the time in which it cannot commit", FORGET_MS)],
+)
+def test_a_job_goes_back_after_a_write_all_shard_has_lacked_a_voter(forget_ms, monkeypatch):
+    monkeypatch.setattr(forgetting, "FORGET_MS", forget_ms)
+    cluster = Cluster(quorum="all")
+    node, away = cluster.followers()
+    other = Client(cluster, cluster.leader())
+    other.ask("RPUSH", "q", "job")
+    cluster.edit = lose_replies
+    Client(cluster, node).ask("BLPOP", "q", "0")
+    cluster.edit = None
+    cluster.stop(away)
+    for second in range(20):
+        if second == 12:
+            cluster.start(away)
+        for number in cluster.nodes:
+            Client(cluster, number).send("INCR", "n")
+        cluster.pass_s(1)
+    assert length(cluster) == 1
