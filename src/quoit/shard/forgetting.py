@@ -70,12 +70,12 @@ class Forgetting:
                to that time are at least as old. The shard's time can jump, for instance when another node
                begins to lead, so it cannot say how old a receipt is
     _mark_us   when to add the next mark as the leader
-    _outage_us  since when this node has known no leader that serves, or None
+    _stuck     (applied index, since when) if the replica waits there for a leader or for a commit
     """
 
     __slots__ = (
         "_applied", "_forgets", "_large", "_large_bytes", "_lasting", "_mark_us", "_marks", "_next_ms",
-        "_outage_us", "_pinned",
+        "_pinned", "_stuck",
     )  # fmt: skip
 
     def __init__(self, applied: Mapping[bytes, bytes]) -> None:
@@ -92,7 +92,7 @@ class Forgetting:
         self._large_bytes = [0, 0, 0]
         self._marks: Marks = deque(maxlen=_MARKS_MAX)
         self._mark_us = 0
-        self._outage_us: int | None = None
+        self._stuck: tuple[int, int] | None = None
 
     def count(self, changes: Kept) -> None:
         """These changes are about to be applied."""
@@ -208,19 +208,23 @@ class Forgetting:
                 if key not in in_flight:
                     old[key] = with_reply(self._applied[key], TOO_LARGE)
 
-    def follow(self, stamp_ms: int, now_us: int, *, is_led: bool) -> None:
-        """As a follower, this node has applied the entries up to this stamp. If only leaders counted the age
-        of receipts, none would go while the leaders change often. More may come with the same stamp.
+    def watch(self, applied: int, now_us: int, *, waits: bool) -> None:
+        """The replica has applied the entries up to this index. It `waits` for a leader or for a commit.
 
-        The count begins anew if the shard was not led for long. Other nodes could not ask what their pops
-        had taken (node/services/returning.py), and the first write would delete the only copy."""
+        The count begins anew if the shard was stuck for long. Other nodes could not ask what their pops had
+        taken (node/services/returning.py), and the first write would delete the only copy."""
+        stuck = self._stuck
+        if stuck is not None and now_us >= stuck[1] + FORGET_MS * 125:
+            self._marks.clear()
+        if not waits:
+            self._stuck = None
+        elif stuck is None or stuck[0] != applied:
+            self._stuck = applied, now_us
+
+    def follow(self, stamp_ms: int, now_us: int) -> None:
+        """As a follower, this node has applied the entries up to this stamp. If only leaders counted the age
+        of receipts, none would go while the leaders change often. More may come with the same stamp."""
         marks = self._marks
-        if self._outage_us is not None and now_us >= self._outage_us + FORGET_MS * 125:
-            marks.clear()
-        if is_led:
-            self._outage_us = None
-        elif self._outage_us is None:
-            self._outage_us = now_us
         if not marks or now_us >= marks[-1][0] + FORGET_MS * 125:
             marks.append((now_us, stamp_ms - 1))
 

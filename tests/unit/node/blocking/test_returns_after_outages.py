@@ -3,7 +3,6 @@
 import pytest
 
 from quoit.shard import forgetting, receipts
-from tests.known_limits import beyond
 from tests.unit.node.blocking.test_late_returns import abandon, length, lose_replies
 from tests.unit.node.harness import Client, Cluster
 
@@ -50,12 +49,7 @@ def test_receipts_still_go_after_an_outage():
 
 
 @pytest.mark.only("paxos")
-@pytest.mark.parametrize(
-    "forget_ms",
-    [120_000, beyond("a leader also counts the time in which it cannot commit", FORGET_MS)],
-)
-def test_a_job_goes_back_after_a_write_all_shard_has_lacked_a_voter(forget_ms, monkeypatch):
-    monkeypatch.setattr(forgetting, "FORGET_MS", forget_ms)
+def test_a_job_goes_back_after_a_write_all_shard_has_lacked_a_voter():
     cluster = Cluster(quorum="all")
     node, away = cluster.followers()
     other = Client(cluster, cluster.leader())
