@@ -71,6 +71,17 @@ def test_a_transaction_that_goes_on_does_not_overwrite_a_newer_value(
     assert db.get("k") == b"newer"
 
 
+def test_closing_does_not_hide_that_a_watch_has_ended_with_its_connection(db: Any) -> None:
+    """A program that shuts down may close the pool first, and then the client that another task uses."""
+    with db.client() as single:
+        single.execute_command("WATCH", "k")
+        for client in (db, single):
+            (client.aclose if isinstance(client, Plain) else client.close)()
+        db.set("k", "newer")
+        with pytest.raises(redis.WatchError):
+            single.execute_command("MULTI")
+
+
 @pytest.mark.parametrize("command", [("UNWATCH",), (b"watch", "other"), ("WATCH other",)])
 def test_a_closed_client_may_begin_anew(db: Any, command: tuple[Any, ...]) -> None:
     with db.client() as single:

@@ -973,6 +973,17 @@ CLIENT_MUTANTS = [
         "::test_the_writes_of_others_do_not_join_its_multi",
     ),
     Mutant(
+        id="xCSINGLEWATCH",
+        what="a task's transaction runs without its WATCH if the pool is closed before its client",
+        module="quoit.client.single",
+        function="_Watch.end",
+        old="if self._is_on:",
+        new="if False:",
+        checks="test",
+        test="tests/client/test_transactions_of_closed_clients.py"
+        "::test_closing_does_not_hide_that_a_watch_has_ended_with_its_connection",
+    ),
+    Mutant(
         id="xCNEWSREPLY",
         what="an invalidation counts as a missing reply, which the next command then gets",
         module="quoit.client.kinds",

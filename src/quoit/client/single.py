@@ -156,6 +156,8 @@ class AsyncSingleClient(redis.asyncio.Redis):
 
     async def aclose(self, close_connection_pool: bool | None = None) -> None:
         if not self._calls:
+            # A connection in memory that was closed earlier is in no transaction any more.
+            self._watch.end()
             if _is_in_transaction(self.connection):
                 await self._finish_closing()
             await super().aclose(close_connection_pool)
