@@ -46,3 +46,21 @@ def test_the_connection_stays_if_all_replies_were_read(single: Any) -> None:
     connection.send_command("ECHO", "c")
     assert [connection.read_response(), connection.read_response()] == [b"b", b"c"]
     assert single.client_id() == before
+
+
+@pytest.mark.parametrize("reason", ["closed", "unread"])
+def test_commands_that_open_the_connection_again_get_their_own_replies(
+    connect: Callable[..., Any], quoit_memory: MemoryStore, reason: str
+) -> None:
+    """With RESP2, the login sends nothing."""
+    single = connect(quoit_memory.url, single_connection_client=True, protocol=2)
+    single.rpush("jobs", "a", "b")
+    connection = _connection(single)
+    if reason == "closed":
+        connection.disconnect()
+    else:
+        connection.send_command("ECHO", "stale")
+        connection.connect()  # A pool does this before it hands out the connection.
+    connection.send_command("LPOP", "jobs")
+    connection.send_command("LPOP", "jobs")
+    assert [connection.read_response(), connection.read_response()] == [b"a", b"b"]

@@ -940,6 +940,28 @@ CLIENT_MUTANTS = [
         "::test_later_commands_get_their_own_replies_after_an_error_has_ended_the_reading",
     ),
     Mutant(
+        id="xCREOPENED1",
+        what="in memory, the second command of a new connection discards the reply to the first",
+        module="quoit.client.memory",
+        function="MemoryConnection._send",
+        old="self._begins = False",
+        new="pass",
+        checks="test",
+        test="tests/client/test_replies_left_unread.py"
+        "::test_commands_that_open_the_connection_again_get_their_own_replies",
+    ),
+    Mutant(
+        id="xCREOPENED2",
+        what="in memory, the second command of a new connection discards the reply to the first",
+        module="quoit.client.memory_async",
+        function="AsyncMemoryConnection.send_packed_command",
+        old="self._begins = False",
+        new="pass",
+        checks="test",
+        test="tests/client/test_replies_left_unread.py"
+        "::test_commands_that_open_the_connection_again_get_their_own_replies",
+    ),
+    Mutant(
         id="xCSINGLE1",
         what="a thread shares its connection with the command of a client that was closed",
         module="quoit.client.single",

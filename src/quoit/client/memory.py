@@ -94,6 +94,7 @@ class MemoryConnection(Common, NewsReader, AbstractConnection):
             # It also fails if another thread has closed the connection, which ends a WATCH.
             self._check_transaction()
             self.connect_check_health(check_health=False)
+            self._begins = False  # Connecting has taken the retry policy.
             self._open_channel().send(command, replies)
 
     def send_packed_command(self, command: Any, check_health: bool = True) -> None:

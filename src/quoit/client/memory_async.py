@@ -121,6 +121,7 @@ class AsyncMemoryConnection(Common, AsyncConnectionBase, AsyncAbstractConnection
         if self._writer is None:
             self._check_transaction()
             await self.connect_check_health(check_health=False)
+            self._begins = False  # Connecting has taken the retry policy.
         self._retry.has_raised = False
         uninterrupted(self._channel.send, command, len(names))
         self._sent = names
