@@ -181,11 +181,12 @@ def test_single_commands_fail_twice_if_their_connection_is_closed_during_a_pop(
     assert db.incr("n") == 1
 
 
-def test_a_single_client_forgets_its_watch_when_it_is_closed(quoit_memory: MemoryStore) -> None:
-    """A documented limit, as in redis-py."""
+def test_a_closed_single_client_refuses_only_the_first_multi(quoit_memory: MemoryStore) -> None:
     db: Any = quoit_memory.client(single_connection_client=True)
     db.execute_command("WATCH", "a")
     db.set("a", "newer")
     db.close()
+    with pytest.raises(redis.WatchError):
+        db.execute_command("MULTI")
     db.execute_command("MULTI")
     assert db.execute_command("EXEC") == []
