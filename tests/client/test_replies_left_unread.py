@@ -2,13 +2,16 @@
 
 from collections.abc import Callable
 from contextlib import suppress
+from functools import partial
 from typing import Any
 
 import pytest
 import redis
 
+from quoit.client.simulated import SimulatedCluster
 from quoit.client.testing import MemoryStore
 from tests.client.plain import Plain
+from tests.known_limits import beyond
 
 
 @pytest.fixture
@@ -64,3 +67,22 @@ def test_commands_that_open_the_connection_again_get_their_own_replies(
     connection.send_command("LPOP", "jobs")
     connection.send_command("LPOP", "jobs")
     assert [connection.read_response(), connection.read_response()] == [b"a", b"b"]
+
+
+@pytest.mark.parametrize("store", ["memory", "cluster"])
+@pytest.mark.parametrize("retries", [False, beyond("a new call discards unread replies", True)])
+def test_a_library_may_send_more_while_replies_are_unread(
+    quoit_memory: MemoryStore, store: str, retries: bool
+) -> None:
+    place = quoit_memory if store == "memory" else SimulatedCluster(nodes=1)
+    with place.client(single_connection_client=True) as single:
+        connection: Any = single.connection
+        connection.send_command("ECHO", "a")
+        connection.send_command("ECHO", "b")
+        assert connection.read_response() == b"a"
+        send = partial(connection.send_command, "ECHO", "c")
+        if retries:
+            connection.retry.call_with_retry(send, lambda error: None)
+        else:
+            send()
+        assert connection.read_response() == b"b"
