@@ -7,16 +7,10 @@ import pytest
 
 from quoit.sim.old_readers import old_readers
 from quoit.sim.options import Options
-from tests.known_limits import beyond
 from tests.unit.node.harness import Cluster
 
-_ACTS_TWICE = (
-    "`lost` schedules `act` although it is scheduled already, and `arrive` then submits the unanswered "
-    "commands again, whose second replies can be newer than those behind them"
-)
 
-
-@pytest.mark.parametrize("is_disconnected", [False, beyond(_ACTS_TWICE, True)])
+@pytest.mark.parametrize("is_disconnected", [False, True])
 def test_an_idle_client_whose_connection_breaks_sends_one_pipeline_at_a_time(is_disconnected):
     cluster, timers, requests = Cluster(), [], []
     follower = cluster.follower()

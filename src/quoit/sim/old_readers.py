@@ -101,8 +101,8 @@ class _Client(Client):
         return bool(self.asked)
 
     def act(self) -> None:
-        """Send the next commands."""
-        if not self.workload.stopped and self._connect():
+        """Send the next commands. A broken connection can schedule this a second time."""
+        if not (self.asked or self.workload.stopped) and self._connect():
             self._send()
 
     def _connect(self) -> bool:
