@@ -6,6 +6,7 @@ __all__ = ["FEED_MUTANTS"]
 
 _READER = "quoit.node.services.feed_reader"
 _TESTS = "tests/unit/node/backups/test_feed.py::"
+_REPAIRED = "tests/unit/node/damage/test_history_after_repair.py::"
 _FOLLOWS = _TESTS + "test_a_node_without_replicas_follows_a_split_a_merge_and_a_new_leader"
 
 FEED_MUTANTS = [
@@ -432,5 +433,35 @@ FEED_MUTANTS = [
         checks="test",
         test="tests/unit/node/backups/test_start_of_feed.py"
         "::test_the_present_id_follows_a_write_in_a_shard_of_which_the_node_has_not_heard_yet",
+    ),
+    Mutant(
+        id="xREPORIGIN",
+        what="a store keeps its origin after a repair, so old backups are continued",
+        module="quoit.shard.new_history",
+        function="end_history",
+        old="origin=0, ",
+        new="",
+        checks="test",
+        test=_REPAIRED + "test_a_backup_does_not_continue_a_past_that_the_repair_has_undone",
+    ),
+    Mutant(
+        id="xREPTAIL",
+        what="a repaired store gives the moments of its lost tail again",
+        module="quoit.shard.new_history",
+        function="end_history",
+        old=" + _UNREAD_MOMENTS",
+        new="",
+        checks="test",
+        test=_REPAIRED + "test_the_id_of_a_lost_tail_is_gone_although_the_clock_is_behind",
+    ),
+    Mutant(
+        id="xREPKEPT",
+        what="the entries that a repair keeps have IDs from before the origin",
+        module="quoit.shard.new_history",
+        function="without_moment",
+        old="replace(effects, moment=0)",
+        new="effects",
+        checks="test",
+        test=_REPAIRED + "test_new_consumers_get_exactly_the_changes_after_the_repair",
     ),
 ]

@@ -31,11 +31,7 @@ _PARTS = ("log", "data")
 _FILES = ("lock", "start", "damage.json")
 """The files that a repair may create beside these folders."""
 _SHOWN = 10
-_READERS = (
-    "Consumers of changes or backups have read this store's log. A consumer may now get changes twice, and "
-    "is not told which ones were undone. So before it goes on, take an ID with + and rebuild its result, as "
-    "after GONE. Give the backups a new place."
-)
+_READERS = "The store begins a new history, so consumers of changes get GONE, and backups need a new place."
 
 
 @app.command()

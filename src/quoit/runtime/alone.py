@@ -17,6 +17,7 @@ from quoit.node.first_placement import first_places
 from quoit.node.inventory import stored_states
 from quoit.quorum.agreement import EFFECTS, Entry
 from quoit.shard.bridging import Bridged, bridge
+from quoit.shard.new_history import end_history, without_moment
 from quoit.shard.splitting import decode_split
 from quoit.shard.state import ShardState, decode_state, state_key
 from quoit.storage.api import Engine, Recovery
@@ -39,17 +40,22 @@ def open_log(
 ) -> tuple[Log, Recovery]:
     """Open the log in `disk`, which belongs to the data directory `path`. Open the engine first: its lock
     keeps other processes away from the log. Raises DataLost if acknowledged writes are missing that no other
-    node has, unless the loss is accepted. Then the writes behind the missing ones are given up as well,
-    unless `bridged` is given, which gets the names of the collections that are in doubt. `has_run` says
-    that the directory's other files show that its node has run, and so has written a log."""
+    node has, unless the loss is accepted. Then the store begins a new history, and the writes behind the
+    missing ones are given up as well, unless `bridged` is given, which gets the names of the collections that
+    are in doubt. `has_run` says that the directory's other files show that its node has run, and so has
+    written a log."""
     sole = _sole(config, engine)
     if sole is None:
         return Log.open(disk, segment_bytes)
     sole.had_log = has_run or any(index for index, _ in sole.applied.values())
     sole.accept_loss = accept_loss
     sole.child_of = lambda data: decode_split(data).child
-    if bridged is not None:
-        sole.bridge = partial(bridge, engine, _states(config, engine, sole), report=bridged)
+    if accept_loss:
+        states = _states(config, engine, sole)
+        sole.end_history = partial(end_history, engine, states)
+        sole.carry_over = without_moment
+        if bridged is not None:
+            sole.bridge = partial(bridge, engine, states, report=bridged)
     try:
         log, recovery = Log.open(disk, segment_bytes, sole)
     except DataLost:

@@ -14,7 +14,7 @@ gaps, a *run*, are replaced by new ones that lead from the data before the gap t
     receipts      are kept.
     counts        are computed from the records. The expiry index follows when the new entries are applied.
 
-Nothing here writes to the engine.
+The new entries have no moments (new_history.py). Nothing here writes to the engine.
 """
 
 from collections.abc import Callable, Iterator
@@ -209,7 +209,7 @@ class _Mender:
     """Replaces the later entries of one shard.
 
     data     the data after the entries before the first gap and `mended`
-    state    its counts belong to `data`; its time, write counter and moment are the newest that were read
+    state    its counts belong to `data`; its time and write counter are the newest that were read
     open     engine key -> intent, for the transactions that are prepared at this point
     mended   the encoded effects so far
     set_back, merged  engine keys; see Bridged
@@ -257,7 +257,6 @@ class _Mender:
         state = self.state
         state.stamp_ms = max(state.stamp_ms, effects.stamp_ms)
         state.seq = max(state.seq, effects.seq)
-        state.moment = max(state.moment, effects.moment)
         for key, record in effects.transactions.items():
             if record is None:
                 self.open.pop(key, None)
@@ -368,9 +367,6 @@ class _Mender:
 
     def _add(self, effects: Effects) -> None:
         effects.stamp_ms, effects.seq = self.state.stamp_ms, self.state.seq
-        # Readers of the history rely on rising moments. A log that has none may be below their level.
-        if self.state.moment:
-            effects.moment = self.state.moment = self.state.moment + 1
         effects.count_into(self.state.counts)
         self.data.write(effects.ranges, effects.items)
         self.mended.append(encode_effects(effects))

@@ -43,7 +43,8 @@ class ShardState(msgspec.Struct, array_like=True):
     """The latest moment in any applied entry (history_clock.py). All later effects have later ones."""
     origin: int = 0
     """The first moment in the log of this shard, or of the one from which it was split. It tells this store
-    from others, also from the one from whose backup it was restored."""
+    from others, also from the one from whose backup it was restored, and from itself before a repair that
+    has lost entries (new_history.py)."""
 
 
 _encode = msgspec.msgpack.Encoder().encode

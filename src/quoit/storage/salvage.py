@@ -76,6 +76,10 @@ class Sole(msgspec.Struct):
     """Whether to go on without the entries that are missing."""
     bridge: Callable[[dict[ShardId, Remains]], dict[ShardId, list[bytes]]] | None = None
     """Returns the effects that replace the later entries of each shard. Without it, these are given up."""
+    end_history: Callable[[list[Entry]], None] = lambda entries: None
+    """Gets all readable entries when a loss is accepted, before the log changes."""
+    carry_over: Callable[[Entry], Entry] = lambda entry: entry
+    """Returns what the new log has instead of an entry that is kept after a loss."""
     child_of: Callable[[bytes], ShardId] = lambda data: 0
     """Returns the shard that a split creates, from the data of its entry."""
     lost: int = 0
@@ -104,6 +108,9 @@ def salvage(disk: Disk, mark: Mark, found: Found, sole: Sole) -> Found:
             raise DataLost(f"up to {sole.lost} of the newest changes are missing")
         for shard, effects in (sole.bridge(sole.remains) if sole.bridge else {}).items():
             tails[shard].extend(effects)
+        sole.end_history([entry for tail in tails.values() for entry in tail.entries + tail.later])
+        for tail in tails.values():
+            tail.entries = [sole.carry_over(entry) for entry in tail.entries]
         # The engine is older than the splits that created the other shards. If the log knew them, they
         # would wait for ever for a leader to send their data, instead of beginning with their splits.
         tails = {one: tails[one] for one in tails if one in sole.applied or one in sole.removed}

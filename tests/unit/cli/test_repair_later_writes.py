@@ -88,7 +88,7 @@ def test_the_repair_warns_if_consumers_or_backups_have_read_the_log(
         Chores({}, frozenset(), wanted_ms=1_000).tidy(RealDisk(str(tmp_path / "log")))
     repair = ["repair", str(tmp_path), "--accept-loss"]
     assert main.dispatch(repair) == 0
-    assert ("changes twice" in capsys.readouterr().out) == was_asked
+    assert ("get GONE" in capsys.readouterr().out) == was_asked
     assert main.dispatch(repair) == 0
     assert capsys.readouterr().out == "the log is sound. The node can be started.\n"
 

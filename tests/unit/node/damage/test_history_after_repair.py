@@ -1,101 +1,137 @@
-"""What consumers of changes and backups see after `quoit repair --accept-loss`. The repair replaces the
-entries behind a gap by new ones, which have later moments than all of them (shard/bridging.py)."""
-
-from contextlib import suppress
+"""What consumers of changes and backups see after `quoit repair --accept-loss`, with which the store begins
+a new history (shard/new_history.py)."""
 
 import pytest
 
 from quoit.backup.archive import Archive
 from quoit.backup.errors import Conflict
 from quoit.backup.place import open_place
-from tests.known_limits import beyond
+from quoit.base.errors import DiskFault
+from quoit.runtime.alone import open_log
+from quoit.storage.log import Log
 from tests.unit.node.backups.test_feed import Consumer
 from tests.unit.node.backups.test_history import back_up, restorable, state, values, write
 from tests.unit.node.backups.test_old_segments import restart
 from tests.unit.node.backups.test_restored_feed import compact
 from tests.unit.node.damage.test_later_writes import Store
-
-NEW_IDS = "the changes behind the gap get new IDs, and the old ones give no GONE"
-ONE_MOMENT = "the changes behind the gap get the moment of the last one"
-NO_CHECK = "the log gives no checksum for the entry just before its first one"
+from tests.unit.node.damage.test_unserved import LOWER, UPPER
+from tests.unit.node.splits.test_splitting import merge, split
 
 
-def go_on(store: Store, lost: list[int], *, is_damaged: bool) -> None:
-    if is_damaged:
-        store.repair(lost)
-    else:
-        restart(store.cluster)
+def is_gone(consumer: Consumer) -> bool:
+    return str(consumer.read()).startswith("GONE")
 
 
-@pytest.mark.parametrize("is_damaged", [False, beyond(NEW_IDS, True)])
-def test_a_consumer_gets_no_change_twice(is_damaged: bool) -> None:
+@pytest.mark.parametrize("is_flushed", [False, True])
+@pytest.mark.parametrize("stop_at_gap", [False, True])
+def test_an_id_from_before_the_repair_is_gone(is_flushed: bool, stop_at_gap: bool) -> None:
+    store = Store(shards=2)
+    store.ask("MSET", LOWER, "early", UPPER, "early")
+    consumers = [Consumer(store.cluster), Consumer(store.cluster)]
+    consumers[0].read_all()
+    if is_flushed:
+        store.engine.flush()
+    lost = store.lose("SET", UPPER, "undone")
+    store.ask("SET", UPPER, "later")
+    consumers[1].read_all()
+    store.damage(lost)
+    store.accept_loss(stop_at_gap=stop_at_gap)
+    assert all(map(is_gone, consumers))
+    for key in (UPPER, LOWER):
+        store.ask("SET", key, "new")
+        assert all(map(is_gone, consumers))
+    restart(store.cluster)
+    assert all(map(is_gone, consumers))
+
+
+def test_the_id_of_a_lost_tail_is_gone_although_the_clock_is_behind() -> None:
     store = Store()
     store.ask("SET", "early", "1")
-    lost = store.lose("SET", "other", "1")
-    store.ask("SET", "orders:1", "30")
-    consumer = Consumer(store.cluster, stream="__keyspace@0__:orders:*")
-    assert consumer.read_all() == [("orders:1", "30")]
-    go_on(store, lost, is_damaged=is_damaged)
-    consumer.read()
-    assert consumer.seen == [("orders:1", "30")]
-
-
-def test_a_consumer_hears_neither_of_undone_changes_nor_of_all_later_ones() -> None:
-    store = Store()
-    store.ask("SET", "early", "1")
-    lost = store.lose("SET", "undone", "1")
+    store.cluster.clock.wall_shift_ms -= 60_000
+    lost = [number for value in "123" for number in store.lose("SET", "undone", value)]
     consumer = Consumer(store.cluster)
-    assert consumer.read_all() == [("early", "1"), ("undone", "1")]
-    for value in "12":
-        store.ask("SET", "later", value)
+    consumer.read_all()
     store.repair(lost)
-    assert store.ask("EXISTS", "undone") == b":0\r\n"
-    assert consumer.read_all()[2:] == [("later", "2")]
+    store.ask("SET", "new", "1")
+    assert is_gone(consumer)
 
 
-def test_a_consumer_that_takes_a_new_id_gets_only_new_changes() -> None:
+@pytest.mark.parametrize("after", ["0", "+"])
+@pytest.mark.parametrize("troubles", [(), (compact, restart), (merge, restart)])
+def test_new_consumers_get_exactly_the_changes_after_the_repair(after: str, troubles) -> None:
     store = Store()
+    split(store.cluster)
+    store.ask("SET", LOWER, "flushed")
+    store.engine.flush()
+    store.ask("SET", UPPER, "early")
+    lost = store.lose("SET", UPPER, "undone")
+    store.ask("SET", UPPER, "later")
+    store.repair(lost)
+    consumer = Consumer(store.cluster, after=after)
+    consumer.read()
+    written = [(UPPER, "1"), (LOWER, "2"), (UPPER, "3")]
+    for key, value in written:
+        store.ask("SET", key, value)
+        store.cluster.pass_ms(10)
+    for trouble in troubles:
+        store.engine.flush()
+        trouble(store.cluster)
+    while consumer.read("COUNT", "1") is not None and len(consumer.seen) < len(written):
+        assert consumer.seen == written[: len(consumer.seen)]
+        store.cluster.members[1].feed.kept.clear()
+    assert consumer.read_all() == written
+
+
+def test_a_repair_that_was_interrupted_before_the_new_log_can_be_repeated(monkeypatch) -> None:
+    def fail(log, found):
+        raise DiskFault("interrupted")
+
+    store = Store()
+    store.ask("SET", "early", "1")
+    store.engine.flush()
     lost = store.lose("SET", "undone", "1")
     store.ask("SET", "later", "1")
-    store.repair(lost)
-    consumer = Consumer(store.cluster, after="+")
-    consumer.read()
+    consumer = Consumer(store.cluster)
+    consumer.read_all()
+    store.damage(lost)
+    disk = store.cluster.disks[1]
+    with monkeypatch.context() as patch:
+        patch.setattr(Log, "_begin", fail)
+        with pytest.raises(DiskFault):
+            open_log(disk, store.config, store.engine, "here", 1 << 22, accept_loss=True)
+    disk.kill()
+    store.cluster.engines[1] = store.engine.crash(0)
+    store.accept_loss()
+    assert store.ask("EXISTS", "early", "later") == b":2\r\n"
     store.ask("SET", "new", "1")
-    assert consumer.read_all() == [("new", "1")]
+    assert is_gone(consumer)
+    assert Consumer(store.cluster).read_all() == [("new", "1")]
 
 
 @pytest.mark.slow
-def test_backups_need_a_new_place_if_they_have_a_change_of_the_gap(tmp_path) -> None:
-    store, archive = Store(), Archive(open_place(str(tmp_path / "old"), create=True))
-    lost = store.lose("SET", "undone", "1")
-    write(store.cluster, "later")
-    back_up(store.cluster, archive)
-    store.repair(lost)
-    with pytest.raises(Conflict, match="name another place"):
-        back_up(store.cluster, archive)
-    archive = Archive(open_place(str(tmp_path / "new"), create=True))
-    assert values(archive, back_up(store.cluster, archive).moment) == {b"later"}
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize("is_damaged", [False, beyond(ONE_MOMENT, True)])
-def test_a_restore_has_the_kept_changes_up_to_its_time(tmp_path, is_damaged: bool) -> None:
-    store, archive = Store(), Archive(open_place(str(tmp_path)))
+def test_backups_need_a_new_place_even_if_they_end_before_the_gap(tmp_path) -> None:
+    """The old place would offer times among the kept changes, at which a restore lacks them."""
+    store, old = Store(), Archive(open_place(str(tmp_path / "old"), create=True))
     write(store.cluster, "early")
-    back_up(store.cluster, archive)
+    before = back_up(store.cluster, old).moment
     lost = store.lose("SET", "other", "1")
-    moment = write(store.cluster, "later")
-    write(store.cluster, "last")
-    go_on(store, lost, is_damaged=is_damaged)
-    back_up(store.cluster, archive)
-    [(first, last)] = restorable(archive)
-    assert first < moment < last
-    assert values(archive, last) == {b"last"}
-    assert values(archive, moment) == {b"later"}
+    write(store.cluster, "later")
+    last = write(store.cluster, "last")
+    store.repair(lost)
+    with pytest.raises(Conflict, match="past has changed; name another place"):
+        back_up(store.cluster, old)
+    assert restorable(old)[-1][1] == before
+    assert values(old, before) == {b"early"}
+    new = Archive(open_place(str(tmp_path / "new"), create=True))
+    assert values(new, back_up(store.cluster, new).moment) == {b"last"}
+    assert restorable(new)[0][0] > last
+    moment = write(store.cluster, "new")
+    back_up(store.cluster, new)
+    assert values(new, moment) == {b"new"}
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("beyond_tip", [1, beyond(NO_CHECK, 0)])
+@pytest.mark.parametrize("beyond_tip", [1, 0])
 def test_a_backup_does_not_continue_a_past_that_the_repair_has_undone(
     tmp_path, beyond_tip: int
 ) -> None:
@@ -103,6 +139,7 @@ def test_a_backup_does_not_continue_a_past_that_the_repair_has_undone(
     store, archive = Store(), Archive(open_place(str(tmp_path)))
     write(store.cluster, "early")
     back_up(store.cluster, archive)
+    store.engine.flush()
     first = store.sequence + 1
     for _ in range(5):
         write(store.cluster, "undone")
@@ -111,5 +148,5 @@ def test_a_backup_does_not_continue_a_past_that_the_repair_has_undone(
     while state(store.cluster).applied_index < tip.position.index + beyond_tip:
         store.ask("INCR", "counter")
     compact(store.cluster)
-    with suppress(Conflict):
-        assert values(archive, back_up(store.cluster, archive).moment) == {b"early"}
+    with pytest.raises(Conflict, match="name another place"):
+        back_up(store.cluster, archive)

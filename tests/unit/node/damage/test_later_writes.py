@@ -86,6 +86,11 @@ class Store:
 
     def repair(self, lost):
         """Kill the node, damage these records, accept the loss, and start again."""
+        self.damage(lost)
+        return self.accept_loss()
+
+    def damage(self, lost):
+        """Kill the node, and damage these records."""
         cluster, disk = self.cluster, self.cluster.disks[1]
         records = self.records()
         cluster.stop(1)
@@ -97,10 +102,14 @@ class Store:
             file.pwrite(at + form.RECORD_HEAD, b"\xff" * 8)
             file.sync()
             file.close()
+
+    def accept_loss(self, *, stop_at_gap=False):
+        """Repair the log with which the node refuses to start, and start it."""
+        cluster, disk = self.cluster, self.cluster.disks[1]
         with pytest.raises(DataLost) as refusal:
             cluster.start(1)
         self.refusal = str(refusal.value)
-        report = Bridged()
+        report = None if stop_at_gap else Bridged()
         log, recovery = open_log(
             disk, self.config, self.engine, "here", 1 << 22, accept_loss=True, bridged=report
         )
