@@ -350,4 +350,15 @@ USER_MUTANTS = [
         test="tests/users/test_user_added_again_at_the_leader.py"
         "::test_a_waiting_request_of_a_deleted_user_does_not_run",
     ),
+    Mutant(
+        id="xLATEAUDITREAD",
+        what="a read of the audit log that has waited for the disk outlives its user's right",
+        module="quoit.gateways.admin.audit",
+        function="_unless_revoked",
+        old="response if refusal is None else refusal",
+        new="response",
+        checks="test",
+        test="tests/users/test_revocation_of_audit_reads.py"
+        "::test_a_waiting_read_shows_no_lines_to_a_user_who_has_lost_the_right",
+    ),
 ]  # fmt: skip

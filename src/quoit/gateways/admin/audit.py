@@ -72,6 +72,7 @@ def audit_routes(host: Host) -> list[Route]:
 
         return handle
 
+    @_unless_revoked
     @unless_closed
     async def audit_files(request: web.Request) -> web.Response:
         try:
@@ -79,6 +80,7 @@ def audit_routes(host: Host) -> list[Route]:
         except OSError as reason:
             return _unreadable(reason)
 
+    @_unless_revoked
     @unless_closed
     async def audit_file(request: web.Request) -> web.Response:
         name = request.match_info["file"]
@@ -97,6 +99,18 @@ def audit_routes(host: Host) -> list[Route]:
         Route("GET", "/v1/audit/{file}", audit_file, "One file of this node's audit log",
               answer="application/x-ndjson", errors=errors(404) | failures),
     ]  # fmt: skip
+
+
+def _unless_revoked(read: Handler) -> Handler:
+    """A read can wait long for the disk, and would then show lines from after its user has lost the right."""
+
+    @functools.wraps(read)
+    async def handle(request: web.Request) -> web.StreamResponse:
+        response = await read(request)
+        refusal = await request[REFUSAL](request)
+        return response if refusal is None else refusal
+
+    return handle
 
 
 def _unreadable(reason: OSError) -> web.Response:
