@@ -361,4 +361,15 @@ USER_MUTANTS = [
         test="tests/users/test_revocation_of_audit_reads.py"
         "::test_a_waiting_read_shows_no_lines_to_a_user_who_has_lost_the_right",
     ),
+    Mutant(
+        id="xCUTOFFCHAIN",
+        what="a certificate file that is cut off replaces a whole chain",
+        module="quoit.runtime.encryption",
+        function="Encryption._with_company_files",
+        old="was_whole and pem.is_cut_off(certificates)",
+        new="False",
+        checks="test",
+        test="tests/unit/runtime/test_cut_off_chain.py"
+        "::test_a_node_keeps_its_chain_while_the_new_one_is_cut_off",
+    ),
 ]  # fmt: skip

@@ -224,6 +224,10 @@ class Encryption:
         if not tls.cert_file:
             return present
         certificates = _content(tls.cert_file, present.certificates)
+        # Clients may need the missing rest, so a file that is cut off must not replace a whole one.
+        was_whole = present.certificates and not pem.is_cut_off(present.certificates)
+        if was_whole and pem.is_cut_off(certificates):
+            raise BadRequest(f"{tls.cert_file} ends in the middle of a certificate or key")
         is_apart = tls.key_file not in ("", tls.cert_file)
         key = _content(tls.key_file, present.key) if is_apart else certificates
         return present._replace(certificates=certificates, key=key)

@@ -9,7 +9,7 @@ from pathlib import Path
 
 from quoit.base.errors import BadRequest
 
-__all__ = ["blocks", "certificates", "read", "trimmed"]
+__all__ = ["blocks", "certificates", "is_cut_off", "read", "trimmed"]
 
 _BLOCK = re.compile(r"-----BEGIN\s+([A-Z0-9\s]+?)-----(.*?)-----END", re.DOTALL)
 _SEQUENCE = b"\x30\x81", b"\x30\x82"
@@ -51,6 +51,11 @@ def blocks(data: bytes, label: str, name: str) -> list[bytes]:
     if not found:
         raise BadRequest(f"{name} contains no {label.lower()} (-----BEGIN {label}-----)")
     return found
+
+
+def is_cut_off(data: bytes) -> bool:
+    """Whether the last block has no end, so that `blocks` passes over it. This does not understand UTF-16."""
+    return data.rfind(b"-----BEGIN") > data.rfind(b"-----END")
 
 
 def certificates(data: bytes, name: str) -> list[bytes]:
