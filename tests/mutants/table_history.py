@@ -339,6 +339,17 @@ HISTORY_MUTANTS = [
         "test_an_older_replica_does_not_hide_that_a_damaged_log_had_more",
     ),
     Mutant(
+        id="xRESCUEAHEAD",
+        what="a rescue says nothing of the later writes in a log whose data it cannot use",
+        module="quoit.backup.rescue",
+        function="_losses",
+        old="in remains.ahead",
+        new="in ()",
+        checks="test",
+        test="tests/unit/node/damage/test_rescue_behind_a_log.py::"
+        "test_writes_that_only_a_log_without_data_has_count_as_a_loss",
+    ),
+    Mutant(
         id="xRESCUEUSERS",
         what="a rescue revives a user whose deletion is only in the log",
         module="quoit.backup.survivors",

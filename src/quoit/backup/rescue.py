@@ -165,6 +165,8 @@ def _losses(remains: Remains, *, has_record: bool) -> Iterator[str]:
             yield f"the slots {claim.low}-{claim.high} have only their data from before a split"
     for node in remains.damaged:
         yield f"the log of {node.name} is damaged or incomplete"
+    for node in remains.ahead:
+        yield f"the log of {node.name} goes further than the rescued data, but its own data cannot be used"
     for replica in (claim.replica for claim in remains.claims):
         kept = matching(Path(replica.node.name), "data.damaged-*")
         if any(may_exist(one / "lost.json") for one in kept):

@@ -91,6 +91,11 @@ class Survivor:
         is_new = scan.keeps_promises and replica.node is not self
         return scan.damaged and not is_new and scan.must_reach > replica.last[1]
 
+    def log_end(self, shard: int) -> tuple[int, int]:
+        """The term and index at which the shard's log ends. The term is 0 after a replica's removal."""
+        scan = self.scans.get(shard) or ShardScan()
+        return scan.entries[-1].term if scan.entries else scan.compacted[1], scan.last_index
+
     def replicas(self) -> Iterator["Replica"]:
         """The replicas of users' shards whose data are whole."""
         for shard in self.states:
@@ -232,6 +237,7 @@ class Remains:
     claims   the winning claims, which do not overlap, in the order of their slots
     missing  the first and last slot of each run that no survivor has
     damaged  the survivors whose logs have lost entries that the claims may lack
+    ahead    the other survivors whose logs go further than the claims, but that lack the data to apply them
     """
 
     def __init__(self, survivors: Sequence[Survivor]) -> None:
@@ -255,6 +261,13 @@ class Remains:
                 self.claims.append(winner._replace(low=slots[0], high=slots[-1]))
         used = [claim.replica for claim in self.claims]
         self.damaged = [node for node in survivors if any(map(node.has_lost_more_than, used))]
+        ends = {one.shard: self._newest[one.shard].last for one in used}
+        self.ahead = [
+            node
+            for node in survivors
+            if node not in self.damaged
+            if any(node.log_end(shard) > last for shard, last in ends.items())
+        ]
 
     def _rank(self, claim: Claim) -> tuple[int, ...]:
         """Greater for newer data. The replicas are already in the order of their logs, which breaks ties."""
