@@ -425,6 +425,16 @@ HISTORY_MUTANTS = [
         "test_an_unreadable_sector_costs_no_more_than_a_changed_one",
     ),
     Mutant(
+        id="xPRUNEPAGE",
+        what="a backup in whose place a proxy sends a web page loses what it needs",
+        module="quoit.backup.bucket",
+        function="Bucket._get",
+        old="if is_page and",
+        new="if False and",
+        checks="test",
+        test="tests/real/test_backup_places.py::test_a_web_page_in_place_of_a_backup_costs_no_backup",
+    ),
+    Mutant(
         id="xLst1",
         what="a backup that is not found for a moment loses what it needs",
         module="quoit.backup.prune",

@@ -630,6 +630,47 @@ def test_a_backup_that_is_listed_but_not_found_keeps_what_it_needs(backup, s3, m
     assert not found["problems"] and found["backups"][-len(kept) :] == kept
 
 
+def send_web_page(request):
+    page = b"<!doctype html><html><body>Back soon</body></html>"
+    request.send_response(200)
+    request.send_header("Content-Type", "text/html; charset=utf-8")
+    request.send_header("Content-Length", str(len(page)))
+    request.end_headers()
+    request.wfile.write(page)
+
+
+@pytest.mark.parametrize("back", [2, 3, 4])
+def test_a_web_page_in_place_of_a_backup_costs_no_backup(backup, s3, monkeypatch, back):
+    """A proxy may send its own page with status 200 while the server behind it restarts."""
+    url = "s3://backups/shop"
+    for options in (["--full"], ["--full"], [], ["--full"]):
+        for name, (data, written) in s3.objects.items():
+            s3.objects[name] = (data, written - timedelta(hours=2))
+        backup("create", url, *options)
+    kept = backup("ls", url)["backups"][2:]
+    hidden, read = f"at-{kept[-back]['moment']}", s3.RequestHandlerClass.do_GET
+
+    def read_or_page(request):
+        return send_web_page(request) if request.path.endswith(hidden) else read(request)
+
+    with monkeypatch.context() as patch, suppress(Unreachable):
+        patch.setattr(bucket, "_PATIENCE_S", 0)
+        patch.setattr(s3.RequestHandlerClass, "do_GET", read_or_page)
+        prune(Archive(open_place(url)), HOUR_S)
+    found = backup("verify", url)
+    assert not found["problems"] and found["backups"][-len(kept) :] == kept
+
+
+def test_an_endpoint_that_sends_web_pages_is_not_called_damaged(backup, s3, monkeypatch):
+    """The manual states that its list of backups is empty."""
+    backup("create", "s3://backups")
+    monkeypatch.setattr(bucket, "_PATIENCE_S", 0)
+    monkeypatch.setattr(s3.RequestHandlerClass, "do_GET", send_web_page)
+    assert backup("ls", "s3://backups")["backups"] == []
+    for action in ("create", "verify"):
+        assert backup(action, "s3://backups").get("code") == "CANNOT_CONNECT"
+
+
 def test_a_place_that_becomes_empty_during_a_removal_is_left_alone(tmp_path, backup, monkeypatch):
     """That happens if its disk is unmounted."""
     for _ in range(3):

@@ -4,6 +4,7 @@ under the names that each cloud uses."""
 import os
 import re
 import time
+from codecs import BOM_UTF8
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from datetime import timedelta
@@ -74,7 +75,7 @@ class Bucket:
         return self._patiently(put)
 
     def read(self, name: str) -> bytes | None:
-        return self._if_found(lambda: bytes(self._store.get(name).bytes()))
+        return self._if_found(lambda: self._get(name))
 
     def has(self, name: str) -> bool:
         return self._if_found(lambda: self._store.head(name)) is not None
@@ -89,6 +90,19 @@ class Bucket:
 
     def delete(self, name: str) -> None:
         self._if_found(lambda: self._store.delete(name))
+
+    def _get(self, name: str) -> bytes:
+        reply = self._store.get(name)
+        is_page = reply.attributes.get("Content-Type", "").startswith("text/html")
+        data = bytes(reply.bytes())
+        # A proxy may send its own page with status 200. The object would count as damaged, and --keep would
+        # remove what it needs. A tool may have uploaded real objects with this type, but none begins so.
+        if is_page and data.removeprefix(BOM_UTF8).lstrip().startswith(b"<"):
+            raise Unreachable(
+                f"cannot use {self.url}: it has sent a web page instead of {name}; "
+                "check the endpoint and the proxy"
+            )
+        return data
 
     def _if_found(self, request: Callable[[], T]) -> T | None:
         def attempt() -> T | None:
