@@ -287,6 +287,11 @@ def _warn_of_directory(place: str) -> None:
             "quoit: warning: PLACE is taken as a directory on this machine; to keep backups elsewhere, "
             "write s3://BUCKET/FOLDER or mount a disk"
         )
+    elif os.path.exists(expanded(f"{place}/node.json")):
+        say(
+            "quoit: warning: PLACE is the data directory of a store, so the backup would be lost with it; "
+            "PLACE is where the backup goes, and --url names the store"
+        )
     else:
         warn_if_address(place, "a directory for backups", "--url names the store")
 

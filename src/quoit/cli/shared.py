@@ -3,6 +3,8 @@
 import json
 import re
 import sys
+from contextvars import ContextVar
+from itertools import pairwise
 from typing import Any, NoReturn
 
 import typer
@@ -35,6 +37,11 @@ _CONTROL = re.compile(r"[\x00-\x1f\x7f-\x9f]")
 _ADDRESS = re.compile(r"(?i)\b\w+:(?=//|\S*(?:@|password=))\S*?(?=[')]?[.:]?(?:\s|$))")
 _AS_PATH = re.compile(r"\b(rediss?):/(?!/)((?:.*@)?\S*[^\s:'])")
 """An address that was given in the place of a file. As a path, it has lost one of its two slashes."""
+_PLAIN_ADMIN = re.compile(r"(https?://)?[\w.:\[\]-]+:\d+/?")
+_ASKS_A_NODE = re.compile(r"quoit (status|settings|node ls|shard ls|job show)")
+_admin: ContextVar[str] = ContextVar("admin", default="")
+"""The `--admin` of the running command. A suggested command needs it, too, or it would ask the node on this
+machine, which may be down or belong to another cluster."""
 
 # These are UsageError and ClickException. Typer exports neither: since 0.29 it contains its own copy of
 # click, and older versions import the real one. Both are ancestors of BadParameter in every version.
@@ -61,6 +68,7 @@ def finite(seconds: float) -> float:
 def run_app(app: typer.Typer, argv: list[str], name: str) -> int:
     """Run `app` on `argv` and return its exit code."""
     command = typer.main.get_command(app)
+    before = _admin.set(_admin_in(argv))
     try:
         result = command.main(argv, prog_name=f"quoit {name}", standalone_mode=False)
     except _UsageError as error:
@@ -73,7 +81,16 @@ def run_app(app: typer.Typer, argv: list[str], name: str) -> int:
         return error.exit_code
     except (typer.Abort, KeyboardInterrupt):
         return INTERRUPTED
+    finally:
+        _admin.reset(before)
     return result if isinstance(result, int) else OK
+
+
+def _admin_in(argv: list[str]) -> str:
+    """The value of the last `--admin`. It is empty if there is none, or if it may contain a password."""
+    words = [part for word in argv for part in word.split("=", 1)]
+    given = [value for option, value in pairwise(words) if option == "--admin"]
+    return given[-1] if given and _PLAIN_ADMIN.fullmatch(given[-1]) else ""
 
 
 def _show_usage_error(error: Any, argv: list[str]) -> None:
@@ -87,6 +104,10 @@ def _show_usage_error(error: Any, argv: list[str]) -> None:
         # Nothing tells a password from another word, or from the rest of an address that a space has cut.
         usage = " ".join([path, *error.ctx.command.collect_usage_pieces(error.ctx)])
         message = f"too many arguments; the usage is: {usage}"
+    elif error.ctx and getattr(error, "option_name", "") == "--url":
+        options = {name for one in error.ctx.command.params for name in one.opts}
+        if "--admin" in options and "--url" not in options:
+            message = "this command has no --url; name a node's admin port with --admin HOST:PORT"
     _print_error(
         USAGE, "USAGE", _hiding_passwords(message, argv), f"{path} --help", "--json" in argv
     )
@@ -118,6 +139,8 @@ def how_to_reach(error: Exception) -> str:
 
 def fail(code: int, kind: str, message: str, hint: str = "", *, as_json: bool = False) -> NoReturn:
     """Print an error with a hint on stderr, and end the command with exit code `code`."""
+    if _admin.get() and _ASKS_A_NODE.fullmatch(hint):
+        hint += f" --admin {_admin.get()}"
     _print_error(code, kind, in_plain_words(message), hint, as_json)
     raise typer.Exit(code)
 
