@@ -127,6 +127,23 @@ def test_a_job_that_has_reached_the_node_survives_a_failed_repetition(line, coun
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize(
+    "size", [1100, beyond("a node collects only late replies above 1 KiB", 1000)]
+)
+def test_a_short_job_that_has_reached_the_node_survives_a_failed_repetition(size):
+    cluster, worker, ticket = pop_slowly("LPOP jobs", job=JOB[:size])
+    fail_repetition(cluster, worker, "no leader")
+    assert (JOB[:size] in worker.replies[ticket]) + jobs_left(cluster) == 2
+
+
+@pytest.mark.slow
+def test_a_blocking_pop_puts_a_short_job_back_after_a_failed_repetition():
+    cluster, worker, ticket = pop_slowly("BLPOP jobs 0", job=JOB[:1000])
+    fail_repetition(cluster, worker, "no leader")
+    assert (JOB[:1000] in worker.replies[ticket]) + jobs_left(cluster) == 2
+
+
+@pytest.mark.slow
 @pytest.mark.parametrize("fault", ["no leader", "no answer"])
 @pytest.mark.parametrize("counts", [False, True])
 @pytest.mark.parametrize("size", [2000, len(JOB)])
