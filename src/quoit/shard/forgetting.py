@@ -248,7 +248,7 @@ class Forgetting:
     def _forget_before(self, now_ms: int, now_us: int) -> int:
         """Receipts up to this stamp have been here for FORGET_MS, whatever the clocks of the nodes say."""
         marks = self._marks
-        if now_us >= self._mark_us:
+        if not marks or now_us >= self._mark_us:
             marks.append((now_us, now_ms))
             self._mark_us = now_us + FORGET_MS * 125
         old_us = now_us - FORGET_MS * 1000

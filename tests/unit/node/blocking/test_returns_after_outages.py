@@ -65,3 +65,12 @@ def test_a_job_goes_back_after_a_write_all_shard_has_lacked_a_voter():
             Client(cluster, number).send("INCR", "n")
         cluster.pass_s(1)
     assert length(cluster) == 1
+
+
+def test_a_leader_whose_count_begins_anew_goes_on_writing():
+    counter = forgetting.Forgetting({})
+    counter.watch(7, 0, waits=True)
+    long_us = FORGET_MS * 125
+    counter.outdated(1_000, long_us - 1, [])
+    counter.watch(7, long_us, waits=True)
+    assert counter.outdated(5_000, long_us, []) == {}
