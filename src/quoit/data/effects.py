@@ -104,6 +104,9 @@ class Effects(msgspec.Struct, array_like=True, gc=False, tag=1):
         return groups
 
 
+_COPIED_BYTES = range(4096, 1 << 20)
+"""The sizes of entries that are worth a copy. Larger ones soon leave the cache."""
+
 _encode = msgspec.msgpack.Encoder().encode
 _decode = msgspec.msgpack.Decoder(Effects).decode
 
@@ -112,7 +115,8 @@ def encode_effects(effects: Effects) -> bytes:
     """The effects as the data of a log entry."""
     data = _encode(effects)
     invariant(len(data) <= limits.ENTRY_BYTES_MAX, "an entry is too large to be sent")
-    return data
+    # msgspec's result keeps up to half its size as spare room, which the limit of the log's cache would miss.
+    return bytes(memoryview(data)) if len(data) in _COPIED_BYTES else data
 
 
 def decode_effects(data: bytes) -> Effects:
