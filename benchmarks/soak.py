@@ -8,9 +8,9 @@ middle of a command. Each minute it prints what every node has used on average.
 
 The exit status is 1 if a command failed, or if a node used more in the last third of the time than in the
 third before. The log is counted apart from the other files, because it grows and shrinks by whole segments.
-It must stay below a fixed size. The log entries in memory and the chronicle have fixed limits, too, and do
-not count as growth. The size of the entries depends on how many shards have the busy keys, and the
-chronicle takes hours to fill.
+It must stay below a fixed size, as must RocksDB's file of messages, which the node cuts off at 4 MiB.
+The log entries in memory and the chronicle have fixed limits, too, and do not count as growth. The size of
+the entries depends on how many shards have the busy keys, and the chronicle takes hours to fill.
 
 With --faults, every 30 seconds a node is killed, joins or is removed, or a shard splits or merges: faults.py.
 All clients then come from `quoit.connect`, and three more of them know what the store must hold: ledger.py.
@@ -57,7 +57,7 @@ SESSIONS = 2_000
 MONTH_S = 30 * 24 * 3600
 GROWTH = {"memory MB": 1.03, "disk MB": 1.25, "files": 1.1, "threads": 1.1}
 """How much more of each a node may use in the last third."""
-SMALL_DISK_MB = 10
+SMALL_DISK_MB = 3
 """Below this, the size of the tables depends mostly on when they were last compacted."""
 LOG_MB_MAX = 7 * LOG_SEGMENT_BYTES // 1_000_000
 """Four segments that stay for slow followers, those since the last flush, and a spare one."""
@@ -65,6 +65,7 @@ BOUNDS = {
     "log MB": LOG_MB_MAX,
     "entries MB": 2 * LOG_CACHE_BYTES_MAX // 1_000_000,
     "chronicle MB": 2 * (CHRONICLE_SCENE_BYTES_MAX + 3 * CHRONICLE_FILE_BYTES_MAX) / 1e6,
+    "RocksDB's LOG MB": 5,
 }
 """Limits that a node must keep in every sample."""
 LEDGERS = 3
@@ -153,15 +154,16 @@ def _used(node: dict[str, Any]) -> dict[str, float]:
                 size = os.stat(os.path.join(folder, name)).st_blocks * 512
             except FileNotFoundError:
                 continue  # The node has just removed it.
-            sizes[Path(folder).name] += size
+            sizes[name if name == "LOG" else Path(folder).name] += size
     return {
         "memory MB": int(status["RssAnon"].split()[0]) * 1024 / 1e6,
-        "disk MB": (sizes.total() - sizes["log"] - sizes["chronicle"]) / 1e6,
+        "disk MB": (sizes.total() - sizes["log"] - sizes["chronicle"] - sizes["LOG"]) / 1e6,
         "files": len(os.listdir(process / "fd")),
         "threads": int(status["Threads"]),
         "log MB": sizes["log"] / 1e6,
         "entries MB": entries / 1e6,
         "chronicle MB": sizes["chronicle"] / 1e6,
+        "RocksDB's LOG MB": sizes["LOG"] / 1e6,
     }
 
 
