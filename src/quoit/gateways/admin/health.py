@@ -71,9 +71,12 @@ def led_without_room(status: NodeStatus) -> dict[int, str]:
     }
 
 
-def losses(status: NodeStatus, without: int = 0, *, needs_room: bool = False) -> dict[int, str]:
+def losses(
+    status: NodeStatus, without: int = 0, *, needs_room: bool = False, verb: str = "has"
+) -> dict[int, str]:
     """The shards that have too few voters to accept writes, each with the reason, optionally as if node
-    `without` had stopped. With `needs_room`, a voter whose disk is full never counts."""
+    `without` had stopped. With `needs_room`, a voter whose disk is full never counts. `verb` stands
+    between the shard and its number of voters."""
     live = {peer.id for peer in status.peers if peer.connected and peer.id != without}
     full = _full_nodes(status, without, needs_room=needs_room)
     live.difference_update(full)
@@ -83,7 +86,7 @@ def losses(status: NodeStatus, without: int = 0, *, needs_room: bool = False) ->
         need = _needs(status, shard)
         if len(voters) < need:
             found[shard.id] = (
-                f"{shard_text(shard.id)} has {len(voters)} of {count(len(shard.replicas), 'voter')} "
+                f"{shard_text(shard.id)} {verb} {len(voters)} of {count(len(shard.replicas), 'voter')} "
                 f"and needs {need}"
             )
             late = [

@@ -33,11 +33,12 @@ def _there(member: Member) -> list[int]:
     return [member.config.node_id, *member.links.connected]
 
 
-def _short(member: Member, without: int) -> str:
+def _short(member: Member, without: int, verb: str = "has") -> str:
     """The reason why some shard in which `without` votes could not accept writes without that node, or ""."""
     status = member.status()
     voting = {shard.id for shard in status.every_shard if without in shard.replicas}
-    return next((why for shard, why in losses(status, without).items() if shard in voting), "")
+    lost = losses(status, without, verb=verb)
+    return next((why for shard, why in lost.items() if shard in voting), "")
 
 
 def check_drain(member: Member, state: ClusterState, record: NodeRecord) -> None:
@@ -47,8 +48,8 @@ def check_drain(member: Member, state: ClusterState, record: NodeRecord) -> None
     others = [one for one in others if not one.observer]
     if not others:
         raise _refuse(f"no other node could lead instead of {record.name}")
-    if record.state == LIVE and (short := _short(member, record.id)):
-        raise _refuse(f"{record.name} is needed: {short}")
+    if record.state == LIVE and (short := _short(member, record.id, "would have")):
+        raise _refuse(f"{record.name} is needed: without it, {short}")
 
 
 def check_decommission(member: Member, state: ClusterState, record: NodeRecord) -> None:
