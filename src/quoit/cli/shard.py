@@ -7,9 +7,11 @@ from typing import Annotated, Any, NoReturn
 
 import typer
 
+from quoit.base.words import shard_text
 from quoit.cli.admin_client import AdminError, ask
 from quoit.cli.cluster_client import ask_cluster
 from quoit.cli.every_node import admin_of, has_other_directory
+from quoit.cli.health import every_shard
 from quoit.cli.password import without_password
 from quoit.cli.shard_work import Refused, Unreachable, ask_leader, carry_out, describe
 from quoit.cli.shared import (
@@ -33,10 +35,39 @@ app = new_app(
     "List shards and move replicas. Example: quoit shard move 0 n1 n4 --dry-run", group=True
 )
 
+_RECORD = "record"
+"""What `quoit status` calls the meta shard in its table of shards."""
+
+
+def _number(word: str) -> int:
+    if word == _RECORD:
+        raise typer.BadParameter(
+            "the cluster manages the shard of its record by itself; to see its members, run: "
+            f"quoit shard info {_RECORD}"
+        )
+    try:
+        return int(word)
+    except ValueError:
+        raise typer.BadParameter("give a shard's number, as shown by `quoit shard ls`") from None
+
+
+def _number_or_record(word: str) -> str:
+    return word if word == _RECORD else str(_number(word))
+
+
 Admin = Annotated[str, typer.Option(envvar="QUOIT_ADMIN", help="Any node's admin address.")]
 AsJson = Annotated[bool, typer.Option("--json", help="Machine-readable output.")]
 DryRun = Annotated[bool, typer.Option("--dry-run", help="Show what would happen, change nothing.")]
-Shard = Annotated[int, typer.Argument(help="The shard's number, as shown by `quoit shard ls`.")]
+Shard = Annotated[
+    int, typer.Argument(parser=_number, help="The shard's number, as shown by `quoit shard ls`.")
+]
+AnyShard = Annotated[
+    str,
+    typer.Argument(
+        callback=_number_or_record,
+        help="The shard's number, as shown by `quoit shard ls`, or `record` for the cluster's record.",
+    ),
+]
 Node = Annotated[str, typer.Argument(help="The node's name or number, such as n4 or 4.")]
 DEFAULT = "127.0.0.1:7400"
 _SPLIT_S = 60.0
@@ -61,14 +92,14 @@ def list_shards(admin: Admin = DEFAULT, json: AsJson = False) -> None:
 
 
 @app.command()
-def info(shard: Shard, admin: Admin = DEFAULT, json: AsJson = False) -> None:
+def info(shard: AnyShard, admin: Admin = DEFAULT, json: AsJson = False) -> None:
     """Show one shard as each of its members sees it."""
     status = _status(admin, json)
-    found = _shard(status, shard, json)
+    found = _record(status, json) if shard == _RECORD else _shard(status, int(shard), json)
     rows = []
     for node in found["replicas"] + found["learners"]:
         peer = next((one for one in status["peers"] if one["id"] == node), None)
-        replica = _ask_member(admin, peer, shard) if peer else None
+        replica = _ask_member(admin, peer, found["id"]) if peer else None
         rows.append(
             {
                 "node": node,
@@ -83,8 +114,8 @@ def info(shard: Shard, admin: Admin = DEFAULT, json: AsJson = False) -> None:
         print_json("Shard", {**found, "members": rows})
         return
     names = _names(status)
-    print(f"shard {shard}: slots {found['slot_low']}-{found['slot_high']}, "
-          f"led by {names.get(found['leader'], 'nobody')}")  # fmt: skip
+    slots = "" if shard == _RECORD else f"slots {found['slot_low']}-{found['slot_high']}, "
+    print(f"{shard_text(found['id'])}: {slots}led by {names.get(found['leader'], 'nobody')}")
     print(f"{'node':<8} {'member':<8} {'role':<14} {'term':>5} {'last':>9} {'applied':>9}")
     for row in rows:
         if row["role"] == "unknown":
@@ -296,7 +327,14 @@ def _ask_member(admin: str, peer: dict[str, Any], shard: int) -> dict[str, Any] 
         return None
     if not peer["connected"] and has_other_directory(status, peer.get("directory", "")):
         return None
-    return next((one for one in status["shards"] if one["id"] == shard), None)
+    return next((one for one in every_shard(status) if one["id"] == shard), None)
+
+
+def _record(status: dict[str, Any], as_json: bool) -> dict[str, Any]:
+    if not status.get("record"):
+        fail(NOT_FOUND, "NO_SUCH_SHARD", "this node does not report the cluster's record",
+             "quoit status", as_json=as_json)  # fmt: skip
+    return dict(status["record"])
 
 
 def _shard(status: dict[str, Any], shard: int, as_json: bool) -> dict[str, Any]:
