@@ -239,6 +239,17 @@ MEMBER_MUTANTS = [
         "test_a_directory_with_data_stays_although_a_peer_knows_another_one",
     ),
     Mutant(
+        id="xMEM9",
+        what="auto_join sets the data of a removed node aside, because record.json is missing",
+        module="quoit.cli.auto_join",
+        function="replaces_lost_disk",
+        old="not has_served(directory) or _EMPTIED in marks.refused",
+        new="True",
+        checks="test",
+        test="tests/unit/cli/test_auto_join.py::"
+        "test_a_directory_with_data_stays_although_it_has_no_copy_of_the_record",
+    ),
+    Mutant(
         id="xAMbJ",
         what="auto_join sets a directory with data aside, because it has no copy of the record",
         module="quoit.cli.auto_join",

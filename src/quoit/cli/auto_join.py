@@ -122,7 +122,8 @@ def replaces_lost_disk(config: ServeConfig) -> bool:
         return False
     # A node that has never met the lost disk may have sent entries, or the record, before the refusal came.
     if not matching(directory, _RECORD):
-        return True
+        # A member can lack this file, too. Only a peer that knows another directory shows that it is none.
+        return not has_served(directory) or _EMPTIED in marks.refused
     return _EMPTIED in marks.refused and not has_served(directory)
 
 

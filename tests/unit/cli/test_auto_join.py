@@ -16,6 +16,7 @@ from quoit.cli.credentials import Credentials, known
 from quoit.cli.join import joined
 from quoit.cli.listening import Unusable
 from quoit.cli.securing import protect
+from quoit.cluster.record import WAS_REMOVED
 from quoit.cluster.state import ClusterState
 from quoit.node.rollback_guard import RollbackGuard, Standing
 from quoit.runtime.disk import RealDisk
@@ -210,6 +211,24 @@ def test_an_emptied_founder_joins_although_it_has_followed_a_newer_node(tmp_path
     lose(tmp_path / "n1", "record.json*")
     refuse_as_emptied(tmp_path / "n1")
     assert config_at(tmp_path / "n1", "a.test").join == "b.test:8400"
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("refusal", [WAS_REMOVED, "was restored from an older copy"])
+def test_a_directory_with_data_stays_although_it_has_no_copy_of_the_record(
+    tmp_path: Path, refusal: str
+) -> None:
+    """Its node stopped before it first wrote that file, or somebody has removed an unreadable one."""
+    run_cluster(tmp_path, 1)
+    lose(tmp_path / "n1", "record.json*")
+    write_peer_marks(RealDisk(str(tmp_path / "n1")), PeerMarks(refused=f"node 1 {refusal}"))
+    assert config_at(tmp_path / "n1", "a.test").node_id == 1
+    assert not list(tmp_path.glob("n1/refused-*"))
+
+
+def test_an_empty_founder_whose_number_was_removed_joins(tmp_path: Path) -> None:
+    has_run(tmp_path, 2, refused=f"node 2 {WAS_REMOVED}")
+    assert config_at(tmp_path, "b.test").join == "c.test:7400"
 
 
 @pytest.mark.parametrize("applied", [0, 7])
