@@ -18,6 +18,7 @@ from quoit.runtime.paths import exists, expanded, may_exist
 if TYPE_CHECKING:
     from quoit.runtime.partial_flush import Versions
     from quoit.shard.bridging import Bridged
+    from quoit.storage.api import Engine
 
 __all__ = ["main"]
 
@@ -197,6 +198,8 @@ def _repair(
                     accept_loss=accept_loss, bridged=None if stop_at_gap else bridged,
                 )  # fmt: skip
                 log.close()
+                if recovery.lost:
+                    _close_after_loss(directory, engine)
             if missing:
                 _complete_index(data, missing)
         except (QuoitError, OSError) as error:
@@ -228,6 +231,16 @@ def _repair(
     if kept is not None:
         shutil.rmtree(kept)
     return text
+
+
+def _close_after_loss(directory: Path, engine: "Engine") -> None:
+    """Close the engine. A compaction may have met a bad block meanwhile, often one that the flush of the new
+    history has set off. That is only a warning, because the log is already repaired, and a second run could
+    name neither the loss nor the values that are in doubt."""
+    try:
+        engine.close()
+    except EngineDamaged as error:
+        print(f"quoit: warning: {_ask_for_salvage(directory, error)}", file=sys.stderr)
 
 
 def _search_index(data: Path) -> dict[bytes, bytes | None]:
