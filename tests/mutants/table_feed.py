@@ -464,4 +464,15 @@ FEED_MUTANTS = [
         checks="test",
         test=_REPAIRED + "test_new_consumers_get_exactly_the_changes_after_the_repair",
     ),
+    Mutant(
+        id="xREPLEFT",
+        what="a salvage that leaves out the table of a repair brings the old history back",
+        module="quoit.runtime.own_records",
+        function="keep_new_history",
+        old="state.origin = 0",
+        new="pass",
+        checks="test",
+        test="tests/unit/cli/test_repair_new_history.py"
+        "::test_a_salvage_that_leaves_out_the_table_of_a_repair_keeps_the_new_history",
+    ),
 ]

@@ -31,6 +31,7 @@ from quoit.storage.recovery import look_at
 __all__ = [
     "drop_copies",
     "is_behind",
+    "keep_new_history",
     "log_has_all",
     "may_lack_sole_replica",
     "newest_own",
@@ -87,6 +88,19 @@ def restore_own(data: Path, target: Engine, gaps: list[Gap]) -> None:
         if key != state_key(META_SHARD) and (lacks_data or (has_all and has_new_slots)):
             own.pop(key, None)
     target.write([([], own)])
+
+
+def keep_new_history(target: Engine, newest: dict[bytes, bytes]) -> None:
+    """End the old history again if `target` lacks the table in which a repair has ended it, as the `newest`
+    records of the node show (shard/new_history.py). No entry of the log repeats that step."""
+    for key, state in _states(target.scan(*OWN_RANGES[0])).items():
+        later = decode_state(newest.get(key))
+        if state.origin not in (0, later.origin) and later.moment > state.moment:
+            state.origin = 0
+            if not later.origin:
+                # Otherwise the log has later moments, and its replay finds the new origin among them.
+                state.moment = later.moment
+            target.write([([], {key: encode_state(state)})])
 
 
 def read_log(disk: Disk) -> Recovery:

@@ -300,6 +300,7 @@ class Quarantine:
                         recovery=recovery,
                         log=log,
                         first=first,
+                        newest=own if older else None,
                     )
                     if older is not None:
                         shutil.rmtree(older, ignore_errors=True)

@@ -36,7 +36,7 @@ from quoit.runtime.disk import RealDisk, fault, patiently
 from quoit.runtime.gaps import Gap, common, is_in, overlap, readable_pairs
 from quoit.runtime.logged_records import logged_records
 from quoit.runtime.old_states import advance_states
-from quoit.runtime.own_records import drop_copies, report_outcomes, restore_own
+from quoit.runtime.own_records import drop_copies, keep_new_history, report_outcomes, restore_own
 from quoit.runtime.spares import OWN_RANGES
 from quoit.runtime.table_end import keys_behind_damage
 from quoit.storage.api import Engine, Recovery
@@ -60,11 +60,13 @@ def salvage(
     recovery: Recovery | None = None,
     log: Disk | None = None,
     first: Sequence[ShardRange] = (),
+    newest: dict[bytes, bytes] | None = None,
 ) -> tuple[list[Gap], bool]:
     """Copy the engine in `data` into a new one in `fresh`. `marks` is the prefix of the loss (see lost.py).
     `knows_ends` is False if the expiry index may have outdated entries. Then lost keys do not expire.
     `recovery` is what the `log` has, which shows how members and slots have changed since the last flush.
-    `first` are the shards with which the cluster began.
+    `first` are the shards with which the cluster began. `newest` are the node's latest own records, if `data`
+    is an engine from which tables were left out (newest_tables.py).
 
     Returns the gaps in data of which `node` has the only copy, and whether it has to get other data from its
     peers. Raises EngineDamaged if nothing can be read, and DiskFault."""
@@ -94,6 +96,8 @@ def salvage(
             # No key can be in what a dropped copy leaves of a gap before the first slot or behind the last.
             used = [*shard_ranges(0, SLOTS - 1), *OWN_RANGES]
             gaps = [gap for gap in common(gaps, USER_RANGES) if overlap([gap], used)]
+        if newest:
+            keep_new_history(target, newest)
         states = {marks + key: state for key, state in target.scan(*OWN_RANGES[0])}
         # With a key behind all others, the last table overlaps all earlier ones. So none of these still
         # counts as new after RocksDB has merged the last one.
