@@ -20,7 +20,7 @@ from quoit.client.max_age import milliseconds
 from quoit.client.place import Place
 from quoit.client.quick import QuickPool, forget_lost
 from quoit.client.selection import inherit_db
-from quoit.client.single import AsyncSingleClient, SingleClient
+from quoit.client.single import AsyncSingleClient, SingleClient, replace_locks
 from quoit.client.versions import ASYNC_OPTIONS, NAMELESS, OPENS_UNDER_LOCK, OPTIONS, AsyncPoolBase
 
 __all__ = ["AsyncPool", "Pool"]
@@ -179,6 +179,8 @@ def async_client_of(pool: AsyncPool, *, single: bool) -> redis.asyncio.Redis:
     kind = AsyncSingleClient if single else redis.asyncio.Redis
     client = kind(connection_pool=pool, single_connection_client=single, **_shared(pool))
     client.auto_close_connection_pool = True
+    if not single:
+        replace_locks(client)
     _make_singles_with(AsyncSingleClient, client)
     return client
 
