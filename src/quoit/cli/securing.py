@@ -68,6 +68,8 @@ class Protection(msgspec.Struct, kw_only=True):
     """Whether quoit has provided the secret or the password, or other machines may join by themselves."""
     new: dict[str, str] = {}
     """The files that this start adds to `home`, by name."""
+    shares_ca: bool = False
+    """Whether new workers need the authority that the token has named. Only their supervisor fetches it."""
     on_command_line: bool = False
     """Whether the password is where other accounts can see it."""
     password_ignored: bool = False
@@ -77,7 +79,8 @@ class Protection(msgspec.Struct, kw_only=True):
         """Write the new files, durably, for their owner alone. Raises DiskFault."""
         for name, text in self.new.items():
             replace_file(RealDisk(str(self.home)), name, f"{text}\n".encode())
-        if self.new and known.ca:
+        if (self.new or self.shares_ca) and known.ca:
+            RealDisk(str(self.home))  # This creates the directory.
             with suppress(OSError):  # Workers need it to join. The node writes it as well.
                 write_ca(str(self.home / "ca.pem"), known.ca)
 
@@ -138,13 +141,13 @@ def protect(values: dict[str, Any], flags: dict[str, Any]) -> Protection:
     missing = [name for name in _NAMES if not getattr(config, name)]
     provided = {name: _stored(home / name) for name in missing if is_file(home / name)}
     new: dict[str, str] = {}
-    ignored = False
+    ignored = shares_ca = False
     if view is None and config.join and "." in config.join_token and not worker:
         # Find mistakes in the settings before the cluster is asked.
         settled({**values, **dict.fromkeys(missing, "?" * STRONG_SECRET_BYTES)})
         given = _from_cluster(config, missing, provided)
         new = {name: given[name] for name in missing if given}
-        ignored = new.get("password") == ""
+        ignored, shares_ca = new.get("password") == "", config.workers > 1
         # This start's own password may have been exported for other commands, and be absent from the next.
         if "password" in new or (given and not os.path.lexists(home / "password")):
             new["password"] = given["password"] or secrets.token_hex(16)
@@ -168,7 +171,7 @@ def protect(values: dict[str, Any], flags: dict[str, Any]) -> Protection:
     secret = values.get("secret", "").encode("utf-8", "surrogateescape")
     known.node_key = key_of(secret, "node") if secret else ""
     return Protection(
-        values=values, home=home, secured=secured, new=new,
+        values=values, home=home, secured=secured, new=new, shares_ca=shares_ca,
         on_command_line="password" in flags, password_ignored=ignored,
     )  # fmt: skip
 

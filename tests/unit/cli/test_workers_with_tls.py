@@ -1,0 +1,35 @@
+"""How new workers get the cluster's authority if the user has chosen the secret and the password."""
+
+import ssl
+from pathlib import Path
+
+import pytest
+
+from quoit.cli import securing
+from quoit.cli.config import WORKER
+from quoit.cli.credentials import Credentials
+from quoit.cli.securing import protect
+from quoit.runtime.authority import Authority, fingerprint_of
+
+SECRET = "s" * 32
+CA = Authority(SECRET.encode(), "local").certificate
+TOKEN = "t." + fingerprint_of(ssl.PEM_cert_to_DER_cert(CA))
+OWN = {"host": "10.0.0.2", "secret": SECRET, "password": "word", "join": "a.test:7400"}
+
+
+def credentials_of_worker(patch: pytest.MonkeyPatch, directory: Path, **more: str) -> Credentials:
+    """What the process of the worker with this directory knows when it asks to join."""
+    patch.setattr(securing, "known", known := Credentials())
+    patch.setenv(WORKER, "1")
+    protect({**OWN, **more, "data_dir": str(directory)}, {})
+    return known
+
+
+def test_workers_get_the_authority_that_their_token_names(tmp_path, monkeypatch):
+    monkeypatch.setattr(securing, "known", Credentials())
+    monkeypatch.setattr(securing, "fetch_authorities", lambda join: {"pem": CA})
+    home = tmp_path / "data"
+    protect({**OWN, "join_token": TOKEN, "data_dir": str(home), "workers": 2}, {}).save()
+    known = credentials_of_worker(monkeypatch, home / "worker-1", join_token=TOKEN)
+    assert (known.ca, known.token) == (CA, TOKEN)
+    assert [file.name for file in home.iterdir()] == ["ca.pem"]
