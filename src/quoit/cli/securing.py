@@ -38,7 +38,7 @@ from quoit.runtime.disk import RealDisk
 from quoit.runtime.encryption import write_ca
 from quoit.runtime.nodes_file import ClusterView, view_file
 from quoit.runtime.options import NodeOptions, TlsOptions
-from quoit.runtime.paths import is_file
+from quoit.runtime.paths import is_file, matching
 from quoit.runtime.record_file import read_record
 from quoit.storage.small_file import replace_file
 from quoit.wire.handshake import STRONG_SECRET_BYTES
@@ -163,7 +163,8 @@ def protect(values: dict[str, Any], flags: dict[str, Any]) -> Protection:
         _open_up(values, config)
     if not config.plain and not known.ca:
         pinned = "." in config.join_token and view is None
-        if provided or pinned or plain_is_off(first):
+        is_added = worker and view is None and bool(config.join)
+        if provided or pinned or plain_is_off(first) or (is_added and _workers_need_tls(home)):
             with suppress(OSError, ValueError):
                 known.ca = (home / "ca.pem").read_text()
     if known.ca:
@@ -204,6 +205,13 @@ def plain_is_off(data_dir: str | Path, *, at_first: bool = False) -> bool:
     the answer while there is none."""
     record = stored_record(data_dir)
     return at_first if record is None or record == ClusterState() else not record.settings.plain
+
+
+def _workers_need_tls(home: Path) -> bool:
+    """Whether a worker of this machine knows that the setting `plain` is off. A new one has no record yet."""
+    with suppress(OSError):  # The worker with that directory reports it.
+        return any(map(plain_is_off, matching(home, "worker-*[0-9]")))
+    return False
 
 
 def needs_password(config: ServeConfig) -> bool:

@@ -9,7 +9,12 @@ from quoit.cli import securing
 from quoit.cli.config import WORKER
 from quoit.cli.credentials import Credentials
 from quoit.cli.securing import protect
+from quoit.cluster.state import ClusterState, NodeRecord, Settings
+from quoit.node.config import PeerAddress
 from quoit.runtime.authority import Authority, fingerprint_of
+from quoit.runtime.disk import RealDisk
+from quoit.runtime.record_file import write_record
+from tests.unit.cli.test_worker_settings import has_run
 
 SECRET = "s" * 32
 CA = Authority(SECRET.encode(), "local").certificate
@@ -33,3 +38,18 @@ def test_workers_get_the_authority_that_their_token_names(tmp_path, monkeypatch)
     known = credentials_of_worker(monkeypatch, home / "worker-1", join_token=TOKEN)
     assert (known.ca, known.token) == (CA, TOKEN)
     assert [file.name for file in home.iterdir()] == ["ca.pem"]
+
+
+@pytest.mark.parametrize("plain", [False, True])
+@pytest.mark.parametrize(("member", "new"), [(1, 2), (2, 1)])
+def test_a_new_worker_uses_tls_if_another_one_knows_that_plain_is_off(
+    tmp_path, monkeypatch, plain, member, new
+):
+    has_run(tmp_path, member, PeerAddress(5, "n5"), (1,))
+    record = ClusterState(
+        version=3, nodes=(NodeRecord(id=5, name="n5"),), settings=Settings(plain=plain)
+    )
+    write_record(RealDisk(str(tmp_path / f"worker-{member}")), record)
+    (tmp_path / "ca.pem").write_text(CA)
+    known = credentials_of_worker(monkeypatch, tmp_path / f"worker-{new}")
+    assert known.ca == ("" if plain else CA)
