@@ -31,7 +31,7 @@ from quoit.base.words import ANYWHERE, url_host
 from quoit.cli.admin_client import AdminError, ask, download
 from quoit.cli.config import ServeConfig, parse_peer, typed
 from quoit.cli.credentials import known
-from quoit.cli.join import check_new
+from quoit.cli.join import authorities_of, check_new
 from quoit.cli.listening import PORTS, Unusable, known_cluster
 from quoit.cli.password import without_password
 from quoit.cluster.record import WAS_REMOVED
@@ -43,7 +43,7 @@ from quoit.runtime.former_peers import has_served
 from quoit.runtime.output import write_now
 from quoit.runtime.paths import matching
 from quoit.storage.peer_marks import read_peer_marks
-from quoit.wire.handshake import STRONG_SECRET_BYTES, secrets_in
+from quoit.wire.handshake import STRONG_SECRET_BYTES
 
 __all__ = ["explain_failure", "find_refusal", "placed", "replaces_lost_disk"]
 
@@ -80,7 +80,7 @@ def placed(values: dict[str, Any]) -> dict[str, Any]:
     founders = [parse_peer(text) for text in config.peers]
     entry = _own_entry(config, founders)
     if not config.plain:
-        known.ca = _authorities(config)
+        known.ca = authorities_of(config, config.cluster_id)
     directory = Path(config.data_dir)
     if replaces_lost_disk(config):
         _set_aside(directory)
@@ -227,14 +227,6 @@ def _own_entry(config: ServeConfig, founders: list[PeerAddress]) -> PeerAddress 
             "node; make one with: openssl rand -hex 32"
         )
     return next((one for one in founders if one.host == config.host), None)
-
-
-def _authorities(config: ServeConfig) -> str:
-    """The cluster's authorities in PEM. With them, a node talks only to those who have the secret."""
-    from quoit.runtime.authority import Authority
-
-    secrets = secrets_in(config.secret.encode("utf-8", "surrogateescape"))
-    return "".join(Authority(one, config.cluster_id).certificate for one in secrets)
 
 
 def _set_aside(directory: Path) -> None:

@@ -17,6 +17,7 @@ import structlog
 from quoit.base.errors import BadRequest, QuoitError
 from quoit.base.version import VERSION
 from quoit.base.words import url_host
+from quoit.cli import credentials
 from quoit.cli.admin_client import AdminError, ask, fetch_status
 from quoit.cli.config import ServeConfig, parse_peer, peer_entry, secret_of
 from quoit.cli.listening import known_cluster, known_name
@@ -35,10 +36,11 @@ from quoit.runtime.paths import exists
 from quoit.runtime.record_file import RECORD_FILE, read_record, write_record
 from quoit.storage.peer_marks import PeerMark, PeerMarks, read_peer_marks, write_peer_marks
 from quoit.storage.small_file import read_file, replace_file
-from quoit.wire.handshake import join_proof, secrets_in
+from quoit.wire.handshake import STRONG_SECRET_BYTES, join_proof, secrets_in
 
 __all__ = [
     "NotNow",
+    "authorities_of",
     "check_new",
     "failure_kind",
     "find_others",
@@ -173,7 +175,7 @@ def _has_joined_as_voter(config: ServeConfig, view: ClusterView) -> bool:
     record = read_record(RealDisk(config.data_dir))
     if record is not None and (node := record.node(view.own)):
         return not node.observer
-    for known in _ask_about(view.own, config.join, view):
+    for known in _ask_about(view.own, config, view):
         if _is_own_entry(known, config.data_dir, view):
             return not known.get("observer")
     write_now(
@@ -194,13 +196,38 @@ def _is_own_entry(entry: dict[str, Any], data_dir: str, view: ClusterView) -> bo
     return any((node.id, node.host, node.peer_port) == place for node in view.nodes)
 
 
-def _ask_about(own: int, join: str, view: ClusterView) -> Iterator[dict[str, Any]]:
+def _ask_about(own: int, config: ServeConfig, view: ClusterView) -> Iterator[dict[str, Any]]:
     """This node's entry in the cluster's record, from each other node that answers."""
     others = [_admin_of(one) for one in view.nodes if one.id != own and one.admin_port]
-    for admin in filter(None, (join, *others)):
+    for admin in filter(None, (config.join, *others)):
         # The log is not set up yet. A line would go to standard output, and a worker would count as started.
         with suppress(AdminError, OSError, ValueError):
-            yield ask(admin, f"/v1/nodes/{own}?number")["record"]
+            yield _ask_own_cluster(admin, f"/v1/nodes/{own}?number", config, view)["record"]
+
+
+def _ask_own_cluster(admin: str, path: str, config: ServeConfig, view: ClusterView) -> Any:
+    """Like `ask`, but after a refusal this tries the authorities of the node's secret, and keeps them if they
+    fit. While the node was away, `plain` may have been turned off, or the secret may have changed. Only a
+    node that starts updates its record and `ca.pem`, and a removed one needs an answer to start."""
+    try:
+        return ask(admin, path)
+    except PermissionError:
+        if config.plain or len(config.secret) < STRONG_SECRET_BYTES:
+            raise
+    before, credentials.known.ca = credentials.known.ca, authorities_of(config, view.cluster_id)
+    try:
+        return ask(admin, path)
+    except (AdminError, OSError, ValueError):
+        credentials.known.ca = before  # The other nodes may have no TLS.
+        raise
+
+
+def authorities_of(config: ServeConfig, cluster_id: str) -> str:
+    """The cluster's authorities in PEM. With them, a node talks only to those who have the secret."""
+    from quoit.runtime.authority import Authority
+
+    lines = secrets_in(secret_of(config, cluster_id))
+    return "".join(Authority(one, cluster_id).certificate for one in lines)
 
 
 async def find_others(driver: Driver, join: str) -> None:
@@ -356,7 +383,7 @@ def _return_if_recommissioned(config: ServeConfig, view: ClusterView) -> None:
         return
     record, marks = read_record(disk), read_peer_marks(disk)
     node = record.node(own) if record is not None else None
-    entries = _ask_about(own, config.join, view)
+    entries = _ask_about(own, config, view)
     if node is not None and node.state == REMOVED:
         # The cluster has the address from the removal, or that of a later start which ended when it found the
         # removal in the log. Any other one belongs to a node of another cluster, which `--join` may name.
