@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from quoit.cli import securing
-from quoit.cli.config import WORKER
+from quoit.cli.config import WORKER, settled
 from quoit.cli.credentials import Credentials
 from quoit.cli.securing import protect
 from quoit.cluster.state import ClusterState, NodeRecord, Settings
@@ -53,3 +53,17 @@ def test_a_new_worker_uses_tls_if_another_one_knows_that_plain_is_off(
     (tmp_path / "ca.pem").write_text(CA)
     known = credentials_of_worker(monkeypatch, tmp_path / f"worker-{new}")
     assert known.ca == ("" if plain else CA)
+
+
+@pytest.mark.parametrize("workers", [1, 2])
+def test_a_password_without_a_secret_keeps_only_a_single_node_from_securing_itself(
+    tmp_path, monkeypatch, workers
+):
+    """Workers need a secret to talk to each other, and whoever makes one is secured."""
+    monkeypatch.setattr(securing, "known", Credentials())
+    values = {"data_dir": str(tmp_path), "host": "10.0.0.2", "password": "word", "workers": workers}
+    protection = protect(values, {})
+    config = settled(protection.values)
+    found = (list(protection.new), protection.options(config).node.plain, config.admin_host)
+    assert found == (([], True, "127.0.0.1") if workers == 1 else (["secret"], False, "0.0.0.0"))
+    assert config.password == "word"
