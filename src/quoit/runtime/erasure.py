@@ -189,6 +189,10 @@ class Erasure:
 
         if not await self._until_gone(segments, lambda: self._runner.run(forget)):
             raise _Unfinished("a shard without a leader, or a copy, still needs old log entries")
+        # A digest keeps the tables that existed when it began, and takes minutes in a large shard.
+        running = self._member.digests.running
+        begun = list(running.items())
+        await self._until(lambda: all(running.get(at) is not one for at, one in begun), math.inf)
         spares = [table.parent / "spare" / table.name for table in tables]
         if not await self._until_gone(
             tables + spares, lambda: self._executor.submit(self._directory.keep_spares)

@@ -7,15 +7,12 @@ import pytest
 
 from quoit.runtime import erasure
 from quoit.runtime.driver import Driver
-from tests.known_limits import beyond
 from tests.unit.runtime.test_driver import Client, options
 from tests.unit.runtime.test_erasure import flushed, until
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(
-    "pauses", [2, beyond("a round waits only for a minute, and a digest can take longer", 40)]
-)
+@pytest.mark.parametrize("pauses", [2, 40])
 def test_a_round_succeeds_although_a_digest_has_begun_before_it(tmp_path, monkeypatch, pauses):
     """The digest rests until the round has waited so many times after it has rewritten the tables. Each of
     these pauses stands for a twentieth of the round's patience."""
