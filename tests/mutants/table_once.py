@@ -155,6 +155,17 @@ ONCE_MUTANTS = [
         "::test_a_job_goes_back_after_its_shard_has_had_no_majority",
     ),
     Mutant(
+        id="xI8empty",
+        what="a leader stops when it writes after it has dropped its marks",
+        module="quoit.shard.forgetting",
+        function="Forgetting._forget_before",
+        old="not marks or ",
+        new="",
+        checks="test",
+        test="tests/unit/node/receipts/test_age_after_a_stall.py"
+        "::test_a_leader_goes_on_writing_after_the_disks_have_stalled",
+    ),
+    Mutant(
         id="xI8s",
         what="the receipt of a skipped command is ahead of the log, and keeps all later receipts",
         module="quoit.shard.repeats",
