@@ -166,6 +166,17 @@ ONCE_MUTANTS = [
         "::test_a_leader_goes_on_writing_after_the_disks_have_stalled",
     ),
     Mutant(
+        id="xI8away",
+        what="a freeze makes a pop's receipt old before its node can ask for it",
+        module="quoit.shard.forgetting",
+        function="Forgetting.was_away",
+        old="self._marks.clear()",
+        new="pass",
+        checks="test",
+        test="tests/unit/node/blocking/test_returns_after_outages.py"
+        "::test_a_job_goes_back_although_the_next_leader_was_frozen_during_the_outage",
+    ),
+    Mutant(
         id="xI8s",
         what="the receipt of a skipped command is ahead of the log, and keeps all later receipts",
         module="quoit.shard.repeats",

@@ -221,6 +221,11 @@ class Forgetting:
         elif stuck is None or stuck[0] != applied:
             self._stuck = applied, now_us
 
+    def was_away(self, lost_us: int) -> None:
+        """The node has read nothing for so long, so it could not `watch` whether the shard was stuck."""
+        if lost_us >= FORGET_MS * 125:
+            self._marks.clear()
+
     def follow(self, stamp_ms: int, now_us: int) -> None:
         """As a follower, this node has applied the entries up to this stamp. If only leaders counted the age
         of receipts, none would go while the leaders change often. More may come with the same stamp."""

@@ -74,3 +74,26 @@ def test_a_leader_whose_count_begins_anew_goes_on_writing():
     counter.outdated(1_000, long_us - 1, [])
     counter.watch(7, long_us, waits=True)
     assert counter.outdated(5_000, long_us, []) == {}
+
+
+@pytest.mark.only("raft")
+def test_a_job_goes_back_although_the_next_leader_was_frozen_during_the_outage():
+    cluster = Cluster()
+    leader = cluster.leader()
+    node, successor = cluster.followers()
+    abandon(cluster, node)
+    for _ in range(12):
+        Client(cluster, leader).ask("INCR", "n")
+        cluster.pass_ms(50)
+    cluster.stop(leader)
+    cluster.release()
+    frozen = cluster.nodes.pop(successor)
+    cluster.pass_ms(FORGET_MS * 5 // 4, tick_ms=50)
+    cluster.nodes[successor] = frozen
+    cluster.members[successor].long_work.was_away(FORGET_MS * 1250, cluster.clock.us, frozen=True)
+    cluster.disconnect(node, successor)
+    cluster.connect(node, successor)
+    Client(cluster, successor).send("INCR", "n")
+    cluster.settle()
+    cluster.pass_s(2)
+    assert length(cluster) == 1
