@@ -177,6 +177,17 @@ ONCE_MUTANTS = [
         "::test_a_job_goes_back_although_the_next_leader_was_frozen_during_the_outage",
     ),
     Mutant(
+        id="xI8pause",
+        what="a node pauses for longer than a receipt lives before it asks again what its pop has taken",
+        module="quoit.node.services.returning",
+        function="Return._try_later",
+        old="_SEAL_PAUSE_US_MAX",
+        new="3 * _SEAL_PAUSE_US_MAX",
+        checks="test",
+        test="tests/unit/node/blocking/test_returns_from_blocked_shards.py"
+        "::test_a_job_goes_back_although_its_node_has_asked_in_vain_for_minutes",
+    ),
+    Mutant(
         id="xI8s",
         what="the receipt of a skipped command is ahead of the log, and keeps all later receipts",
         module="quoit.shard.repeats",

@@ -59,8 +59,9 @@ _LATE_US = FORGET_MS * 250
 """Each command is repeated for at least this time, and without long pauses."""
 _PAUSE_US = 5_000_000
 """The pause between the attempts of a late return whose push is refused."""
-_SEAL_PAUSE_US_MAX = 240_000_000
-"""The longest pause of a seal whose replies do not get through."""
+_SEAL_PAUSE_US_MAX = FORGET_MS * 750
+"""The longest pause of a seal whose replies do not get through. A leader that cannot commit looks the same,
+and keeps the receipt for only FORGET_MS once it can."""
 _TOO_LARGE = resp.error(TOO_MUCH_LENT)
 _CONTRACT_ERRORS = (TOO_LATE, NOT_STORED, _TOO_LARGE)
 """The replies to a push whose contract cannot use its keys now."""

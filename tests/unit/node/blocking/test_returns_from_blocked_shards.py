@@ -1,0 +1,72 @@
+"""A pop's reply is lost, and for minutes its shard has a leader that cannot say what the pop has taken."""
+
+import pytest
+
+from quoit.node.node import Node
+from quoit.node.services import returning
+from quoit.node.services.participant import End
+from quoit.shard import forgetting
+from tests.known_limits import beyond
+from tests.unit.node.blocking.test_late_returns import length, lose_replies, wait
+from tests.unit.node.harness import Client, Cluster
+from tests.unit.node.held_letters import HeldLetters, another_leaders_shard, key_in
+
+pytestmark = pytest.mark.slow
+_SPEED = 10
+
+
+@pytest.fixture(autouse=True)
+def short_times(monkeypatch):
+    """All times keep their proportions."""
+    monkeypatch.setattr(Node, "check", lambda node: None)
+    monkeypatch.setattr(forgetting, "FORGET_MS", forgetting.FORGET_MS // _SPEED)
+    for name in ("_LATE_US", "_PATIENCE_US", "_PAUSE_US", "_SEAL_PAUSE_US_MAX"):
+        monkeypatch.setattr(returning, name, getattr(returning, name) // _SPEED)
+
+
+def make_cluster(**settings):
+    return Cluster(leader_wait_us=400_000, outcome_wait_us=500_000, **settings)
+
+
+def keep_writing(client, key, seconds):
+    for _ in range(seconds):
+        client.ask("INCR", key)
+        wait(client.cluster, 1)
+
+
+@pytest.mark.only("paxos")
+def test_a_job_goes_back_although_its_node_has_asked_in_vain_for_minutes():
+    cluster = make_cluster(quorum="all", pipelined_commands_min=4)
+    node, away = cluster.followers()
+    other = Client(cluster, cluster.leader())
+    other.ask("RPUSH", "q", "job")
+    cluster.edit = lose_replies
+    Client(cluster, node).ask("BLPOP", "q", "0")
+    cluster.stop(away)
+    keep_writing(other, "n", 2)
+    cluster.edit = None
+    keep_writing(other, "n", 31)
+    cluster.start(away)
+    keep_writing(other, "n", 25)
+    assert length(cluster) == 1
+
+
+@pytest.mark.only("raft")
+@pytest.mark.parametrize(
+    "seconds", [6, beyond("a lock on the key keeps the node from reading the receipt", 17)]
+)
+def test_a_job_goes_back_after_an_unfinished_transaction_has_locked_its_list(seconds):
+    cluster = make_cluster(shards=3)
+    shard = another_leaders_shard(cluster)
+    queue, home = key_in(cluster, shard, "q"), key_in(cluster, 0)
+    other, producer = Client(cluster, cluster.leader(shard)), Client(cluster, cluster.leader())
+    (node,) = set(cluster.nodes) - {other.number, producer.number}
+    other.ask("RPUSH", queue, "job")
+    cluster.edit = lose_replies
+    Client(cluster, node).ask("BLPOP", queue, "0")
+    ends = HeldLetters(cluster, End)
+    producer.transact(f"SET {home} v", f"RPUSH {queue} second")
+    keep_writing(other, key_in(cluster, shard, "n"), seconds)
+    ends.release()
+    wait(cluster, 10)
+    assert other.ask("LLEN", queue) == b":2\r\n"
