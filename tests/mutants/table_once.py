@@ -188,6 +188,17 @@ ONCE_MUTANTS = [
         "::test_a_job_goes_back_although_its_node_has_asked_in_vain_for_minutes",
     ),
     Mutant(
+        id="xI8half",
+        what="a new half counts the time for which its split was stuck as the age of its receipts",
+        module="quoit.shard.replica",
+        function="Replica._age_receipts",
+        old="child.marks.clear()",
+        new="pass",
+        checks="test",
+        test="tests/unit/node/blocking/test_returns_from_blocked_shards.py"
+        "::test_a_job_goes_back_after_a_split_has_waited_for_its_commit",
+    ),
+    Mutant(
         id="xI8s",
         what="the receipt of a skipped command is ahead of the log, and keeps all later receipts",
         module="quoit.shard.repeats",

@@ -208,18 +208,21 @@ class Forgetting:
                 if key not in in_flight:
                     old[key] = with_reply(self._applied[key], TOO_LARGE)
 
-    def watch(self, applied: int, now_us: int, *, waits: bool) -> None:
+    def watch(self, applied: int, now_us: int, *, waits: bool) -> bool:
         """The replica has applied the entries up to this index. It `waits` for a leader or for a commit.
 
         The count begins anew if the shard was stuck for long. Other nodes could not ask what their pops had
-        taken (node/services/returning.py), and the first write would delete the only copy."""
+        taken (node/services/returning.py), and the first write would delete the only copy. Returns whether
+        the count begins anew."""
         stuck = self._stuck
-        if stuck is not None and now_us >= stuck[1] + FORGET_MS * 125:
+        is_long = stuck is not None and now_us >= stuck[1] + FORGET_MS * 125
+        if is_long:
             self._marks.clear()
         if not waits:
             self._stuck = None
         elif stuck is None or stuck[0] != applied:
             self._stuck = applied, now_us
+        return is_long
 
     def was_away(self, lost_us: int) -> None:
         """The node has read nothing for so long, so it could not `watch` whether the shard was stuck."""

@@ -70,3 +70,33 @@ def test_a_job_goes_back_after_an_unfinished_transaction_has_locked_its_list(sec
     ends.release()
     wait(cluster, 10)
     assert other.ask("LLEN", queue) == b":2\r\n"
+
+
+@pytest.mark.only("paxos")
+def test_a_job_goes_back_after_a_split_has_waited_for_its_commit():
+    cluster = make_cluster(quorum="all", pipelined_commands_min=4)
+    node, away = cluster.followers()
+    other = Client(cluster, cluster.leader())
+    other.ask("RPUSH", "q", "job")
+    cluster.edit = lose_replies
+    Client(cluster, node).ask("BLPOP", "q", "0")
+    keep_writing(other, "n", 3)
+    assert cluster.members[other.number].splitting.begin(0, 100, 1, 0) == ""
+    replica = other.node.replicas[0]
+    while not (replica.splitting and replica.core.commit_index < replica.core.last_index):
+        cluster.clock.us += 10_000
+        for one in cluster.nodes.values():
+            one.tick()
+        cluster.step()
+    cluster.stop(away)
+    cluster.edit = None
+    wait(cluster, 15)
+    assert 1 not in other.node.replicas
+    cluster.start(away)
+    wait(cluster, 1)
+    cluster.settle()
+    cluster.nodes[cluster.leader(1)].replicas[1].core.transfer(node, cluster.clock.us)
+    wait(cluster, 1)
+    assert cluster.leader(1) == node
+    keep_writing(other, key_in(cluster, 1), 25)
+    assert other.ask("LLEN", "q") == b":1\r\n"
