@@ -48,7 +48,9 @@ _FORGOTTEN_MAX = 2000
 """How many receipts one entry of the log deletes at most, and how many large replies. It must be more than a
 batch adds (limits.BATCH_COMMANDS_MAX)."""
 _MARKS_MAX = 32
-"""A node adds at most 16 marks within FORGET_MS, half of them as the leader."""
+"""Eight marks span FORGET_MS, and a new half gets two such series."""
+_POPPED = (MARK, b"*2", b"*3")
+"""How the receipt of a blocking pop can begin, after its head."""
 _WITHOUT_DATA = (b"", TOO_OLD, b"+OK\r\n")
 
 Marks = deque[tuple[int, int]]
@@ -66,15 +68,16 @@ class Forgetting:
     _pinned    those that stay only because of a pin. None of them is in `_lasting`
     _forgets   whether old receipts are deleted
     _next_ms   when to look for old receipts again
-    _marks     (the node's monotonic clock, the shard's time) at some moments. Receipts up
+    _marks     (the node's monotonic clock, the shard's time) at some moments when this node led. Receipts up
                to that time are at least as old. The shard's time can jump, for instance when another node
                begins to lead, so it cannot say how old a receipt is
-    _mark_us   when to add the next mark as the leader
+    _followed  the same for moments when it did not lead. They do not count for the receipts of blocking pops,
+               because a follower cannot know whether their nodes were able to ask for them
     _stuck     (applied index, since when) if the replica waits there for a leader or for a commit
     """
 
     __slots__ = (
-        "_applied", "_forgets", "_large", "_large_bytes", "_lasting", "_mark_us", "_marks", "_next_ms",
+        "_applied", "_followed", "_forgets", "_large", "_large_bytes", "_lasting", "_marks", "_next_ms",
         "_pinned", "_stuck",
     )  # fmt: skip
 
@@ -91,7 +94,7 @@ class Forgetting:
         self._large: list[dict[bytes, int]] = [{}, {}, {}]
         self._large_bytes = [0, 0, 0]
         self._marks: Marks = deque(maxlen=_MARKS_MAX)
-        self._mark_us = 0
+        self._followed: Marks = deque(maxlen=_MARKS_MAX)
         self._stuck: tuple[int, int] | None = None
 
     def count(self, changes: Kept) -> None:
@@ -132,14 +135,23 @@ class Forgetting:
             self._drop_large(old, set().union(*below))
         if now_ms >= self._next_ms and self._forgets:
             before_ms = self._forget_before(now_ms, now_us)
-            self._forget(old, now_ms, before_ms, set().union(*below), has_room=has_room)
+            stamps = before_ms, max(before_ms, _old_stamp(self._followed, now_us))
+            self._forget(old, now_ms, stamps, set().union(*below), has_room=has_room)
         return old
 
     def _forget(
-        self, old: Kept, now_ms: int, before_ms: int, in_flight: set[bytes], *, has_room: bool
+        self,
+        old: Kept,
+        now_ms: int,
+        stamps: tuple[int, int],
+        in_flight: set[bytes],
+        *,
+        has_room: bool,
     ) -> None:
-        """Put into `old` what becomes of the receipts up to the stamp `before_ms`. Ordinary ones are
-        deleted. Pinned and lasting ones lose their replies, and go if they are too old or too many."""
+        """Put into `old` what becomes of the receipts of blocking pops up to the first of `stamps`, and of
+        the others up to the second. Ordinary ones are deleted. Pinned and lasting ones lose their replies,
+        and go if they are too old or too many."""
+        before_ms, others_before_ms = stamps
         pinned, most, steps = self._pinned, len(old) + _FORGOTTEN_MAX, 0
         surplus = len(self._lasting) - LASTING_MAX
         # If the shard's time jumps ahead, `before_ms` follows late enough for waiting pops to renew theirs.
@@ -147,8 +159,10 @@ class Forgetting:
         lasting: list[bytes] = []
         for key in pinned.unnoted():
             stamp_ms = stamp_of(self._applied[key])
-            if stamp_ms > before_ms or steps == _FORGOTTEN_MAX:
+            if stamp_ms > others_before_ms or steps == _FORGOTTEN_MAX:
                 break
+            if stamp_ms > before_ms and self._applied[key].startswith(_POPPED, HEAD_SIZE):
+                continue
             is_lasting = key in self._lasting
             may_last = is_lasting and surplus <= 0 and stamp_ms >= ended_ms
             surplus -= is_lasting
@@ -208,61 +222,49 @@ class Forgetting:
                 if key not in in_flight:
                     old[key] = with_reply(self._applied[key], TOO_LARGE)
 
-    def watch(self, applied: int, now_us: int, *, waits: bool) -> bool:
+    def _forget_before(self, now_ms: int, now_us: int) -> int:
+        """By this node's count as the leader, receipts up to this stamp have been here for FORGET_MS."""
+        _add_mark(self._marks, now_ms, now_us)
+        return _old_stamp(self._marks, now_us)
+
+    def watch(self, applied: int, now_us: int, *, waits: bool) -> None:
         """The replica has applied the entries up to this index. It `waits` for a leader or for a commit.
 
-        The count begins anew if the shard was stuck for long. Other nodes could not ask what their pops had
-        taken (node/services/returning.py), and the first write would delete the only copy. Returns whether
-        the count begins anew."""
+        The leader's count begins anew if the shard was stuck for long. Other nodes could not ask what their
+        pops had taken (node/services/returning.py), and the first write would delete the only copy."""
         stuck = self._stuck
-        is_long = stuck is not None and now_us >= stuck[1] + FORGET_MS * 125
-        if is_long:
-            self._marks.clear()
+        if stuck is not None:
+            self.was_away(now_us - stuck[1])
         if not waits:
             self._stuck = None
         elif stuck is None or stuck[0] != applied:
             self._stuck = applied, now_us
-        return is_long
 
     def was_away(self, lost_us: int) -> None:
-        """The node has read nothing for so long, so it could not `watch` whether the shard was stuck."""
+        """This replica has answered nobody for so long."""
         if lost_us >= FORGET_MS * 125:
             self._marks.clear()
 
     def follow(self, stamp_ms: int, now_us: int) -> None:
         """As a follower, this node has applied the entries up to this stamp. If only leaders counted the age
         of receipts, none would go while the leaders change often. More may come with the same stamp."""
-        marks = self._marks
-        if not marks or now_us >= marks[-1][0] + FORGET_MS * 125:
-            marks.append((now_us, stamp_ms - 1))
+        _add_mark(self._followed, stamp_ms - 1, now_us)
 
     def marks(self, stamp_ms: int) -> Marks:
-        """What this node knows of the age of the receipts up to `stamp_ms`, the last applied stamp. Later
-        receipts may be younger than the times that it saw as the leader, but their stamps are above that."""
-        known = [(now_us, min(seen_ms, stamp_ms)) for now_us, seen_ms in self._marks]
-        return deque(known, maxlen=_MARKS_MAX)
+        """What this node knows of the age of the receipts up to `stamp_ms`, for a new half of the shard."""
+        return _up_to(sorted([*self._followed, *self._marks]), stamp_ms)
 
     def inherit(self, marks: Marks) -> None:
         """The shard has just split off, with a copy of the receipts of which its parent knew this."""
-        self._marks = marks
+        self._followed = marks
 
     def note_merge(self, added: Kept) -> None:
         """A merge adds these receipts, whose age begins now. A leader of a build up to bd7f650c may have left
         them the stamps of a shard whose time is behind."""
         stamps = [stamp_of(receipt) for receipt in added.values() if receipt is not None]
         if stamps:
-            self._marks = self.marks(min(stamps) - 1)
-
-    def _forget_before(self, now_ms: int, now_us: int) -> int:
-        """Receipts up to this stamp have been here for FORGET_MS, whatever the clocks of the nodes say."""
-        marks = self._marks
-        if not marks or now_us >= self._mark_us:
-            marks.append((now_us, now_ms))
-            self._mark_us = now_us + FORGET_MS * 125
-        old_us = now_us - FORGET_MS * 1000
-        while len(marks) > 1 and marks[1][0] <= old_us:
-            marks.popleft()
-        return marks[0][1] if marks[0][0] <= old_us else -1
+            self._marks = _up_to(self._marks, min(stamps) - 1)
+            self._followed = _up_to(self._followed, min(stamps) - 1)
 
     def trust_wall_clock(self, wall_ms: int, now_us: int) -> None:
         """Let receipts go at once that are long outdated by the wall clock. This is for a node that has just
@@ -278,9 +280,25 @@ class Forgetting:
         self._forgets = False
 
     def stop(self, stamp_ms: int) -> None:
-        """This node does not lead the shard any more. `stamp_ms` is the last applied stamp."""
-        self._marks = self.marks(stamp_ms)
+        """This node does not lead the shard any more. Other leaders' receipts may be younger than the times
+        that it saw, but their stamps are above `stamp_ms`, the last applied one."""
+        self._marks = _up_to(self._marks, stamp_ms)
         self._next_ms = 0
+
+
+def _add_mark(marks: Marks, stamp_ms: int, now_us: int) -> None:
+    if not marks or now_us >= marks[-1][0] + FORGET_MS * 125:
+        marks.append((now_us, stamp_ms))
+
+
+def _old_stamp(marks: Marks, now_us: int) -> int:
+    """Receipts up to this stamp have been here for FORGET_MS, whatever the clocks of the nodes say."""
+    old_us = now_us - FORGET_MS * 1000
+    return next((stamp_ms for at_us, stamp_ms in reversed(marks) if at_us <= old_us), -1)
+
+
+def _up_to(marks: Iterable[tuple[int, int]], stamp_ms: int) -> Marks:
+    return deque([(at_us, min(seen_ms, stamp_ms)) for at_us, seen_ms in marks], maxlen=_MARKS_MAX)
 
 
 def _kind(key: bytes, receipt: bytes) -> int:

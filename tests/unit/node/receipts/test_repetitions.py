@@ -178,10 +178,10 @@ def test_a_receipt_outlives_the_deletion_of_the_one_before(monkeypatch):
     first.ask("INCR", "n")
     cluster.pass_ms(100)
     Client(cluster, leader).ask("SET", "b", "1")
-    cluster.pass_ms(850)
+    cluster.pass_ms(890)
     cluster.held = set(cluster.nodes)
     ticket = first.send("INCR", "n")
-    cluster.pass_ms(150)
+    cluster.pass_ms(20)  # After a longer wait for a commit, the leader would count anew.
     Client(cluster, leader).send("SET", "b", "1")
     cluster.run()
     cluster.held = set()
