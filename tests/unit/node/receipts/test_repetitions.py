@@ -171,6 +171,8 @@ def test_a_refused_decision_gives_its_locks_back():
 def test_a_receipt_outlives_the_deletion_of_the_one_before(monkeypatch):
     """Its place was not used for a long time, and the next batch deletes old receipts."""
     monkeypatch.setattr(forgetting, "FORGET_MS", 200)
+    # With so short a life, the wait for the commit would look like an outage.
+    monkeypatch.setattr(forgetting.Forgetting, "was_away", lambda self, lost_us: None)
     cluster = Cluster()
     leader = cluster.leader()
     first, second = (Client(cluster, number) for number in (leader, cluster.follower()))
@@ -178,10 +180,10 @@ def test_a_receipt_outlives_the_deletion_of_the_one_before(monkeypatch):
     first.ask("INCR", "n")
     cluster.pass_ms(100)
     Client(cluster, leader).ask("SET", "b", "1")
-    cluster.pass_ms(890)
+    cluster.pass_ms(850)
     cluster.held = set(cluster.nodes)
     ticket = first.send("INCR", "n")
-    cluster.pass_ms(20)  # After a longer wait for a commit, the leader would count anew.
+    cluster.pass_ms(150)
     Client(cluster, leader).send("SET", "b", "1")
     cluster.run()
     cluster.held = set()
