@@ -210,6 +210,28 @@ ONCE_MUTANTS = [
         "::test_a_command_that_is_skipped_under_a_wrong_clock_keeps_no_later_receipt",
     ),
     Mutant(
+        id="xI8held",
+        what="a new leader takes the receipt of a pop with holders for an ordinary one",
+        module="quoit.shard.forgetting",
+        function="Forgetting._forget",
+        old="_POPPED",
+        new="_POPPED[1:]",
+        checks="test",
+        test="tests/unit/node/receipts/test_age_of_pops.py"
+        "::test_a_new_leader_keeps_the_receipt_of_every_kind_of_pop",
+    ),
+    Mutant(
+        id="xI8zset",
+        what="a new leader takes the receipt of a BZPOPMIN for an ordinary one",
+        module="quoit.shard.forgetting",
+        function="Forgetting._forget",
+        old="_POPPED",
+        new="_POPPED[:2]",
+        checks="test",
+        test="tests/unit/node/receipts/test_age_of_pops.py"
+        "::test_a_new_leader_keeps_the_receipt_of_every_kind_of_pop",
+    ),
+    Mutant(
         id="xI9",
         what="the deletion of an old receipt also deletes the new one, which is on its way into the log",
         module="quoit.shard.forgetting",

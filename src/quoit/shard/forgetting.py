@@ -49,7 +49,7 @@ _FORGOTTEN_MAX = 2000
 batch adds (limits.BATCH_COMMANDS_MAX)."""
 _MARKS_MAX = 32
 """Eight marks span FORGET_MS, and a new half gets two such series."""
-_POPPED = (MARK, b"*2", b"*3")
+_POPPED = (MARK, b"*2\r\n", b"*3\r\n")
 """How the receipt of a blocking pop can begin, after its head."""
 _WITHOUT_DATA = (b"", TOO_OLD, b"+OK\r\n")
 
@@ -157,11 +157,13 @@ class Forgetting:
         # If the shard's time jumps ahead, `before_ms` follows late enough for waiting pops to renew theirs.
         ended_ms = before_ms - LASTING_MS
         lasting: list[bytes] = []
+        popped = 0
         for key in pinned.unnoted():
             stamp_ms = stamp_of(self._applied[key])
             if stamp_ms > others_before_ms or steps == _FORGOTTEN_MAX:
                 break
             if stamp_ms > before_ms and self._applied[key].startswith(_POPPED, HEAD_SIZE):
+                popped += 1
                 continue
             is_lasting = key in self._lasting
             may_last = is_lasting and surplus <= 0 and stamp_ms >= ended_ms
@@ -187,9 +189,9 @@ class Forgetting:
         shortened = list(islice(free, min(_SHORTENED_MAX, most - len(old))))
         for key in shortened:
             old[key] = with_reply(self._applied[key], TOO_OLD)
-        # Each look passes over all receipts that stay.
-        staying = 0 if shortened else max(len(self._lasting), len(pinned) // 2)
-        self._next_ms = now_ms + max(1000, staying)
+        # Each look passes over all receipts that stay. Those of pops can go after the next mark.
+        staying = max(len(self._lasting), len(pinned) // 2, min(popped, FORGET_MS // 8))
+        self._next_ms = now_ms + max(1000, 0 if shortened else staying)
 
     def _worth_shortening(self, *, has_room: bool) -> Iterable[bytes]:
         """The pinned receipts that should lose their replies."""
