@@ -188,6 +188,9 @@ def test_a_write_is_recognized_after_a_merge_although_its_leaders_clock_was_behi
     assert client.ask("INCR", given) == b":1\r\n"
     merge(cluster)
     other.ask("SET", taken, "v")
+    # Erasure judges the age of a reply by its stamp alone.
+    cluster.nodes[cluster.leader(0)].replicas[0].drop_replies(HOUR_MS // 2, cluster.clock.us)
+    cluster.run()
     count(again, 5, again=1)
     assert again.ask("INCR", given) == b":1\r\n"
 
