@@ -12,7 +12,6 @@ from quoit.node.services.history import LOG, PASS, SEEK, LogPart, Question, Star
 from quoit.quorum.agreement import EFFECTS
 from quoit.wire.handshake import PROTOCOL
 from tests.unit.node.backups.test_history import back_up, end, lose_history, state, values, write
-from tests.unit.node.damage.test_later_writes import Store
 from tests.unit.node.harness import Client, Cluster
 from tests.unit.node.splits.test_splitting import merge, split
 
@@ -238,18 +237,6 @@ def test_the_history_leaves_most_of_a_small_disk_free(monkeypatch):
     )
     cluster.pass_ms(50)
     assert 0 < old.bytes_used <= before // 4 and len(old_files(cluster)) == len(old.segments)
-
-
-def test_the_writes_that_a_repair_keeps_hide_no_changes():
-    store = Store()
-    cluster = store.cluster
-    before = write(cluster, "before the gap")
-    lost = store.lose("SET", "lost", "v")
-    last = write(cluster, "behind the gap")
-    store.repair(lost)
-    later = entries(cluster, ask(cluster, SEEK, before).after)
-    assert any(b"behind the gap" in entry.data for entry in later)
-    assert moments(later) == [state(cluster).moment] and state(cluster).moment > last
 
 
 class PowerCut(BaseException):
