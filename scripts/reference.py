@@ -99,10 +99,12 @@ variables with which Kubernetes describes services, such as `QUOIT_SERVICE_HOST`
 - **"At creation"** marks settings that count only when the cluster starts for the first time. Nodes that
   join later get them from the cluster.
 - **Timing.** Give all nodes the same `election_timeout_ms`, `heartbeat_ms` and `drift_ppm`. If the network
-  is slow, raise the first two together. Nodes tick every 10 ms, so a shorter time-out may leave shards
-  without a leader. Deleting `election_timeout_ms` does not bring its default back: the
-  node keeps the value of its last start. A node that has joined also keeps `heartbeat_ms` and `lease`, and
-  begins with all three values of the node at `join`. To undo a change, set the former value.
+  is slow, raise `election_timeout_ms` on all nodes, and only then `heartbeat_ms`. A node whose time-out is
+  shorter than its leader's heartbeat forgets that leader between heartbeats. Nodes tick every 10 ms, so a
+  time-out below that may leave shards without a leader. Deleting `election_timeout_ms` does not bring its
+  default back: the node keeps the value of its last start. It then refuses a `heartbeat_ms` above 100. A
+  node that has joined also keeps `heartbeat_ms` and `lease`, and begins with all three values of the node
+  at `join`. To undo a change, set the former value.
 - **Without a restart** you can change only what `CONFIG HELP` names, with `CONFIG SET`. The change ends
   with the process.
 

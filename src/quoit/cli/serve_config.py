@@ -63,8 +63,9 @@ class ServeConfig(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
     [change the secret](../how-to/encrypt-connections.md#change-the-secret)."""
     host: Annotated[str, Option(help="Node address. [default: 127.0.0.1]")] = "127.0.0.1"
     """The address at which clients and other nodes reach this node. If it is not a loopback address and
-    there is no password, the node [secures itself](../how-to/encrypt-connections.md). With 0.0.0.0, such a
-    node tells the others its machine's host name."""
+    there is no password, or `workers` have no secret, the node
+    [secures itself](../how-to/encrypt-connections.md). With 0.0.0.0, such a node tells the others its
+    machine's host name."""
     listen: Annotated[str, Option(help="Address to listen on. [default: the host]")] = ""
     """The address on which the node listens for clients and other nodes. By default it is `host`, but a node
     that has secured itself listens on all addresses."""
