@@ -16,11 +16,12 @@ import redis.asyncio
 
 from quoit.client import place as places
 from quoit.client.errors import explaining_options
+from quoit.client.loop_locks import replace_locks
 from quoit.client.max_age import milliseconds
 from quoit.client.place import Place
 from quoit.client.quick import QuickPool, forget_lost
 from quoit.client.selection import inherit_db
-from quoit.client.single import AsyncSingleClient, SingleClient, replace_locks
+from quoit.client.single import AsyncSingleClient, SingleClient
 from quoit.client.versions import ASYNC_OPTIONS, NAMELESS, OPENS_UNDER_LOCK, OPTIONS, AsyncPoolBase
 
 __all__ = ["AsyncPool", "Pool"]

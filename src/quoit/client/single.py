@@ -7,15 +7,16 @@ that wait for the client's lock.
 """
 
 import asyncio
-from typing import Any, Literal
+from typing import Any
 
 import redis
 import redis.asyncio
 from redis.utils import str_if_bytes
 
 from quoit.client.locks import reentrant_lock
+from quoit.client.loop_locks import replace_locks
 
-__all__ = ["AsyncSingleClient", "SingleClient", "replace_locks"]
+__all__ = ["AsyncSingleClient", "SingleClient"]
 
 
 def _is_in_transaction(connection: Any) -> bool:
@@ -47,24 +48,6 @@ class _Watch:
         """The client gives up its connection."""
         if self._is_on:
             self._is_on, self._is_lost = False, True
-
-
-class _MovingLock(asyncio.Lock):
-    """Belongs to the event loop of its holder. A plain lock stays with the first loop in which a task has
-    waited for it, and raises RuntimeError in all later ones."""
-
-    _loop: asyncio.AbstractEventLoop | None
-
-    async def acquire(self) -> Literal[True]:
-        if not (self.locked() or self._waiters):
-            self._loop = asyncio._get_running_loop()
-        return await super().acquire()
-
-
-def replace_locks(client: redis.asyncio.Redis) -> None:
-    """Let the tasks of one event loop after another share a new client."""
-    client._single_conn_lock = _MovingLock()
-    client._usage_lock = _MovingLock()  # Newer releases of redis-py take it in `async with`.
 
 
 class SingleClient(redis.Redis):
