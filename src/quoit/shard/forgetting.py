@@ -48,7 +48,7 @@ _FORGOTTEN_MAX = 2000
 """How many receipts one entry of the log deletes at most, and how many large replies. It must be more than a
 batch adds (limits.BATCH_COMMANDS_MAX)."""
 _MARKS_MAX = 32
-"""Eight marks span FORGET_MS, and a new half gets two such series."""
+"""More than enough: eight marks span FORGET_MS, and a new half gets its parent's marks of both kinds."""
 _POPPED = (MARK, b"*2\r\n", b"*3\r\n")
 """How the receipt of a blocking pop can begin, after its head."""
 _WITHOUT_DATA = (b"", TOO_OLD, b"+OK\r\n")
@@ -243,13 +243,13 @@ class Forgetting:
             self._stuck = applied, now_us
 
     def was_away(self, lost_us: int) -> None:
-        """This replica has answered nobody for so long."""
+        """The replica could not answer for `lost_us`. If that was long, the leader's count begins anew."""
         if lost_us >= FORGET_MS * 125:
             self._marks.clear()
 
     def follow(self, stamp_ms: int, now_us: int) -> None:
-        """As a follower, this node has applied the entries up to this stamp. If only leaders counted the age
-        of receipts, none would go while the leaders change often. More may come with the same stamp."""
+        """As a follower, this node has applied the entries up to this stamp, though more may come with the
+        same one. If only leaders counted the age of receipts, none would go while leaders change often."""
         _add_mark(self._followed, stamp_ms - 1, now_us)
 
     def marks(self, stamp_ms: int) -> Marks:
