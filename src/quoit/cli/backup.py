@@ -48,7 +48,9 @@ from quoit.cli.new_store import building, print_next
 from quoit.cli.password import HOW_TO_GIVE
 from quoit.cli.progress import say, showing
 from quoit.cli.shared import fail, new_app, print_json, run_app, warn_if_address
+from quoit.client.errors import DirectoryUnusable
 from quoit.client.place import DIRECTORY, NODES, parse
+from quoit.runtime.directory import has_only_backups
 from quoit.runtime.paths import expanded, is_dir
 from quoit.runtime.sealed_directory import master_key
 
@@ -241,6 +243,10 @@ def restore(
 ) -> None:
     """Create a store with the data, the users and the settings of a backup."""
     warn_if_address(directory, "a new directory", "`quoit copy` brings its keys into another store")
+    if has_only_backups(Path(expanded(directory))):
+        fail(shared.CONFLICT, "CONFLICT", f"{directory} has backups, so it cannot take the new store",
+             f"the backups come first: quoit backup restore {directory} NEW_DIRECTORY",
+             as_json=json)  # fmt: skip
     _warn_if_empty("--at", at, "the newest backup is restored")
     moment = _moment(at, json) if at else None
     key = _key(key_file, key_command, json)
@@ -366,6 +372,8 @@ def _errors(place: str, as_json: bool) -> Iterator[None]:
     except NoPermissionError as error:
         hint = "a backup needs a user with +history +quoit|admin %R~*"
         fail(shared.AUTH, "FORBIDDEN", str(error), hint, as_json=as_json)
+    except DirectoryUnusable as error:
+        fail(shared.CONNECT, "CANNOT_CONNECT", str(error), as_json=as_json)
     except redis.RedisError as error:
         hint = (
             certificate_advice(error)

@@ -22,6 +22,7 @@ from quoit.cli.shared import (
     NOT_FOUND,
     UNAVAILABLE,
     USAGE,
+    admin_option,
     fail,
     how_to_reach,
 )
@@ -44,10 +45,7 @@ HOW_TO_REACH_LEADER = (
     "if the leader runs, its admin port may answer only its own machine: run the command there, or set "
     "admin_host on all nodes"
 )
-Admin = Annotated[
-    str,
-    typer.Option(envvar="QUOIT_ADMIN", help="Admin address of any node. For TLS, add --ca FILE."),
-]
+Admin = Annotated[str, admin_option("Admin address of any node. For TLS, add --ca FILE.")]
 AsJson = Annotated[bool, typer.Option("--json", help="Machine-readable output.")]
 
 _PATIENCE_S = 15.0

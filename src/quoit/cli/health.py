@@ -1,5 +1,6 @@
 """Judges a cluster's health by the status that one of its nodes reports."""
 
+import re
 from typing import Any
 
 from quoit.base.words import count
@@ -10,10 +11,13 @@ __all__ = [
     "idle_nodes",
     "is_away",
     "needs_all",
+    "paragraphs",
     "sentence",
     "state_of",
     "voting",
 ]
+
+_PARAGRAPH_MAX = 240
 
 
 def every_shard(status: dict[str, Any]) -> list[dict[str, Any]]:
@@ -237,6 +241,11 @@ def sentence(status: dict[str, Any]) -> tuple[bool, str]:
         status.get("lost"),
     )
     return writable and not any(troubles) and not thin and live == len(peers), text
+
+
+def paragraphs(summary: str) -> list[str]:
+    """A short summary as a whole, or each sentence of a long one."""
+    return [summary] if len(summary) <= _PARAGRAPH_MAX else re.split(r"(?<=\.) (?=[A-Z])", summary)
 
 
 def idle_nodes(status: dict[str, Any]) -> list[str]:

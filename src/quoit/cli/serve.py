@@ -21,6 +21,7 @@ from quoit.cli.securing import protect
 from quoit.cli.shared import CONNECT, FAILED, USAGE, new_app, run_app
 from quoit.cli.shown_settings import shown_settings
 from quoit.cli.worker_settings import check_directory, check_files, check_free, workers_of
+from quoit.runtime.directory import has_only_backups
 from quoit.runtime.foreign_data import keep_foreign_data
 from quoit.runtime.output import write_now
 from quoit.runtime.seams import RealClock
@@ -99,6 +100,7 @@ def serve(
             if WORKER not in os.environ:
                 check_empty([settings], directory.data_dir, sockets)
             directory.create()
+            _warn_of_backups(Path(settings.data_dir))
             keep_foreign_data(Path(settings.data_dir), _warn)
             protection.save()
             # Ask first, because the node that lets this one join may fail right afterwards.
@@ -120,6 +122,14 @@ def serve(
     from quoit.cli.process import run_node
 
     return run_node(options, settings, sockets, protection)
+
+
+def _warn_of_backups(directory: Path) -> None:
+    if has_only_backups(directory):
+        _warn(
+            f"{directory} has backups, but this node begins empty; to use their data, stop it and run: "
+            f"quoit backup restore {directory} NEW_DIRECTORY"
+        )
 
 
 def _warn_of_white_space(settings: ServeConfig) -> None:

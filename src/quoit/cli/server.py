@@ -27,7 +27,9 @@ from quoit.cli.shared import (
     USAGE,
     fail,
 )
+from quoit.client.errors import DirectoryUnusable
 from quoit.client.place import parse
+from quoit.runtime.directory import has_only_backups
 from quoit.runtime.paths import expanded
 
 __all__ = ["DEFAULT_URL", "AsJson", "Server", "Url"]
@@ -92,7 +94,8 @@ class Server:
         one."""
         if self.url.startswith("file:"):
             directory = parse(self.url).name
-            if not os.path.isdir(os.path.join(directory, "log")):
+            is_new = not os.path.isdir(os.path.join(directory, "log"))
+            if is_new and not has_only_backups(Path(directory)):
                 from quoit.runtime.sealed_directory import why_hidden
 
                 text = f"there is no store in {directory}; creating an empty one"
@@ -130,6 +133,8 @@ class Server:
             fail(AUTH, "FORBIDDEN", str(error), "QUOIT_USER names the user", as_json=self.as_json)
         except redis.ResponseError as error:
             self._refused(error)
+        except DirectoryUnusable as error:
+            fail(CONNECT, "CANNOT_CONNECT", str(error), as_json=self.as_json)
         except redis.RedisError as error:
             message = f"no answer from {without_password(self.url)}: {error}"
             broke = _BROKEN.search(str(error)) and not _REFUSED_CERTIFICATE.search(str(error))

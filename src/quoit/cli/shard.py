@@ -20,6 +20,7 @@ from quoit.cli.shared import (
     CONNECT,
     NOT_FOUND,
     UNAVAILABLE,
+    admin_option,
     fail,
     fetch_status,
     how_to_reach,
@@ -55,7 +56,7 @@ def _number_or_record(word: str) -> str:
     return word if word == _RECORD else str(_number(word))
 
 
-Admin = Annotated[str, typer.Option(envvar="QUOIT_ADMIN", help="Any node's admin address.")]
+Admin = Annotated[str, admin_option("Any node's admin address.")]
 AsJson = Annotated[bool, typer.Option("--json", help="Machine-readable output.")]
 DryRun = Annotated[bool, typer.Option("--dry-run", help="Show what would happen, change nothing.")]
 Shard = Annotated[

@@ -15,8 +15,8 @@ from quoit.cli.password import without_password
 
 __all__ = [
     "AUTH", "CONFLICT", "CONNECT", "FAILED", "NOT_FOUND", "OK", "UNAVAILABLE",
-    "UNHEALTHY", "USAGE", "fail", "fetch_status", "finite", "how_to_reach", "new_app", "print_json",
-    "print_line", "run_app", "warn_if_address",
+    "UNHEALTHY", "USAGE", "admin_option", "fail", "fetch_status", "finite", "how_to_reach", "new_app",
+    "print_json", "print_line", "run_app", "warn_if_address",
 ]  # fmt: skip
 
 # docs/reference/cli.md publishes these numbers, so their meaning must not change.
@@ -58,6 +58,16 @@ def new_app(text: str = "", *, group: bool = False) -> typer.Typer:
     )  # fmt: skip
 
 
+def admin_option(text: str) -> Any:
+    """The option `--admin`, with this help. It also takes the address of a view of the console."""
+    return typer.Option(envvar="QUOIT_ADMIN", help=text, callback=_without_view)
+
+
+def _without_view(admin: str) -> str:
+    # A "#" in a password is no fragment, and the error for such an address must recognize the password.
+    return admin if "@" in admin else admin.partition("/#")[0]
+
+
 def finite(seconds: float) -> float:
     """The callback for an option that is a time. It refuses one whose milliseconds exceed 64 bits."""
     if seconds * 1000 >= 2**63:
@@ -89,7 +99,7 @@ def run_app(app: typer.Typer, argv: list[str], name: str) -> int:
 def _admin_in(argv: list[str]) -> str:
     """The value of the last `--admin`. It is empty if there is none, or if it may contain a password."""
     words = [part for word in argv for part in word.split("=", 1)]
-    given = [value for option, value in pairwise(words) if option == "--admin"]
+    given = [_without_view(value) for option, value in pairwise(words) if option == "--admin"]
     return given[-1] if given and _PLAIN_ADMIN.fullmatch(given[-1]) else ""
 
 

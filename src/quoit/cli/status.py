@@ -1,6 +1,5 @@
 """`quoit status` shows in one sentence whether the cluster is healthy, then lists its nodes and shards."""
 
-import re
 import time
 from functools import partial
 from operator import itemgetter
@@ -17,6 +16,7 @@ from quoit.cli.health import (
     idle_nodes,
     is_away,
     needs_all,
+    paragraphs,
     sentence,
     state_of,
     voting,
@@ -27,6 +27,7 @@ from quoit.cli.shared import (
     AUTH,
     CONNECT,
     UNHEALTHY,
+    admin_option,
     fail,
     fetch_status,
     how_to_reach,
@@ -48,8 +49,6 @@ _ANSWERS_S = 0.25
 _CLOCKS_APART_MS = 10_000
 """Clocks that differ by more get a warning. A slow answer can look like a smaller difference."""
 _LINKS_NAMED = 5
-_PARAGRAPH_MAX = 240
-"""A longer summary gets a line for each sentence."""
 _UNLIMITED = 10_000
 """More columns and lines than a table needs."""
 _CHECK = (
@@ -64,10 +63,7 @@ app = new_app()
 @app.command()
 def status(
     admin: Annotated[
-        str,
-        typer.Option(
-            envvar="QUOIT_ADMIN", help="Admin address of the node to ask. For TLS, add --ca FILE."
-        ),
+        str, admin_option("Admin address of the node to ask. For TLS, add --ca FILE.")
     ] = "127.0.0.1:7400",
     check: Annotated[
         bool, typer.Option("--check", help="Exit with code 6 unless the cluster is healthy.")
@@ -316,7 +312,7 @@ def _show(status: dict[str, Any], text: str, warnings: list[str]) -> None:
     console = Console(markup=False, emoji=False)
     # In a pipe, line breaks would cut the commands that people search for or copy.
     say = partial(console.print, highlight=False, soft_wrap=not console.is_terminal)
-    say(text if len(text) <= _PARAGRAPH_MAX else re.sub(r"(?<=\.) (?=[A-Z])", "\n", text))
+    say("\n".join(paragraphs(text)))
     if idle := idle_nodes(status):
         say(_idle_text(status, idle))
     for line in warnings:

@@ -13,7 +13,7 @@ from quoit.base.histogram import percentile_ms
 from quoit.cli.cluster_client import DEFAULT, Admin, AsJson, size
 from quoit.cli.columns import aligned
 from quoit.cli.every_node import admin_of
-from quoit.cli.health import sentence, state_of
+from quoit.cli.health import paragraphs, sentence, state_of
 from quoit.cli.password import without_password
 from quoit.cli.shared import (
     AUTH,
@@ -181,7 +181,8 @@ def table(text: str, found: list[dict[str, Any]], width: int) -> list[str]:
         lines = aligned(sides, [heads, *([_cell(row, name) for name in names] for row in found)])
         if max(map(len, lines)) <= width:
             break
-    return [*wrap(text, width), *(line[:width] for line in lines)]
+    summary = [line for paragraph in paragraphs(text) for line in wrap(paragraph, width)]
+    return [*summary, *(line[:width] for line in lines)]
 
 
 def _cell(row: dict[str, Any], name: str) -> str:

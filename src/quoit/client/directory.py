@@ -34,6 +34,7 @@ from quoit.client.server_log import REASON_MARK, open_log
 from quoit.runtime.directory import (
     StartLock,
     connected_socket,
+    has_only_backups,
     network_file_system,
     suppress_os_errors,
 )
@@ -119,7 +120,7 @@ class _Start:
                 f"it is on a network file system ({kind}); only processes on one machine can share a "
                 "directory. For several machines, start a cluster: quoit serve",
             )
-        if _has_only_backups(directory):
+        if has_only_backups(directory):
             raise _unusable(
                 directory,
                 "it has backups, and no store; make a store from them: "
@@ -289,15 +290,6 @@ def _command(python: str, owner: Owner | None) -> tuple[list[str], dict[str, Any
 def _is_popen_of_gevent() -> bool:
     classes = getattr(subprocess.Popen, "__mro__", ())  # A test may have put a function there.
     return "gevent.subprocess" in [one.__module__ for one in classes]
-
-
-def _has_only_backups(directory: Path) -> bool:
-    """Whether this is a place of backups (see backup/archive.py) in which no store has been created."""
-    return (
-        (directory / "store").is_file()
-        and not (directory / "log").exists()
-        and any(directory.glob("at-" + "[0-9]" * 16))
-    )
 
 
 def _interpreter() -> str:

@@ -23,8 +23,8 @@ from pathlib import Path
 from quoit.base.errors import BadRequest
 
 __all__ = [
-    "DirectoryLock", "StartLock", "check_unused", "connected_socket", "listening_socket",
-    "network_file_system", "suppress_os_errors", "take_over",
+    "DirectoryLock", "StartLock", "check_unused", "connected_socket", "has_only_backups",
+    "listening_socket", "network_file_system", "suppress_os_errors", "take_over",
 ]  # fmt: skip
 
 _SOCKET = "sock"
@@ -50,6 +50,15 @@ def suppress_os_errors() -> Iterator[None]:
     except OSError as error:
         if isinstance(error, TimeoutError):
             raise
+
+
+def has_only_backups(directory: Path) -> bool:
+    """Whether this is a place of backups (see backup/archive.py) in which no store has been created."""
+    return (
+        os.path.isfile(directory / "store")
+        and not os.path.exists(directory / "log")
+        and any(directory.glob("at-" + "[0-9]" * 16))
+    )
 
 
 def network_file_system(directory: Path) -> str:

@@ -1,5 +1,6 @@
 """Commands understand the address of a store as programs do."""
 
+import socket
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -149,3 +150,15 @@ def test_an_address_in_the_place_of_a_name_gets_a_warning(
 def test_a_plain_path_gets_the_hint_to_write_file(capsys):
     assert dispatch(["kv", "get", "a", "--url", "./data"]) == 2
     assert "file:./data" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize("command", ["status", "top", "shard info 0", "node ls"])
+def test_the_address_of_a_view_of_the_console_names_its_admin_port(
+    command: str, capsys: pytest.CaptureFixture[str]
+) -> None:
+    with socket.socket() as closed:
+        closed.bind(("127.0.0.1", 0))
+        admin = f"http://127.0.0.1:{closed.getsockname()[1]}"
+        assert dispatch([*command.split(), "--admin", f"{admin}/#data/a:1"]) == 3
+    said = capsys.readouterr().err
+    assert f"no node answers at {admin}: " in said and "not an address" not in said

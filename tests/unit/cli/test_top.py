@@ -47,3 +47,8 @@ def test_numbers_end_below_their_heads() -> None:
     head, first, second = table("All is well.", [busy(1), {**busy(2), "writes": 7}], 80)[1:]
     end = head.index("writes/s") + len("writes/s")
     assert first[:end].endswith(" 123,456") and second[:end].endswith("  7")
+
+
+def test_each_sentence_of_long_advice_begins_a_line() -> None:
+    sentences = [f"Bring back n{number} with the same data." for number in range(9)]
+    assert table(" ".join(sentences), [busy(1)], 80)[:9] == sentences
