@@ -49,6 +49,7 @@ LONG = [
     "removed-and-replaced",
     "originals-after-minutes",
     "repeated-after-minutes",
+    "repeated-under-new-leaders",
     "restored-directory",
     "ring-in-a-storm",
     "ring-life",
