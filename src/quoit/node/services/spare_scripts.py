@@ -4,6 +4,10 @@ redis-py loads the scripts of a pipeline before it sends the pipeline, and does 
 that. So a leader sends its peers each script that a client has loaded or asked for. They keep these apart
 from their caches until they begin to lead a shard, so that a late message does not undo a SCRIPT FLUSH.
 A write-all replica also takes one when it has to run it without a leader (parking.py).
+
+With write-all, a node that is elected during an outage cannot serve that shard. It refuses the shard's part
+of a SCRIPT LOAD, and with it the parts for the shards that it does serve (session.py). So it takes all spares
+meanwhile.
 """
 
 import msgspec
@@ -32,6 +36,7 @@ _read = reader(Spares)
 class SpareScripts(Service):
     """spares   digest -> source, the newest last; Invariant: at most _BYTES_MAX
     _led     the shards that this node leads
+    _elected  those for which it has been elected, but cannot run commands yet
     _unsent  digest of a spare -> the peers that lack it because their connections were full, or because
              `_new_bytes` was above _BYTES_MAX
     _new_bytes  the size of the spares that clients have added since the last tick
@@ -46,6 +51,7 @@ class SpareScripts(Service):
         self.spares: dict[bytes, bytes] = {}
         self._bytes = 0
         self._led: dict[int, None] = {}
+        self._elected: dict[int, None] = {}
         self._unsent: dict[bytes, set[int]] = {}
         self._new_bytes = 0
         scripts.relied_on = self._relied_on
@@ -127,13 +133,30 @@ class SpareScripts(Service):
         if message.is_all:
             self._forget()
         for source in message.sources:
-            self._keep(digest(source), source)
+            name = digest(source)
+            self._keep(name, source)
+            if self._may_miss_loads():
+                self._take(name)
+
+    def _may_miss_loads(self) -> bool:
+        """Whether this node runs scripts, but may refuse all its parts of a SCRIPT LOAD."""
+        return bool(self._led and self._elected)
 
     def replica_changed(self, shard: int, now_us: int) -> None:
-        """Put the spares into the cache if this node has begun to lead the shard."""
-        if shard not in self.shards.serving:
-            self._led.pop(shard, None)
-        elif shard not in self._led:
+        """Put the spares into the cache if this node has begun to lead the shard, or to miss loads."""
+        replica = self.shards.replicas.get(shard)
+        is_new = False
+        if shard in self.shards.serving:
+            is_new = shard not in self._led
             self._led[shard] = None
+            self._elected.pop(shard, None)
+        else:
+            self._led.pop(shard, None)
+            if replica is None or not replica.core.is_leader:
+                self._elected.pop(shard, None)
+            elif shard not in self._elected:
+                self._elected[shard] = None
+                is_new = self._may_miss_loads()
+        if is_new:
             for name, source in self.spares.items():
                 self.scripts.add(name, source)
