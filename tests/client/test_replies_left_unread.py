@@ -1,5 +1,6 @@
 """A library sends several commands on a client's single connection, and reads only some of the replies."""
 
+import asyncio
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
@@ -69,8 +70,15 @@ def test_commands_that_open_the_connection_again_get_their_own_replies(
     assert [connection.read_response(), connection.read_response()] == [b"a", b"b"]
 
 
-@pytest.mark.parametrize("store", ["memory", "cluster"])
-@pytest.mark.parametrize("retries", [False, beyond("a new call discards unread replies", True)])
+@pytest.mark.parametrize(
+    ("store", "retries"),
+    [
+        ("memory", False),
+        ("memory", True),
+        ("cluster", False),
+        beyond("a new call discards unread replies", "cluster", True),
+    ],
+)
 def test_a_library_may_send_more_while_replies_are_unread(
     quoit_memory: MemoryStore, store: str, retries: bool
 ) -> None:
@@ -86,3 +94,61 @@ def test_a_library_may_send_more_while_replies_are_unread(
         else:
             send()
         assert connection.read_response() == b"b"
+
+
+def _call(single: Any, do: Callable[[], Any]) -> Any:
+    """Run `do` under the retry policy of the connection."""
+    called = single.connection.retry.call_with_retry(do, lambda error: None)
+    return single._run(called) if isinstance(single, Plain) else called
+
+
+def _echo(single: Any, word: str) -> None:
+    _call(single, partial(single.connection.send_command, "ECHO", word))
+
+
+@pytest.mark.parametrize("watches", [False, True])
+def test_in_memory_a_library_may_stay_one_command_ahead(single: Any, watches: bool) -> None:
+    if watches:
+        single.execute_command("WATCH", "k")
+    connection = _connection(single)
+    connection.send_command("ECHO", "a")
+    connection.send_command("ECHO", "b")
+    replies = []
+    for word in "cde":
+        replies.append(_call(single, single.connection.read_response))
+        _echo(single, word)
+    assert replies == [b"a", b"b", b"c"]
+    assert single.echo("new") == b"new"
+
+
+def test_the_next_call_of_a_library_gets_its_own_reply_after_one_has_raised(single: Any) -> None:
+    connection = _connection(single)
+    connection.send_command("INCR", "k")
+    connection.send_command("ECHO", "stale")
+    with pytest.raises(redis.ResponseError):
+        _call(single, single.connection.read_response)
+    _echo(single, "new")
+    assert connection.read_response() == b"new"
+
+
+def test_a_call_of_a_library_does_not_get_the_reply_to_an_abandoned_command(single: Any) -> None:
+    connection = _connection(single)
+    connection.send_command("ECHO", "stale")
+    _echo(single, "new")
+    assert connection.read_response() == b"new"
+
+
+def test_the_next_user_of_a_pool_does_not_inherit_a_waiting_pop(quoit_memory: MemoryStore) -> None:
+    async def check() -> None:
+        async with quoit_memory.async_client() as db:
+            pool: Any = db.connection_pool
+            connection = await pool.get_connection()
+            await connection.send_command("ECHO", "a")
+            await connection.send_command("BLPOP", "jobs", 0.01)
+            await connection.read_response()
+            await pool.release(connection)
+            connection = await pool.get_connection()
+            await connection.send_command("ECHO", "new")
+            assert await connection.read_response() == b"new"
+
+    asyncio.run(check())

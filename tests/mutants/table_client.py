@@ -940,6 +940,17 @@ CLIENT_MUTANTS = [
         "::test_later_commands_get_their_own_replies_after_an_error_has_ended_the_reading",
     ),
     Mutant(
+        id="xCAHEAD",
+        what="in memory, the next user of a pool waits for the pop of a library",
+        module="quoit.client.memory_channel",
+        function="Channel.released",
+        old="self.user = self.backlog = 0",
+        new="self.user = 0",
+        checks="test",
+        test="tests/client/test_replies_left_unread.py"
+        "::test_the_next_user_of_a_pool_does_not_inherit_a_waiting_pop",
+    ),
+    Mutant(
         id="xCREOPENED1",
         what="in memory, the second command of a new connection discards the reply to the first",
         module="quoit.client.memory",

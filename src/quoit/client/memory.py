@@ -84,12 +84,13 @@ class MemoryConnection(Common, NewsReader, AbstractConnection):
 
     def _send(self, command: Any, replies: int = 1) -> None:
         channel = self._open_channel()
-        self._retry.has_raised = False
         if self._begins and channel.owes:
             # There may be news among the replies that are discarded.
             self.forget_cached()
+        must_reopen = self._must_reopen(channel)
+        self._retry.has_raised = False
         # `send` fails if an exception in another thread has made the node start again.
-        if self._must_reopen(channel) or not channel.send(command, replies):
+        if must_reopen or not channel.send(command, replies):
             self.disconnect()
             # It also fails if another thread has closed the connection, which ends a WATCH.
             self._check_transaction()

@@ -3,6 +3,7 @@
 import sys
 from collections.abc import Sequence
 from threading import get_ident
+from traceback import walk_stack
 from typing import Any
 
 import redis
@@ -38,11 +39,18 @@ SILENT = "the store has sent nothing within the time-out"
 _PARSER_BYTES = 64 * 1024
 """The parser gets no further replies while it has this much, because hiredis moves its unparsed bytes after
 each reply."""
+_CLIENTS = ("redis.client", "redis.asyncio.client")
 
 
 def is_news(message: PushNotification) -> bool:
     """Whether this is a message of CLIENT TRACKING, which comes between the replies."""
     return is_word(message[0], *NEWS_WORDS)
+
+
+def _is_within_client() -> bool:
+    """Whether a command or pipeline of redis-py has led to this call."""
+    frames = walk_stack(sys._getframe())
+    return any(frame.f_globals.get("__name__") in _CLIENTS for frame, _ in frames)
 
 
 def _count_to_fill(writes: list[bytes], room: int) -> int:
@@ -71,6 +79,7 @@ class Channel:
     user    the thread that has sent a command and not put the connection back, or 0
     owes    the number of replies that nobody has read. For a client that `listens`, only those to the latest
             command or pipeline count, because it may get them as messages
+    backlog  the number of replies that the present user had not read before its latest command or pipeline
     listens  the client has been a subscriber, or its PubSub has asked for messages. Such clients send
              commands without reading the replies first, and go on reading while they have no channels
     """
@@ -88,7 +97,7 @@ class Channel:
         self.first_db = 0
         self.progress: Progress = "done"
         self.user = 0
-        self.owes = 0
+        self.owes = self.backlog = 0
         self.listens = False
         uninterrupted(self._connect)
 
@@ -102,6 +111,7 @@ class Channel:
         self.user = get_ident()
         if self.served.subscriptions is not None:
             self.listens = True
+        self.backlog = self.owes
         self.owes = replies if self.listens else self.owes + replies
         was_bound, self.is_bound = self.in_transaction(), False
         if not was_bound:
@@ -258,7 +268,7 @@ class Channel:
 
     def released(self) -> None:
         """Notice whether the pool gets this connection back because of an exception."""
-        self.user = 0
+        self.user = self.backlog = 0
         # Without one, the next commands of a pooled client belong to its transaction (careful.py).
         if self.in_transaction():
             error = sys.exc_info()[1]
@@ -355,9 +365,17 @@ class Common:
     def _must_reopen(self, channel: Channel) -> bool:
         """Call this before sending. No pool checks the connection of a single client or of a pipeline that
         watches keys, so it may still have the reply to an interrupted command."""
-        must = self._begins and channel.owes > 0 and channel.discard_replies(self)
+        is_stale = self._begins and channel.owes > 0 and not self._sends_ahead(channel)
+        must = is_stale and channel.discard_replies(self)
         self._begins = False
         return must
+
+    def _sends_ahead(self, channel: Channel) -> bool:
+        """Whether a library keeps several commands under way, and will read the missing replies. Since it
+        last sent something, it has read as many replies as that has added, and no call has raised."""
+        if channel.owes > channel.backlog or self._retry.has_raised:
+            return False
+        return not (getattr(self, "has_cache", False) or _is_within_client())
 
     def _keep_state(self, channel: Channel | None) -> None:
         """Let the next connection use the database that the client has selected on this one, as in
