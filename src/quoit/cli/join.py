@@ -6,8 +6,9 @@ import asyncio
 import secrets
 import sys
 import time
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -199,27 +200,34 @@ def _is_own_entry(entry: dict[str, Any], data_dir: str, view: ClusterView) -> bo
 def _ask_about(own: int, config: ServeConfig, view: ClusterView) -> Iterator[dict[str, Any]]:
     """This node's entry in the cluster's record, from each other node that answers."""
     others = [_admin_of(one) for one in view.nodes if one.id != own and one.admin_port]
+    has_tls = not config.plain and len(config.secret) >= STRONG_SECRET_BYTES
+
+    def authorities() -> str:
+        return authorities_of(config, view.cluster_id) if has_tls else ""
+
     for admin in filter(None, (config.join, *others)):
+        request = partial(ask, admin, f"/v1/nodes/{own}?number")
         # The log is not set up yet. A line would go to standard output, and a worker would count as started.
         with suppress(AdminError, OSError, ValueError):
-            yield _ask_own_cluster(admin, f"/v1/nodes/{own}?number", config, view)["record"]
+            yield _ask_own_cluster(request, authorities)["record"]
 
 
-def _ask_own_cluster(admin: str, path: str, config: ServeConfig, view: ClusterView) -> Any:
-    """Like `ask`, but after a refusal this tries the authorities of the node's secret, and keeps them if they
-    fit. While the node was away, `plain` may have been turned off, or the secret may have changed. Only a
-    node that starts updates its record and `ca.pem`, and a removed one needs an answer to start."""
+def _ask_own_cluster(request: Callable[[], Any], authorities: Callable[[], str]) -> Any:
+    """The result of `request`. After a refusal, this tries the `authorities` of the node's secret, if it has
+    any, and keeps them if they fit. While the node was away, `plain` may have been turned off, or the secret
+    may have changed. Its record and `ca.pem` may stay out of date until it gets this answer."""
     try:
-        return ask(admin, path)
-    except PermissionError:
-        if config.plain or len(config.secret) < STRONG_SECRET_BYTES:
+        return request()
+    except PermissionError as refusal:
+        before, own = credentials.known.ca, authorities()
+        if not own:
             raise
-    before, credentials.known.ca = credentials.known.ca, authorities_of(config, view.cluster_id)
-    try:
-        return ask(admin, path)
-    except (AdminError, OSError, ValueError):
-        credentials.known.ca = before  # The other nodes may have no TLS.
-        raise
+        credentials.known.ca = own
+        try:
+            return request()
+        except (AdminError, OSError, ValueError):
+            credentials.known.ca = before  # The other nodes may have no TLS.
+            raise refusal from None
 
 
 def authorities_of(config: ServeConfig, cluster_id: str) -> str:
@@ -233,9 +241,15 @@ def authorities_of(config: ServeConfig, cluster_id: str) -> str:
 async def find_others(driver: Driver, join: str) -> None:
     """Ask the node at `join` for the addresses of all nodes, until it answers. This helps when all nodes have
     moved to new addresses at once, so that none of them finds another one."""
+
+    def authorities() -> str:
+        certificates = driver.encryption.certificates
+        return certificates.ca if certificates is not None else ""
+
+    request = partial(fetch_status, join)
     while True:
         try:
-            status = await asyncio.to_thread(fetch_status, join)
+            status = await asyncio.to_thread(_ask_own_cluster, request, authorities)
         except PermissionError as error:
             logger.warning("join_ignored", join=join, reason=str(error))
             return
