@@ -190,9 +190,8 @@ class Erasure:
         if not await self._until_gone(segments, lambda: self._runner.run(forget)):
             raise _Unfinished("a shard without a leader, or a copy, still needs old log entries")
         # A digest keeps the tables that existed when it began, and takes minutes in a large shard.
-        running = self._member.digests.running
-        begun = list(running.items())
-        await self._until(lambda: all(running.get(at) is not one for at, one in begun), math.inf)
+        begun = self._digests()
+        await self._until(lambda: begun.isdisjoint(self._digests()), math.inf)
         spares = [table.parent / "spare" / table.name for table in tables]
         if not await self._until_gone(
             tables + spares, lambda: self._executor.submit(self._directory.keep_spares)
@@ -200,6 +199,11 @@ class Erasure:
             raise _Unfinished("the disk has too little room, or a copy still reads old tables")
         if missing:
             raise _Unfinished(missing)
+
+    def _digests(self) -> set[tuple[int, int]]:
+        """The shard and index of each running digest. A reference to the digest itself would keep its tables
+        on the disk after the node has given it up."""
+        return {(shard, one.index) for shard, one in self._member.digests.running.items()}
 
     def _is_current(self) -> bool:
         """Whether the engine has all deletions that were due when the round began, as far as this node can

@@ -48,3 +48,35 @@ def test_a_round_succeeds_although_a_digest_has_begun_before_it(tmp_path, monkey
             await driver.stop()
 
     assert asyncio.run(main()) == ""
+
+
+@pytest.mark.slow
+def test_a_round_keeps_no_tables_of_a_digest_that_was_given_up(tmp_path, monkeypatch):
+    """A slow follower gives up its digest when the leader asks for the next one."""
+    monkeypatch.setattr(erasure, "_LOOK_S", 1e9)  # The test runs the round itself.
+
+    async def main():
+        driver = Driver(options(tmp_path, engine="rocks", digest_interval_us=100_000))
+        await driver.start()
+        try:
+            assert await Client(driver).ask("SET", "a", "1") == b"+OK\r\n"
+            await flushed(driver)
+            digests, rounds = driver.member.digests, driver.erasure
+            pause, replica = rounds._pause, driver.member.shards.replicas[0]
+
+            async def replace_digests(end_s, *_):
+                if end_s == math.inf:
+                    rounds._pause = pause
+                    replica.frozen = (replica.state.applied_index + 1, replica.records())
+                    del digests._continue
+                return await pause(end_s)
+
+            digests._continue = lambda now_us: None
+            rounds._pause = replace_digests
+            await until(lambda: 0 in digests.running)
+            await rounds._try(driver.clock.wall_ms())
+            return rounds.problem
+        finally:
+            await driver.stop()
+
+    assert asyncio.run(main()) == ""
