@@ -234,13 +234,15 @@ def _repair(
 
 
 def _close_after_loss(directory: Path, engine: "Engine") -> None:
-    """Close the engine. A compaction may have met a bad block meanwhile, often one that the flush of the new
-    history has set off. That is only a warning, because the log is already repaired, and a second run could
-    name neither the loss nor the values that are in doubt."""
+    """Close the engine. A compaction may have failed meanwhile, often one that the flush of the new history
+    has set off. That is only a warning, because the log is already repaired, and a second run could name
+    neither the loss nor the values that are in doubt."""
     try:
         engine.close()
     except EngineDamaged as error:
         print(f"quoit: warning: {_ask_for_salvage(directory, error)}", file=sys.stderr)
+    except DiskFault as error:
+        print(f"quoit: warning: {error}; check the disk before you start the node", file=sys.stderr)
 
 
 def _search_index(data: Path) -> dict[bytes, bytes | None]:

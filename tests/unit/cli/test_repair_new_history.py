@@ -1,6 +1,7 @@
 """A repair that accepts a loss writes a table of its own, with the state records of a new history."""
 
 import random
+import resource
 from contextlib import closing
 from pathlib import Path
 
@@ -63,6 +64,34 @@ def test_the_repair_names_the_loss_although_a_compaction_meets_a_bad_block(
     assert code == 0
     assert "the data are damaged" in err
     assert (tmp_path / "damage.json").exists()
+
+
+@pytest.mark.slow
+def test_the_repair_names_the_loss_although_a_compaction_cannot_write(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A limit on the size of files stands for a disk that fails."""
+    flush, limits = SparedEngine.flush, resource.getrlimit(resource.RLIMIT_FSIZE)
+
+    def flush_and_compact(engine: SparedEngine) -> None:
+        flush(engine)
+        resource.setrlimit(resource.RLIMIT_FSIZE, (500_000, limits[1]))
+        try:
+            engine._rocks.db.compact_range(None, None)
+        finally:
+            resource.setrlimit(resource.RLIMIT_FSIZE, limits)
+
+    with_gap(tmp_path, (EFFECTS, without_pages(new_lists(b"lost", 100))))
+    large = encode_record(STRING, 1, 0, random.Random(1).randbytes(1_000_000))
+    store(tmp_path, {state_key(0): encode_state(OLD), physical_key(3, b"large"): large})
+    monkeypatch.setattr(SparedEngine, "flush", flush_and_compact)
+    code = dispatch(["repair", str(tmp_path), "--accept-loss"])
+    out, err = capsys.readouterr()
+    assert "File too large" in err
+    assert "somebody accepted that" in out
+    assert "'lost-0'" in out
+    assert code == 0
+    assert not (tmp_path / "damage.json").exists()
 
 
 def stored_state(directory: Path) -> ShardState:
