@@ -114,7 +114,7 @@ def modifiers_of(words: Iterable[str]) -> Iterator[str]:
             yield " ".join(selector)
             selector = []
     if selector:
-        raise RuleError(f"Unmatched parenthesis in acl selector starting at '{selector[0][:128]}'.")
+        raise RuleError(f"Unmatched parenthesis in acl selector starting at '{_shown(selector[0])}'.")
 
 
 def with_all_channels(modifiers: Iterable[str]) -> Iterator[str]:
@@ -127,8 +127,14 @@ def with_all_channels(modifiers: Iterable[str]) -> Iterator[str]:
 
 def modifier_error(modifier: str, problem: object) -> RuleError:
     """The error for a modifier. It does not repeat passwords."""
-    shown = modifier[:1] if modifier[:1] in "<>#!" else modifier[:128]
-    return RuleError(f"Error in ACL SETUSER modifier '{shown}': {problem}")
+    return RuleError(f"Error in ACL SETUSER modifier '{_shown(modifier)}': {problem}")
+
+
+def _shown(modifier: str) -> str:
+    """The part of a modifier that an error may repeat. Rules that were quoted together, or put into a
+    selector, can have a password in the middle."""
+    password = re.search(r"(?:^|[\s(])[<>#!]", modifier)
+    return modifier[: password.end() if password else None][:128]
 
 
 def changed(user: User, modifiers: Iterable[str]) -> User:
