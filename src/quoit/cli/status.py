@@ -53,6 +53,7 @@ _UNLIMITED = 10_000
 """More columns and lines than a table needs."""
 _CHECK = (
     "Check its process, log and network.\n"
+    "  If it is frozen, send it SIGCONT. If it still hangs, end it with SIGKILL.\n"
     "  Unless its log says that it was refused, start it with the same data."
 )
 """A refused node stops at the first refusal, so most of its peers never learn why it is silent."""

@@ -373,3 +373,8 @@ def test_with_write_all_nobody_is_told_to_replace_a_lost_voter(new_host: str) ->
 def test_nobody_is_told_to_start_a_node_that_was_refused(consensus: str) -> None:
     (line,) = status._silent_nodes({**_status("live", "down", "live"), "consensus": consensus})
     assert "Unless its log says that it was refused, start it" in line and "lost or refused" in line
+
+
+def test_a_frozen_node_is_woken_or_ended_before_it_is_started() -> None:
+    (line,) = status._silent_nodes(_status("live", "down", "live"))
+    assert line.index("SIGCONT") < line.index("SIGKILL") < line.index("start it")
