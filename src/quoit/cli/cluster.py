@@ -25,6 +25,7 @@ from quoit.cli.interpreter import python
 from quoit.cli.local_description import DIRECTORY, LocalDescription, NoSuchNode
 from quoit.cli.ports import in_use
 from quoit.cli.progress import say
+from quoit.cli.refusal import for_local_cluster
 from quoit.cli.shared import fetch_status
 from quoit.cluster.levels import HOLDS
 from quoit.cluster.record import WAS_REMOVED
@@ -404,7 +405,7 @@ class LocalCluster(LocalDescription):
         reason, advice, _ = said[-1].removeprefix("quoit: ").partition("leave --node-id out")
         if advice:
             reason += f"run `{self.hint('add')}`, and then `quoit node decommission {node['name']}`"
-        return reason
+        return for_local_cluster(reason, self.hint("add"))
 
     def leader(self, shard: int) -> dict[str, Any] | None:
         """The node that says it leads `shard`, or None."""

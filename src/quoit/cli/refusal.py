@@ -5,7 +5,7 @@ node keeps it on its disk, so it may come from any release. The node's log has i
 
 import re
 
-__all__ = ["laid_out"]
+__all__ = ["for_local_cluster", "laid_out"]
 
 _REFUSAL = re.compile(
     r"(?P<context>.*): (?P<cause>node (?P<node>\d+)'s data directory .*?)\. It may have lost writes "
@@ -24,6 +24,7 @@ If not, and a majority of the nodes have their data, replace it.
   4. Run `quoit node decommission {node}` and `quoit settings rebalance on`.
 Without such a majority, bring back a lost disk, or begin a new cluster from the
   remaining data (`quoit rescue`) or from a backup (`quoit backup restore`)."""
+_STEPS_OF_SERVE = re.compile(r"With auto_join, just start it .*?\n    4\. ", re.DOTALL)
 
 
 def laid_out(message: str) -> str:
@@ -39,3 +40,10 @@ def laid_out(message: str) -> str:
     if found["doubt"]:  # The operator must read this before following any step.
         lines += re.split(r"(?<=\.) ", f"{found['doubt']}.")
     return "\n  ".join([*lines, *_ADVICE.format(node=found["node"]).splitlines()])
+
+
+def for_local_cluster(message: str, add: str) -> str:
+    """A result of `laid_out` with the steps for a node of `quoit local`, whose user has no settings to edit.
+    `add` is the command that adds a node. Any other message is returned as it is."""
+    steps = f"1. Run `quoit settings rebalance off`.\n    2. Run `{add}`.\n    3. "
+    return _STEPS_OF_SERVE.sub(lambda _: steps, message)

@@ -136,6 +136,23 @@ def test_other_messages_keep_their_form() -> None:
 
 
 def test_a_local_cluster_repeats_all_lines_of_the_last_message(tmp_path: Path) -> None:
-    text = laid_out(f"refused by node 1: {OLDER}")
+    text = "the cause\n  A step.\n    Its details."
     (tmp_path / "log.txt").write_text(f'quoit: earlier\n  more\nquoit: {text}\n{{"event": "x"}}\n')
     assert LocalCluster(tmp_path)._last_words({"data": str(tmp_path)}) == text
+
+
+@pytest.mark.parametrize("refusal", [EMPTIED, OLDER], ids=["emptied", "older"])
+def test_a_local_cluster_names_its_own_command_for_a_replacement(
+    refusal: str, tmp_path: Path
+) -> None:
+    logged = laid_out(f"refused by node 1: {refusal}")
+    (tmp_path / "log.txt").write_text(f"quoit: {logged}\n")
+    text = LocalCluster(tmp_path)._last_words({"data": str(tmp_path)})
+    assert re.findall(r"(?m)^    (\d)\. Run `(.*?)`", text) == [
+        ("1", "quoit settings rebalance off"),
+        ("2", f"quoit local add --dir {tmp_path}"),
+        ("3", "quoit node decommission 2"),
+    ]
+    assert "quoit serve" not in text and "auto_join" not in text
+    assert text.startswith(logged.partition("replace it.")[0])
+    assert text.endswith(logged.partition("rebalance on`.")[2])
