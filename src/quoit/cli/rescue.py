@@ -40,7 +40,9 @@ def rescue(
 
     \b
     This is the last resort for a cluster that has lost its majority for good.
-    The newest acknowledged writes may be missing. The old data stay as they are."""
+    The newest acknowledged writes may be missing. The old data stay as they are.
+    Stop all nodes first, and make sure that the lost ones do not come back.
+    The steps before and after this command are in docs/how-to/rescue.md."""
     warn_if_address(into, "a new directory", "`quoit copy` brings its keys into another store")
     sources, target = [Path(expanded(one)) for one in directories], Path(expanded(into))
     try:

@@ -13,3 +13,8 @@ def test_a_directory_that_gave_nothing_says_why(monkeypatch, capsys, tmp_path):
         "d1: 16,384 slots",
         "d2: 0 slots, because it has no newer data that can be used",
     ]
+
+
+def test_the_help_names_the_page_with_the_other_steps(capsys):
+    assert rescue.main(["--help"]) == 0
+    assert "docs/how-to/rescue.md" in capsys.readouterr().out
