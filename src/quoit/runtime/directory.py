@@ -109,7 +109,8 @@ def _locked(directory: Path) -> _Descriptors:
             _lock_log(place, undo)
         except OSError:
             raise BadRequest(
-                f"another process uses {directory}; stop it, or choose another --data-dir"
+                f"another process uses {directory}; stop it (`lslocks` shows its pid), or choose another "
+                "--data-dir for a new node"
             ) from None
         return _Descriptors(place, fd, undo.pop_all())
 

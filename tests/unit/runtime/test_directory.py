@@ -19,7 +19,7 @@ _follows = pytest.mark.skipif(sys.platform != "linux", reason="needs /proc/self/
 def test_the_directory_stays_locked_if_somebody_removes_the_lock_file(tmp_path):
     lock = DirectoryLock(tmp_path)
     (tmp_path / "lock").unlink()
-    with pytest.raises(BadRequest, match="another process uses"):
+    with pytest.raises(BadRequest, match=r"another process uses .* for a new node"):
         DirectoryLock(tmp_path)
     assert not lock.is_in_place()
     lock.release()
