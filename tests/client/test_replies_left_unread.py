@@ -121,6 +121,28 @@ def test_in_memory_a_library_may_stay_one_command_ahead(single: Any, watches: bo
     assert single.echo("new") == b"new"
 
 
+@pytest.mark.parametrize(
+    "is_callback", [False, beyond("a callback of redis-py looks like one of its commands", True)]
+)
+def test_in_memory_a_library_may_send_ahead_wherever_it_is_called(
+    quoit_memory: MemoryStore, is_callback: bool
+) -> None:
+    with quoit_memory.client(single_connection_client=True) as single:
+        connection: Any = single.connection
+
+        def send_ahead(tx: object = None) -> None:
+            connection.send_command("ECHO", "a")
+            connection.send_command("ECHO", "b")
+            connection.read_response()
+            _echo(single, "c")
+            assert connection.read_response() == b"b"
+
+        if is_callback:
+            single.transaction(send_ahead)
+        else:
+            send_ahead()
+
+
 def test_the_next_call_of_a_library_gets_its_own_reply_after_one_has_raised(single: Any) -> None:
     connection = _connection(single)
     connection.send_command("INCR", "k")
