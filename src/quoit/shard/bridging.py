@@ -131,6 +131,22 @@ def _length(raw: bytes) -> int:
     return int.from_bytes(decode_record(raw).payload[8:], "big")
 
 
+def _seq_before_intents(effects: Effects) -> int:
+    """The write counter of an entry that writes no records, less the generations that its intents have just
+    taken. An older generation is never next to these, because its record's version lies in between."""
+    generations = {
+        generation_of(raw)
+        for key, record in effects.transactions.items()
+        if record is not None and intents.is_intent(key)
+        for physical, raw in intents.decode_intent(record).items.items()
+        if raw and physical[:1] == MAIN
+    }
+    seq = effects.seq
+    while seq and seq in generations:
+        seq -= 1
+    return seq
+
+
 class _Layer:
     """Changes of users' data over older data.
 
@@ -197,7 +213,8 @@ class _Run(_Layer):
         records = {key: raw for key, raw in effects.items.items() if raw and key[:1] == MAIN}
         if self.gap_seq is None:
             # A collection gets its generation before its record gets a version.
-            self.gap_seq = min(map(version_of, records.values()), default=effects.seq + 2) - 2
+            versions = [version_of(raw) for raw in records.values()]
+            self.gap_seq = min(versions) - 2 if versions else _seq_before_intents(effects)
         for physical, raw in records.items():
             self.first.setdefault(_prefix(physical, raw), raw)
         for key, record in (effects.transactions | effects.receipts).items():
