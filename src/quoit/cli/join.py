@@ -3,6 +3,7 @@ It stores them in its data directory (runtime/nodes_file.py) for later starts. A
 --join again to find the others."""
 
 import asyncio
+import os
 import secrets
 import sys
 import time
@@ -20,7 +21,7 @@ from quoit.base.version import VERSION
 from quoit.base.words import url_host
 from quoit.cli import credentials
 from quoit.cli.admin_client import AdminError, ask, fetch_status
-from quoit.cli.config import ServeConfig, parse_peer, peer_entry, secret_of
+from quoit.cli.config import WORKER, ServeConfig, parse_peer, peer_entry, secret_of
 from quoit.cli.listening import known_cluster, known_name
 from quoit.cli.password import without_password
 from quoit.cluster.member import Member
@@ -117,7 +118,7 @@ def must_refuse_plain(config: ServeConfig) -> bool:
     if not config.join or _record_in(config.data_dir).nodes:
         return False
     try:
-        status = fetch_status(config.join)
+        status = _ask_as_newcomer(config, partial(fetch_status, config.join))
     except (OSError, ValueError):
         return False
     # Older releases report no TLS, and a node without a record reports only its own settings.
@@ -200,16 +201,26 @@ def _is_own_entry(entry: dict[str, Any], data_dir: str, view: ClusterView) -> bo
 def _ask_about(own: int, config: ServeConfig, view: ClusterView) -> Iterator[dict[str, Any]]:
     """This node's entry in the cluster's record, from each other node that answers."""
     others = [_admin_of(one) for one in view.nodes if one.id != own and one.admin_port]
-    has_tls = not config.plain and len(config.secret) >= STRONG_SECRET_BYTES
-
-    def authorities() -> str:
-        return authorities_of(config, view.cluster_id) if has_tls else ""
-
+    authorities = partial(_own_authorities, config, view.cluster_id)
     for admin in filter(None, (config.join, *others)):
         request = partial(ask, admin, f"/v1/nodes/{own}?number")
         # The log is not set up yet. A line would go to standard output, and a worker would count as started.
         with suppress(AdminError, OSError, ValueError):
             yield _ask_own_cluster(request, authorities)["record"]
+
+
+def _ask_as_newcomer(config: ServeConfig, request: Callable[[], Any]) -> Any:
+    """The result of a new node's `request` to the node at `join`. A worker learns from its machine's files
+    whom to trust, and the other workers may not have renewed these yet."""
+    if WORKER not in os.environ:
+        return request()
+    return _ask_own_cluster(request, partial(_own_authorities, config, config.cluster_id))
+
+
+def _own_authorities(config: ServeConfig, cluster_id: str) -> str:
+    """The authorities of the node's secret, or "" if it cannot have TLS."""
+    has_tls = not config.plain and len(config.secret) >= STRONG_SECRET_BYTES
+    return authorities_of(config, cluster_id) if has_tls else ""
 
 
 def _ask_own_cluster(request: Callable[[], Any], authorities: Callable[[], str]) -> Any:
@@ -461,7 +472,8 @@ def _ask_for_number(config: ServeConfig) -> tuple[ClusterView, str]:
     """Ask the cluster for this node's number and name, and store them so that a restart does not lose them.
     Returns the cluster's view and the name."""
     try:
-        view = msgspec.convert(ask(config.join, "/v1/cluster"), ClusterView)
+        answer = _ask_as_newcomer(config, partial(ask, config.join, "/v1/cluster"))
+        view = msgspec.convert(answer, ClusterView)
         if config.node_id:
             _check_number(config.node_id, fetch_status(config.join))
         if config.cluster_id not in (ServeConfig().cluster_id, view.cluster_id):
