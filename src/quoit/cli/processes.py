@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any
 from urllib.parse import quote
 
 import quoit
+from quoit.base.limits import COMMAND_US
 from quoit.base.slots import slot_of
 from quoit.cli.cables import Cables
 from quoit.cli.cluster import LocalCluster
@@ -38,11 +39,15 @@ LocalCluster(pathlib.Path(sys.argv[1])).stop_all(timeout_s=0)
 
 
 class ProcessCluster:
-    """A cluster whose nodes have the numbers 1, 2, 3 and so on."""
+    """A cluster whose nodes have the numbers 1, 2, 3 and so on.
+
+    _had_faults  whether a node was killed, paused or cut off since the last reset
+    """
 
     def __init__(self, directory: Path, nodes: int = 3) -> None:
         if nodes < 1:
             raise ValueError("a cluster needs at least one node")
+        self._had_faults = False
         self._cluster = _Wired(directory)
         self._cluster.create(nodes)
         self._nodes = {node["id"]: node for node in self._cluster.nodes}
@@ -112,6 +117,7 @@ class ProcessCluster:
 
     def kill(self, node: int) -> None:
         """End the node's process with `kill -9`. Its data stay on disk."""
+        self._had_faults = True
         self._cluster.kill(self._running(node))
 
     def restart(self, node: int) -> None:
@@ -150,6 +156,7 @@ class ProcessCluster:
         found = self._running(node)
         if self._cluster.paused(found):
             raise RuntimeError(f"node {node} is already paused; resume({node}) wakes it")
+        self._had_faults = True
         self._cluster.pause(found)
 
     def resume(self, node: int) -> None:
@@ -163,6 +170,7 @@ class ProcessCluster:
         """Cut the network between nodes on different sides: `partition(1)` isolates node 1, and
         `partition([1, 2], [3, 4])` makes two sides. Nodes that you do not name form one more side. This
         replaces an earlier partition. Clients still reach every node."""
+        self._had_faults = True
         self._cables.side = split(self._nodes, sides)
 
     def heal(self) -> None:
@@ -180,8 +188,10 @@ class ProcessCluster:
             elif not self._cluster.running(node):
                 self._cluster.launch(node)
         self._cluster.wait_ready(timeout_s=_PATIENCE_S)
-        # The socket in a node's directory needs no password, whatever a test has done to the users.
-        with quoit.connect(f"file:{quote(self._nodes[1]['data'])}") as db:
+        if self._had_faults:
+            self._delete_late_writes()
+            self._had_faults = False
+        with _owner(self._nodes[1]) as db:
             db.flushall()
             db.function_flush()
             if db.acl_list() != [f"user default {_ALL_RIGHTS}"]:
@@ -189,6 +199,21 @@ class ProcessCluster:
                 for name in db.execute_command("ACL", "USERS"):
                     if name != b"default":
                         db.acl_deluser(name)
+
+    def _delete_late_writes(self) -> None:
+        """A write that has met a fault still runs after its client has given up. A former leader holds it
+        until it hears of the new one, and then forwards it. So wait for that, and flush behind it."""
+        deadline = time.monotonic() + COMMAND_US / 1e6
+        for node in self._nodes.values():
+            while self._holds_commands(node) and time.monotonic() < deadline:
+                time.sleep(0.02)
+        for node in self._nodes.values():
+            with _owner(node) as db:
+                db.flushall()
+
+    def _holds_commands(self, node: dict[str, Any]) -> bool:
+        status = self._cluster.status(node)
+        return status is None or any(shard["pending"] for shard in status["shards"])
 
     def stop(self) -> None:
         """End all processes."""
@@ -218,6 +243,12 @@ class _Wired(LocalCluster):
 
     def peer_address(self, node: dict[str, Any]) -> str:
         return f"127.0.0.1:{self.cables.ports[node['id']]}"
+
+
+def _owner(node: dict[str, Any]) -> "redis.Redis":
+    """A client of the socket in the node's directory. It needs no password, whatever a test has done to the
+    users."""
+    return quoit.connect(f"file:{quote(node['data'])}")
 
 
 def _port(address: str) -> int:
