@@ -19,6 +19,7 @@ Where it deviates from Redis 7.2, on purpose:
   - DUMP and FUNCTION DUMP have a format of their own, so RESTORE does not accept what Redis dumped.
   - EXPIRE, PERSIST, GETEX and their relatives write a string from SET again when they change its expiry time.
     That costs as much as the SET did, and counts toward the 52 MiB that a transaction may change.
+  - GETEX refuses an invalid expiry time even if the key does not exist.
   - A hash whose fields have all expired exists until it is read or the leader deletes it, usually within
     0.1 s.
   - PFCOUNT only reads. It does not store the count in the string.
@@ -121,6 +122,8 @@ Where it deviates from Redis 7.2, on purpose:
     nodes recognize the writes that it sends again. In a MULTI, it answers with an error, as does
     CLIENT REPLY SKIP. After ON or OFF there, the reply to EXEC can follow either mode.
   - MONITOR and CLIENT PAUSE concern the node to which the client is connected. A pause lasts up to 24 hours.
+  - COMMAND INFO gives FUNCTION LIST, DUMP and STATS the flag `write`. For a subcommand without keys, such
+    as OBJECT HELP, COMMAND GETKEYS can answer with an empty list instead of an error.
   - CLIENT PAUSE WRITE also holds every FUNCTION command, and EVAL, EVALSHA and FCALL of code with the flag
     `no-writes`. It does not hold PFCOUNT, and lets EVAL_RO, EVALSHA_RO and FCALL_RO publish.
   - During CLIENT PAUSE, keys go on expiring and sending their events. AUTH, CLIENT, HELLO, QUIT and SELECT
