@@ -64,6 +64,8 @@ class Queue:
         worker = self.main
         if len(worker.sent) != 1 or worker.client.ticket in worker.client.replies:
             return
+        if any(reply[0] is worker.client.session for reply in worker.client.node.commands.replies):
+            return  # The node has handed the element over, and sends it when its turn ends.
         if self.is_moving() or (type(worker) is Counting and worker.is_again):
             return
         self.play.note(self.name, "hangs up")
