@@ -221,6 +221,7 @@ Where it deviates from Redis 7.2, on purpose:
   - Lua hashes at most 32 bytes of a string, so a script is slow with many long strings that have the same
     length and differ in only a few bytes. Reading 50,000 such JSON texts can exceed the time limit. If a
     table has keys of 32 bytes or more, `pairs`, `cjson` and `cmsgpack` may list its keys in another order.
+    Valkey can have another order even for short keys.
   - `cjson` and `cmsgpack` are written in Lua, and `struct.unpack` copies its string in each call. So a
     script that encodes or decodes a few megabytes can exceed the time limit.
   - The error of a call right after `return`, as in `return redis.call(...)`, may not name its line.
