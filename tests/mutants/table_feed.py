@@ -395,11 +395,22 @@ FEED_MUTANTS = [
         what="a node whose history lacks a merge lets a consumer skip the shard that has ended",
         module="quoit.node.past",
         function="_start_before_gap",
-        old="not _has_all_merges(live.state, merges)",
+        old="not is_whole(merges)",
         new="False",
         checks="test",
         test="tests/unit/node/backups/test_feed_after_snapshots.py"
         "::test_a_node_that_has_missed_a_merge_names_no_start_before_it",
+    ),
+    Mutant(
+        id="xMOVEMERGE",
+        what="a former node that has not seen a merge lets a consumer skip the shard that has ended",
+        module="quoit.node.past",
+        function="_has_takes",
+        old="== takes",
+        new=">= 0",
+        checks="test",
+        test="tests/unit/node/backups/test_feed_after_moves.py"
+        "::test_a_former_node_that_has_not_seen_a_merge_names_no_start_before_it",
     ),
     Mutant(
         id="xGAPPLACE",

@@ -138,7 +138,13 @@ class Past:
         search = partial(self._search, old, runs, indexes, live, moment)
         if live is not None and moment and len(runs) < len(old.runs):
             known = history.merges(self.shard, 0, live.first_index - 1)
-            return lambda: search() or _start_before_gap(old, known, live, moment)
+            is_whole = partial(_has_all_merges, live.state)
+            return lambda: search() or _start_before_gap(old, known, live.merges, is_whole, moment)
+        if live is None and moment and runs:
+            # The copy has moved away, so the later entries are on other nodes.
+            known = history.merges(self.shard, 0, runs[-1].last)
+            is_whole = partial(_has_takes, takes)
+            return lambda: search() or _start_before_gap(old, known, [], is_whole, moment)
         return search if runs else search()
 
     def _start_after(self, index: int, moment: int, merges: list[Entry]) -> Start:
@@ -187,14 +193,23 @@ class Past:
         return self._start_after(after, moment, merges)
 
 
-def _start_before_gap(old: OldReader, indexes: list[int], live: _Live, moment: int) -> Start | None:
-    """The start among entries that a gap follows, as it does after a snapshot. LOG looks for the rest on the
-    other nodes. `indexes` are those of the merges. Returns None unless a node without the gap would give the
-    same answer."""
+def _start_before_gap(
+    old: OldReader,
+    indexes: list[int],
+    later: list[Entry],
+    is_whole: Callable[[list[Entry]], bool],
+    moment: int,
+) -> Start | None:
+    """The start among entries that a gap follows, as it does after a snapshot or a move. LOG looks for the
+    rest on the other nodes. Returns None unless a node without the gap would give the same answer.
+
+    indexes   those of the merges in the history; `later` are the merges in the replica's log
+    is_whole  whether some merges are all that the shard has had
+    """
     with closing(old), suppress(Corruption):
         kept = [one for one in indexes if any(run.first <= one <= run.last for run in old.runs)]
-        merges = [*map(old.entry, kept), *live.merges]
-        if not _has_all_merges(live.state, merges):
+        merges = [*map(old.entry, kept), *later]
+        if not is_whole(merges):
             return None
         earlier = old.runs
         while runs := _unbroken(earlier, None):
@@ -211,6 +226,11 @@ def _start_before_gap(old: OldReader, indexes: list[int], live: _Live, moment: i
 def _has_all_merges(state: ShardState, merges: list[Entry]) -> bool:
     """Whether the shard has not ended, and these entries name all shards that it has taken."""
     return state.given is None and set(state.taken) <= set(givers_after(merges, -1))
+
+
+def _has_takes(takes: int, merges: list[Entry]) -> bool:
+    """Like `_has_all_merges`, on a node without a replica. See Question for `takes`."""
+    return len(set(givers_after(merges, -1))) == takes
 
 
 def _lacks_nothing(state: ShardState, first: int, merges: list[Entry]) -> bool:

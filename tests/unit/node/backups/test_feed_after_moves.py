@@ -3,31 +3,103 @@
 import pytest
 
 from quoit.cluster.membership import Request
+from quoit.cluster.state import ClusterState
+from tests.known_limits import beyond
 from tests.unit.node.backups.test_feed import Consumer, write
+from tests.unit.node.backups.test_history import end, lose_history, state
 from tests.unit.node.backups.test_old_segments import small
+from tests.unit.node.harness import Client
+from tests.unit.node.splits.test_splitting import split
 
 pytestmark = pytest.mark.slow
 
-_LIMIT = pytest.mark.xfail(
-    strict=True,
-    raises=AssertionError,
-    reason="a node whose copy has moved away does not look up an ID in its history",
-)
+
+def move(cluster, meanwhile=lambda: None):
+    """Move the only copy of shard 0 to the other node."""
+    source, target = cluster.leader(), cluster.follower()
+    for node, request in (
+        (source, Request(kind="move", shard=0, node=target, source=source)),
+        (target, Request(kind="remove-replica", shard=0, node=source)),
+    ):
+        cluster.members[node].membership.begin(request)
+        cluster.pass_s(2)
+        meanwhile()
+    assert not cluster.nodes[source].replicas
 
 
-@pytest.mark.parametrize("pauses", [False, pytest.param(True, marks=_LIMIT)])
+def split_write_and_merge(cluster, monkeypatch):
+    """Returns the changes, some of which are in the log of the shard that ends."""
+    split(cluster)
+    written = write(cluster, "in two shards")
+    cluster.members[cluster.leader(1)].splitting.give(1, 0, state(cluster, 1).epoch)
+    cluster.pass_ms(500)
+    assert state(cluster).taken == (1,)
+    monkeypatch.setattr(ClusterState, "has_ended", lambda _, shard: shard == 1)
+    end(cluster, 1)
+    return written
+
+
+@pytest.mark.parametrize("pauses", [False, True])
 def test_a_consumer_gets_the_changes_from_before_a_move(pauses):
     cluster = small(2, replication_factor=1)
     consumer, written = Consumer(cluster), write(cluster, "first")
     consumer.read_all()
     written += write(cluster, "v" * 500)
-    source, target = cluster.leader(), cluster.follower()
-    move = Request(kind="move", shard=0, node=target, source=source)
-    cluster.members[source].membership.begin(move)
-    cluster.pass_s(2)
-    cluster.members[target].membership.begin(Request(kind="remove-replica", shard=0, node=source))
-    cluster.pass_s(2)
-    assert not cluster.nodes[source].replicas
+    move(cluster)
     if pauses:
         cluster.members[1].feed.kept.clear()
     assert consumer.read_all() == written
+
+
+def test_a_consumer_gets_the_changes_from_before_a_merge_and_a_move(monkeypatch):
+    cluster = small(2, replication_factor=1)
+    consumer, written = Consumer(cluster), write(cluster, "first")
+    consumer.read_all()
+    written += split_write_and_merge(cluster, monkeypatch) + write(cluster, "last")
+    move(cluster)
+    cluster.members[1].feed.kept.clear()
+    assert consumer.read_all() == written
+
+
+def test_a_former_node_that_has_not_seen_a_merge_names_no_start_before_it(monkeypatch):
+    """The reader would leave out the changes of the shard that has ended."""
+    cluster = small(2, replication_factor=1)
+    consumer = Consumer(cluster)
+    write(cluster, "first")
+    consumer.read_all()
+    write(cluster, "second")
+    move(cluster)
+    split_write_and_merge(cluster, monkeypatch)
+    cluster.members[1].feed.kept.clear()
+    assert consumer.read().startswith("GONE")
+
+
+@pytest.mark.parametrize(
+    ("count", "has_merged"),
+    [
+        (2, False),
+        (1, True),
+        beyond("a node keeps the place of only one of the consumers at an ID", 2, True),
+    ],
+)
+def test_consumers_that_wait_at_the_same_id_go_on_after_a_move(count, has_merged, monkeypatch):
+    cluster = small(2, replication_factor=1)
+    if has_merged:
+        split_write_and_merge(cluster, monkeypatch)
+        lose_history(cluster, cluster.leader())
+    consumers = [Consumer(cluster, after="+", stream="__keyspace@0__:order") for _ in range(count)]
+
+    def wait_together():
+        for consumer in consumers:
+            consumer.send("BLOCK", "300")
+        for consumer in consumers:
+            assert not isinstance(consumer.take(), str)
+
+    wait_together()
+    Client(cluster, 1).ask("SET", "order", "first")
+    wait_together()
+    write(cluster, "does not match")
+    move(cluster, wait_together)
+    Client(cluster, 1).ask("SET", "order", "second")
+    for consumer in consumers:
+        assert consumer.read_all() == [("order", "first"), ("order", "second")]
