@@ -46,6 +46,15 @@ def test_alerts_and_panels_name_only_metrics_and_labels_that_exist(tmp_path):
         assert {name for one in used for name in "".join(one).split(", ")} <= labels, query
 
 
+def test_a_panel_that_counts_shards_leaves_out_the_record_or_says_that_it_counts():
+    panels = json.loads((DEPLOY / "dashboard.json").read_text())["panels"]
+    counting = [panel for panel in panels if panel["title"].startswith("Shards")]
+    assert counting
+    for panel in counting:
+        is_said = "record" in panel.get("description", "")
+        assert is_said or 'shard!="record"' in panel["targets"][0]["expr"], panel["title"]
+
+
 @pytest.mark.slow
 def test_a_gauge_shows_the_log_entries_in_memory(tmp_path):
     def gauge():
