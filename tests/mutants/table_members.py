@@ -622,6 +622,17 @@ MEMBER_MUTANTS = [
         "::test_a_slow_leader_keeps_its_shard_if_the_others_are_full",
     ),
     Mutant(
+        id="xHELDLEAD",
+        what="a leader that cannot apply a merge keeps its shard",
+        module="quoit.cluster.leadership",
+        function="Leadership._give_back",
+        old="self._give_up_held(now_us)",
+        new="pass",
+        checks="test",
+        test="tests/unit/cluster/test_leaders_that_wait_for_slots.py"
+        "::test_a_leader_that_cannot_apply_a_merge_hands_over_to_one_that_has",
+    ),
+    Mutant(
         id="xCLOSED",
         what="one broken link makes a node dead that others reach",
         module="quoit.cluster.rebalancer",

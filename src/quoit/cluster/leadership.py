@@ -55,6 +55,7 @@ class Leadership(Service):
     unproven   shard that was offered to an heir -> its term, and since when an heir may have led it
     chosen     shard -> when an operator last chose this node although it already led, and the index of the
                shard's members then. It counts only for that leadership
+    held       shard that this node leads -> the index of the merge that it could not apply at the last check
     """
 
     def __init__(
@@ -86,6 +87,7 @@ class Leadership(Service):
         self.heirs: frozenset[int] = frozenset()
         self.unproven: dict[int, tuple[int, int]] = {}
         self.chosen: dict[int, tuple[int, int]] = {}
+        self.held: dict[int, int] = {}
         self.next_check_us = 0
 
     def connection(self, peer: int, connected: bool, now_us: int) -> None:
@@ -189,6 +191,7 @@ class Leadership(Service):
         elif not self.commands.has_room:
             # Two full nodes would pass leaderships to each other for ever.
             self.shards.hand_over(now_us, needs_room=True)
+        self._give_up_held(now_us)
         self._forget_offers(now_us)
         self._follow_preferences(now_us)
         for replica in self.shards.serving.values():
@@ -231,6 +234,19 @@ class Leadership(Service):
                 ]
                 if able := self.shards.successors(replica, now_us, faster):
                     core.transfer(core.most_advanced(able), now_us)
+
+    def _give_up_held(self, now_us: int) -> None:
+        """Transfer the shards that have waited since the last check to apply a merge. This node's replica of
+        the giver may need a leader that it never gets. A follower takes over only if it has applied the
+        merge, so the shard is not passed around."""
+        before, self.held = self.held, {}
+        for shard, replica in self.shards.replicas.items():
+            core = replica.core
+            if replica.held and core.is_leader:
+                self.held[shard] = replica.held[0].index
+                if before.get(shard) == self.held[shard] and not core.transfer_to:
+                    if able := self.shards.successors(replica, now_us):
+                        core.transfer(core.most_advanced(able), now_us)
 
     def _forget_offers(self, now_us: int) -> None:
         """Forget the offers of shards that this node no longer leads. An offer to an heir counts until one
