@@ -1,11 +1,12 @@
-"""A node can apply a merge only when its own replica of the upper shard has given the slots away. That replica
-may wait for a snapshot, and its shard may have no leader that could send one."""
+"""A node can apply a merge only when its own replica of the upper shard has given the slots away. That
+replica may wait for a snapshot, and its shard may have no leader that could send one."""
 
 import pytest
 
 from quoit.base.slots import META_SHARD
 from quoit.cluster.changes import BeginMerge, BeginSplit
 from quoit.node.services.snapshot_receiving import IncomingSnapshots
+from tests.known_limits import beyond
 from tests.unit.cluster.site import Site
 from tests.unit.node.harness import Client
 from tests.unit.node.splits.test_merging import lead
@@ -30,8 +31,9 @@ def delay_for_n3(cluster, shards=()):
     cluster.edit = edit
 
 
-def returned(protocol):
-    """Node 3 has missed a merge and a split. It has caught up, except for the snapshot of the new shard."""
+def returned(protocol, late=(0,)):
+    """Node 3 has missed a merge and a split. If the log of shard 0 is `late`, it hears of the new shard
+    first. Then it has caught up, except for the snapshot of that shard."""
     site = Site(3, consensus=protocol)
     site.settings(rebalance=False, split=False)
     cluster = site.cluster
@@ -42,12 +44,11 @@ def returned(protocol):
     site.until(lambda: len(site.state.shards) == 1)
     propose(site, BeginSplit(0, 8192))
     site.until(lambda: len(site.state.shards) == 2)
-    delay_for_n3(cluster, [0])
+    delay_for_n3(cluster, late)
     cluster.start(3)
     site.until(lambda: UPPER in cluster.nodes[3].replicas)
     delay_for_n3(cluster)
     site.wait(3)
-    assert cluster.nodes[3].replicas[UPPER].core.damaged
     return site
 
 
@@ -102,3 +103,17 @@ def test_a_node_applies_a_merge_once_the_record_has_ended_it(protocol):
     site.until(lambda: not site.state.merges, 5)
     elect_n3_without_n2(site)
     check_served(site)
+
+
+@pytest.mark.parametrize(
+    "late",
+    [(), beyond("a replica that began too early does not vote until it has a snapshot", (0,))],
+    ids=["log first", "announcement first"],
+)
+def test_a_node_that_has_missed_a_merge_and_a_split_votes_in_the_new_shard(protocol, late):
+    site = returned(protocol, late)
+    cluster = site.cluster
+    lead(cluster, UPPER, 2)
+    cluster.stop(2)
+    cluster.edit = None
+    site.until(lambda: any(UPPER in node.serving for node in cluster.nodes.values()), 10)
