@@ -15,6 +15,7 @@ from quoit.cli import shared
 from quoit.cli.new_store import building, print_next
 from quoit.cli.progress import showing
 from quoit.cli.shared import fail, new_app, print_json, run_app, warn_if_address
+from quoit.runtime.disk import survived
 from quoit.runtime.paths import expanded
 
 __all__ = ["main"]
@@ -61,7 +62,7 @@ def rescue(
     except NotDurable as error:
         fail(shared.FAILED, "FAILED", str(error), as_json=json)
     except (QuoitError, OSError) as error:
-        fail(shared.FAILED, "FAILED", f"nothing was built: {error}", as_json=json)
+        fail(shared.FAILED, "FAILED", f"nothing was built: {survived(error)}", as_json=json)
     if json:
         print_json("Rescue", msgspec.to_builtins(rescued))
     else:
