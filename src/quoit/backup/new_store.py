@@ -46,6 +46,7 @@ __all__ = ["build_store"]
 
 _RECORDS = 5000
 _PART_BYTES = 4 * 1024 * 1024
+_FULL = "cannot create the new store: the disk is full; make room"
 _START_S = 120.0
 _POLL_S = 0.005
 _NAME_LETTERS = 58
@@ -73,7 +74,7 @@ def build_store(
         ) as engine:
             if engine.get(RECORD_KEY) is None:
                 # A node ends without an error if its last flush has no room.
-                raise NoRoom("cannot create the new store: the disk is full; make room")
+                raise NoRoom(_FULL)
             seq = fill(engine)
             state = decode_state(engine.get(state_key(shard)))
             # The old store has gone on counting. Clients that still have pages of a SQLite
@@ -149,7 +150,11 @@ async def _start_and_stop(directory: Path, given_up: threading.Event) -> int:
         member, end_s = driver.member, time.monotonic() + _START_S
         (shard,) = member.commands.router.all_shards
         while member.commands.level < HISTORY_LEVEL or shard not in member.shards.serving:
-            if driver.failed.done() or given_up.is_set() or time.monotonic() > end_s:
+            is_late = time.monotonic() > end_s
+            # Only the time-out decides, because a node that is short of room often gets ready anyway.
+            if is_late and not member.disk.space.has_room:
+                raise NoRoom(_FULL)
+            if driver.failed.done() or given_up.is_set() or is_late:
                 reason = driver.failed.result() if driver.failed.done() else "it does not start"
                 raise BackupError(f"cannot create the new store: {reason}")
             await asyncio.sleep(_POLL_S)

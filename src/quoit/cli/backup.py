@@ -51,6 +51,7 @@ from quoit.cli.shared import fail, new_app, print_json, run_app, warn_if_address
 from quoit.client.errors import DirectoryUnusable
 from quoit.client.place import DIRECTORY, NODES, parse
 from quoit.runtime.directory import has_only_backups
+from quoit.runtime.disk import survived
 from quoit.runtime.paths import expanded, is_dir
 from quoit.runtime.sealed_directory import master_key
 
@@ -397,7 +398,7 @@ def _errors(place: str, as_json: bool) -> Iterator[None]:
     except Conflict as error:
         fail(shared.CONFLICT, "CONFLICT", str(error), as_json=as_json)
     except QuoitError as error:
-        fail(shared.FAILED, "FAILED", str(error), as_json=as_json)
+        fail(shared.FAILED, "FAILED", survived(error), as_json=as_json)
 
 
 def _print_backup(backup: Backup, removed: int, has_lost: bool, as_json: bool) -> None:

@@ -5,7 +5,7 @@ import os
 
 import pytest
 
-from quoit.cli import rescue
+from quoit.cli import backup, rescue
 from quoit.runtime.disk import fault
 
 
@@ -22,3 +22,13 @@ def test_a_rescue_that_cannot_write_does_not_advise_starting_a_node(
     message = capsys.readouterr().err
     assert "nothing was built: writing node.json.new" in message
     assert "again" not in message
+
+
+def test_neither_does_a_restore(tmp_path, monkeypatch, capsys):
+    def refuse(*_):
+        raise fault("writing node.json.new", OSError(errno.EIO, os.strerror(errno.EIO)))
+
+    monkeypatch.setattr(backup, "restore_backup", refuse)
+    assert backup.main(["restore", str(tmp_path), str(tmp_path / "new")]) == 1
+    message = capsys.readouterr().err
+    assert "writing node.json.new" in message and "again" not in message

@@ -6,11 +6,9 @@ from quoit.backup import new_store
 from quoit.backup.errors import BackupError
 from quoit.cluster.state import ClusterState
 from quoit.runtime import disk
-from tests.known_limits import limit
 
 
 @pytest.mark.slow
-@limit("the new node cannot raise its level, and the command only says that it does not start")
 def test_a_store_that_has_no_room_for_its_first_writes_blames_the_disk(tmp_path, monkeypatch):
     """The node's first files still fit, as on a disk with a few MiB or a few dozen inodes left."""
     monkeypatch.setattr(disk, "usable_bytes", lambda found: 0)
