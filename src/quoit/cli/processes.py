@@ -17,6 +17,7 @@ from quoit.cli.cables import Cables
 from quoit.cli.cluster import LocalCluster
 from quoit.cli.interpreter import python
 from quoit.client.breaking import check_node, split
+from quoit.client.clock import real_s
 
 if TYPE_CHECKING:
     import redis
@@ -26,6 +27,8 @@ __all__ = ["ProcessCluster"]
 
 _PATIENCE_S = 60.0
 """How long to wait for nodes and leaders. An idle machine needs about two seconds."""
+_QUIET_S = 0.1
+"""If nothing is committed for so long, no pipeline is likely to be running."""
 _ALL_RIGHTS = "on nopass sanitize-payload ~* &* +@all"
 """The rules of the user `default` in a new cluster."""
 _CLEANER = """
@@ -202,18 +205,29 @@ class ProcessCluster:
 
     def _delete_late_writes(self) -> None:
         """A write that has met a fault still runs after its client has given up. A former leader holds it
-        until it hears of the new one, and then forwards it. So wait for that, and flush behind it."""
-        deadline = time.monotonic() + COMMAND_US / 1e6
-        for node in self._nodes.values():
-            while self._holds_commands(node) and time.monotonic() < deadline:
-                time.sleep(0.02)
+        until it hears of the new one, and then forwards it. So wait for that, and flush behind it. No
+        shard counts the rest of a pipeline as pending, so also wait until the logs have stopped growing."""
+        deadline = real_s() + COMMAND_US / 1e6
+        before = self._idle_commits()
+        while real_s() < deadline:
+            time.sleep(_QUIET_S)
+            commits = self._idle_commits()
+            if commits is not None and commits == before:
+                break
+            before = commits
         for node in self._nodes.values():
             with _owner(node) as db:
                 db.flushall()
 
-    def _holds_commands(self, node: dict[str, Any]) -> bool:
-        status = self._cluster.status(node)
-        return status is None or any(shard["pending"] for shard in status["shards"])
+    def _idle_commits(self) -> list[int] | None:
+        """The commit index of each shard on each node, or None if a node may hold commands."""
+        commits = []
+        for node in self._nodes.values():
+            status = self._cluster.status(node)
+            if status is None or any(shard["pending"] for shard in status["shards"]):
+                return None
+            commits += [shard["commit_index"] for shard in status["shards"]]
+        return commits
 
     def stop(self) -> None:
         """End all processes."""

@@ -14,21 +14,28 @@ from quoit.cli.processes import ProcessCluster
 
 class Nodes:
     """Node 2 is a former leader that holds a write. It forwards that after two requests for its status, and
-    only its own later commands are sure to run after the write."""
+    only its own later commands are sure to run after the write.
+
+    rest  the writes of a pipeline that node 2 has yet to begin. One of them runs before each of its statuses
+    """
 
     def __init__(self) -> None:
-        self.looks = 0
+        self.looks = self.rest = self.commits = 0
         self.has_key = True
         self.flushed: list[str] = []
 
     def status(self, node: dict[str, Any]) -> dict[str, Any]:
         self.looks += node["id"] == 2
-        return {"shards": [{"pending": int(node["id"] == 2 and self.looks <= 2)}]}
+        if node["id"] == 2 and self.rest:
+            self.rest -= 1
+            self.commits += 1
+        pending = int(node["id"] == 2 and self.looks <= 2)
+        return {"shards": [{"pending": pending, "commit_index": self.commits}]}
 
     def connect(self, url: str) -> MagicMock:
         def flush() -> None:
             self.flushed.append(Path(url).name)
-            if Path(url).name == "n2" and self.looks > 2:
+            if Path(url).name == "n2" and self.looks > 2 and not self.rest:
                 self.has_key = False
 
         db = MagicMock(flushall=flush)
@@ -48,6 +55,7 @@ def cluster(
     monkeypatch.setattr(LocalCluster, "start", Mock())
     monkeypatch.setattr(quoit, "connect", nodes.connect)
     monkeypatch.setattr("quoit.cli.processes.time", Mock(monotonic=lambda: 0.0))
+    monkeypatch.setattr("quoit.cli.processes.real_s", lambda: 0.0)
     found = ProcessCluster(tmp_path, 3)
     with patch.multiple(
         found._cluster, running=lambda node: True, paused=lambda node: False, status=nodes.status,
@@ -64,6 +72,23 @@ def test_a_reset_deletes_a_write_that_a_former_leader_still_holds(
     getattr(cluster, fault)(2)
     cluster.reset()
     assert not nodes.has_key
+
+
+def test_a_reset_waits_for_the_rest_of_a_pipeline(cluster: ProcessCluster, nodes: Nodes) -> None:
+    nodes.rest = 10
+    cluster.partition(2)
+    cluster.reset()
+    assert not nodes.has_key
+
+
+def test_a_reset_ends_although_somebody_goes_on_writing(
+    cluster: ProcessCluster, nodes: Nodes, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("quoit.cli.processes.real_s", lambda: nodes.looks)
+    nodes.rest = 1000
+    cluster.partition(2)
+    cluster.reset()
+    assert nodes.rest
 
 
 def test_a_reset_without_new_faults_asks_only_one_node(
