@@ -145,6 +145,8 @@ Where it deviates from Redis 7.2, on purpose:
     A command sends no event for a stream in which it finds nothing and only marks a consumer as seen.
     An LTRIM that removes nothing sends no event. MSET and MSETNX send one for a key that they name twice.
     A BITFIELD that only lengthens its string sends `setbit`.
+  - With OVERFLOW SAT, a BITFIELD SET of -2^63 stores the smallest value of a signed field. Redis stores
+    another one.
   - CONFIG SET notify-keyspace-events answers before the other nodes know the setting, so a write that follows
     at once through another node may send no event.
   - CONFIG GET shows the flag `n` of notify-keyspace-events even beside `A`. If CONFIG SET names this setting
