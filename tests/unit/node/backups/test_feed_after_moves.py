@@ -7,7 +7,7 @@ from quoit.cluster.state import ClusterState
 from tests.known_limits import beyond
 from tests.unit.node.backups.test_feed import Consumer, write
 from tests.unit.node.backups.test_history import end, lose_history, state
-from tests.unit.node.backups.test_old_segments import small
+from tests.unit.node.backups.test_old_segments import restart, small
 from tests.unit.node.harness import Client
 from tests.unit.node.splits.test_splitting import split
 
@@ -103,3 +103,20 @@ def test_consumers_that_wait_at_the_same_id_go_on_after_a_move(count, has_merged
     Client(cluster, 1).ask("SET", "order", "second")
     for consumer in consumers:
         assert consumer.read_all() == [("order", "first"), ("order", "second")]
+
+
+@pytest.mark.parametrize(
+    "writes_first",
+    [True, beyond("no node has changes on both sides of the ID, so none names its place", False)],
+)
+def test_an_id_from_plus_outlasts_a_move_and_a_restart(writes_first):
+    cluster = small(2, replication_factor=1)
+    write(cluster, "too early")
+    consumer = Consumer(cluster, after="+")
+    consumer.read()
+    written = write(cluster, "before the move", count=1) if writes_first else []
+    move(cluster)
+    for _ in range(3):
+        written += write(cluster, "v" * 300)
+    restart(cluster, cluster.leader())
+    assert consumer.read_all() == written
