@@ -120,3 +120,30 @@ def test_an_id_from_plus_outlasts_a_move_and_a_restart(writes_first):
         written += write(cluster, "v" * 300)
     restart(cluster, cluster.leader())
     assert consumer.read_all() == written
+
+
+@pytest.mark.parametrize(
+    "crashes",
+    [False, beyond("a crash just after a move can cost the history of the former node", True)],
+)
+def test_a_former_node_keeps_the_last_changes_before_its_removal(crashes):
+    cluster = small(2, replication_factor=1)
+    consumer, written = Consumer(cluster), write(cluster, "first")
+    consumer.read_all()
+    written += write(cluster, "second")
+    source, target = cluster.leader(), cluster.follower()
+    cluster.members[source].membership.begin(
+        Request(kind="move", shard=0, node=target, source=source)
+    )
+    cluster.pass_s(2)
+    cluster.still.add(source)
+    cluster.members[target].membership.begin(Request(kind="remove-replica", shard=0, node=source))
+    cluster.pass_ms(200)
+    # The engine saves the removal, but the log has not handed its entries over yet.
+    if crashes:
+        cluster.held.add(source)
+    cluster.still.clear()
+    cluster.pass_ms(200)
+    cluster.held.clear()
+    restart(cluster, source)
+    assert consumer.read_all() == written
