@@ -114,7 +114,9 @@ def modifiers_of(words: Iterable[str]) -> Iterator[str]:
             yield " ".join(selector)
             selector = []
     if selector:
-        raise RuleError(f"Unmatched parenthesis in acl selector starting at '{_shown(selector[0])}'.")
+        raise RuleError(
+            f"Unmatched parenthesis in acl selector starting at '{_shown(selector[0])}'."
+        )
 
 
 def with_all_channels(modifiers: Iterable[str]) -> Iterator[str]:
