@@ -1,0 +1,26 @@
+"""Nobody can cancel the lookup of a name, and a silent name server can hold it for a long time."""
+
+import asyncio
+import threading
+from unittest.mock import MagicMock
+
+import pytest
+
+from quoit.cli import join
+from tests.known_limits import limit
+
+
+@limit("the request runs in the event loop's executor, for which the process waits")
+def test_a_node_can_end_while_it_looks_up_the_name_in_join(monkeypatch: pytest.MonkeyPatch) -> None:
+    is_daemon = []
+
+    def fetch_status(admin: str) -> None:
+        is_daemon.append(threading.current_thread().daemon)
+        raise PermissionError("this ends the search")
+
+    monkeypatch.setattr(join, "fetch_status", fetch_status)
+    monkeypatch.setattr(join, "logger", MagicMock())
+    driver = MagicMock()
+    driver.encryption.certificates = None
+    asyncio.run(join.find_others(driver, "other.test:7400"))
+    assert is_daemon == [True]
