@@ -23,6 +23,7 @@ import sys
 import time
 from collections.abc import Callable
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -37,6 +38,7 @@ from quoit.cli.password import without_password
 from quoit.cluster.record import WAS_REMOVED
 from quoit.cluster.state import REMOVED
 from quoit.node.config import PeerAddress
+from quoit.runtime.daemons import in_daemon_thread
 from quoit.runtime.directory import DirectoryLock
 from quoit.runtime.disk import RealDisk
 from quoit.runtime.former_peers import has_served
@@ -164,7 +166,8 @@ async def find_refusal(
             if has_record():
                 return None
             with suppress(AdminError, OSError, ValueError):
-                reason = await asyncio.to_thread(_refusal_at, _admin_of(other), config, directory)
+                request = partial(_refusal_at, _admin_of(other), config, directory)
+                reason = await in_daemon_thread(request)
                 if reason and not has_record():
                     return other.id, reason
     return None

@@ -29,6 +29,7 @@ from quoit.cluster.observed import fingerprint
 from quoit.cluster.record import WAS_REMOVED
 from quoit.cluster.state import DEAD, JOINING, OBSERVERS_LEVEL, REMOVED, ClusterState
 from quoit.node.config import PeerAddress
+from quoit.runtime.daemons import in_daemon_thread
 from quoit.runtime.disk import RealDisk
 from quoit.runtime.driver import Driver
 from quoit.runtime.former_peers import has_served
@@ -260,7 +261,7 @@ async def find_others(driver: Driver, join: str) -> None:
     request = partial(fetch_status, join)
     while True:
         try:
-            status = await asyncio.to_thread(_ask_own_cluster, request, authorities)
+            status = await in_daemon_thread(partial(_ask_own_cluster, request, authorities))
         except PermissionError as error:
             logger.warning("join_ignored", join=join, reason=str(error))
             return
@@ -290,7 +291,7 @@ async def _is_foreign(admin: str, status: dict[str, Any], member: Member) -> boo
     if same:
         return not any(same)
     try:
-        view = await asyncio.to_thread(ask, admin, "/v1/cluster")
+        view = await in_daemon_thread(partial(ask, admin, "/v1/cluster"))
     except (AdminError, OSError, ValueError):
         return False
     return sorted(view["founders"]) != sorted(member.config.founders)

@@ -7,10 +7,8 @@ from unittest.mock import MagicMock
 import pytest
 
 from quoit.cli import join
-from tests.known_limits import limit
 
 
-@limit("the request runs in the event loop's executor, for which the process waits")
 def test_a_node_can_end_while_it_looks_up_the_name_in_join(monkeypatch: pytest.MonkeyPatch) -> None:
     is_daemon = []
 
