@@ -1,0 +1,43 @@
+"""A consumer pauses while the only copy of a shard moves from node to node."""
+
+import pytest
+
+from quoit.cluster.membership import Request
+from tests.known_limits import beyond
+from tests.unit.node.backups.test_feed import Consumer, write
+from tests.unit.node.backups.test_old_segments import small
+
+pytestmark = pytest.mark.slow
+
+
+def move(cluster, target):
+    source = cluster.leader()
+    for node, request in (
+        (source, Request(kind="move", shard=0, node=target, source=source)),
+        (target, Request(kind="remove-replica", shard=0, node=source)),
+    ):
+        cluster.members[node].membership.begin(request)
+        cluster.pass_s(2)
+    assert not cluster.nodes[source].replicas
+
+
+@pytest.mark.parametrize(
+    ("moves", "is_quiet"),
+    [
+        (1, True),
+        (2, False),
+        beyond("former nodes do not find a place between their histories", 2, True),
+    ],
+)
+def test_a_consumer_goes_on_after_moves(moves, is_quiet):
+    """`is_quiet`: the shard has no change between the consumer's ID and the first move."""
+    cluster = small(replication_factor=1)
+    write(cluster, "first")
+    consumer, written = Consumer(cluster, after="+"), []
+    consumer.read()
+    if not is_quiet:
+        written += write(cluster, "before the moves")
+    for target in cluster.followers()[:moves]:
+        move(cluster, target)
+        written += write(cluster, f"on node {target}")
+    assert consumer.read_all() == written
