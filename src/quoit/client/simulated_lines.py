@@ -5,8 +5,10 @@ They choose nodes and retry like those in nodes.py and careful.py, but they wait
 
 import asyncio
 import math
+import select
 import sys
 from collections.abc import Awaitable, Callable
+from types import BuiltinFunctionType
 from typing import TYPE_CHECKING, Any
 
 import redis
@@ -38,7 +40,7 @@ retries.py."""
 _FOREVER_S = 1000.0
 """The time-out of clients that have none, so that no test hangs for ever."""
 _SLICE_S = 0.01
-"""A task that waits lets the other tasks run whenever this much virtual time has passed."""
+"""A task or greenlet that waits lets the others run whenever this much virtual time has passed."""
 
 
 class _Channel:
@@ -67,7 +69,7 @@ class _Channel:
 
     def wait(self, seconds: float | None) -> bytes:
         """The next bytes from the node, or b"" if it closed the connection. Raises TimeoutError."""
-        if not self.arrives(self.end_us(seconds)):
+        if not self.blocks(self.end_us(seconds)):
             raise TimeoutError("timed out")
         return self.take()
 
@@ -95,6 +97,17 @@ class _Channel:
         """Let time pass until there is news, but not beyond `end_us`. Returns whether there is any."""
         while not self.has_news() and self.cluster.step(end_us):
             pass
+        return self.has_news()
+
+    def blocks(self, end_us: int) -> bool:
+        """Like `arrives`, but lets other greenlets run, as a socket would. gevent and Eventlet replace
+        `select` with a function that switches to them."""
+        if isinstance(select.select, BuiltinFunctionType):
+            return self.arrives(end_us)
+        while not self.arrives(slice_us := min(end_us, self.end_us(_SLICE_S))):
+            select.select([], [], [], 0)
+            if slice_us == end_us:
+                break
         return self.has_news()
 
     def take(self) -> bytes:
@@ -168,7 +181,7 @@ class _Simulated(Connection):
         if timeout == 0:
             # Pools ask as well.
             return has_subscriber(self) and channel.poll()
-        return channel.arrives(channel.end_us(timeout))
+        return channel.blocks(channel.end_us(timeout))
 
     def read_response(self, *args: Any, **options: Any) -> Any:
         # A login takes no time, so that a fault from `after` hits the command.
