@@ -24,6 +24,7 @@ from quoit.runtime.disk import PatientDisk, RealDisk
 from quoit.runtime.manifest import check_manifest
 from quoit.runtime.nodes_file import ClusterView, config_of, read_view, view_file
 from quoit.runtime.paths import matching, may_exist
+from quoit.runtime.quarantine import lacks_salvaged_data
 from quoit.runtime.record_file import read_record
 from quoit.runtime.sealed_directory import is_encrypted, is_sealed
 from quoit.storage.engine import RocksEngine
@@ -149,6 +150,11 @@ def _open(path: Path, view: ClusterView, opened: ExitStack) -> Survivor:
         opened.callback(DirectoryLock(path).release)
     except BadRequest:
         raise Conflict(f"a node uses {path}; stop it first") from None
+    if lacks_salvaged_data(path):
+        raise BackupError(
+            f"the data in {path} cannot be opened, because the node stopped while it was salvaging them. "
+            "Start that node alone, so that it completes the salvage, and then stop it again"
+        )
     check_manifest(path / "data")
     engine = opened.enter_context(closing(RocksEngine(str(path / "data"), read_only=True)))
     first = first_places(config_of(view, view.nodes[0]))
