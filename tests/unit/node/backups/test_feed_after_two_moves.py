@@ -41,3 +41,20 @@ def test_a_consumer_goes_on_after_moves(moves, is_quiet):
         move(cluster, target)
         written += write(cluster, f"on node {target}")
     assert consumer.read_all() == written
+
+
+@pytest.mark.parametrize(
+    "count", [2, beyond("a former node does not name the place of its first change", 1)]
+)
+def test_the_id_of_an_early_change_after_a_move_outlasts_the_next_move(count):
+    cluster = small(replication_factor=1)
+    second, third = cluster.followers()
+    consumer, written = Consumer(cluster), write(cluster, "first")
+    consumer.read_all()
+    move(cluster, second)
+    written += write(cluster, "early", count=count)
+    consumer.read_all()
+    written += write(cluster, "last")
+    move(cluster, third)
+    cluster.members[1].feed.kept.clear()
+    assert consumer.read_all() == written
