@@ -1,7 +1,6 @@
 """An open RocksDB: its options, its scans and its errors."""
 
 import contextlib
-import os
 from collections.abc import Iterator
 from typing import Any
 
@@ -91,8 +90,6 @@ class Rocks:
         self.write_options = write_options
         access = AccessType.read_only(False) if read_only else AccessType.read_write()
         try:
-            if read_only:
-                _check_exists(path)
             self.db: Any = Rdict(path, options, access_type=access)
         except Exception as error:
             raise translated(error, f"the data in {path} cannot be opened") from error
@@ -146,17 +143,6 @@ class Rocks:
         """See Engine."""
         self.interrupted = True
         self.db.cancel_all_background(False)
-
-
-def _check_exists(path: str) -> None:
-    """Raise FileNotFoundError for a missing directory. rocksdict would create it even for reading, and it
-    would then be in the way of an engine that is about to get this name."""
-    try:
-        os.stat(path)
-    except FileNotFoundError:
-        raise
-    except OSError:
-        pass  # RocksDB reports the fault if it stays.
 
 
 def _sizes_for(room: int) -> tuple[int, int]:

@@ -4,7 +4,6 @@ from contextlib import closing
 
 import pytest
 
-from quoit.base.errors import QuoitError
 from quoit.cli.main import dispatch
 from quoit.data.keys import physical_key
 from quoit.node.config import NodeConfig, PeerAddress
@@ -30,9 +29,6 @@ def test_a_failed_rescue_does_not_keep_the_node_from_completing_its_salvage(tmp_
 
     assert dispatch(["rescue", str(old), "--into", str(tmp_path / "new")]) == 1
     assert "completes the salvage" in capsys.readouterr().err
-
-    with pytest.raises(QuoitError, match="cannot be opened"):
-        RocksEngine(str(old / "data"), read_only=True)
 
     log = RealDisk(str(old / "log"))
     Quarantine(str(old), alone=True, node=1).repair(lambda: read_log(log), 1)
