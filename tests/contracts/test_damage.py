@@ -1,0 +1,54 @@
+"""Loading libraries again after one of two shards has lost its contracts with a bad block."""
+
+import pytest
+
+from quoit.data.scripts.library import libraries_range
+from tests.known_limits import beyond
+from tests.unit.node.damage.test_commands_after_loss import restart_with_gap
+from tests.unit.node.harness import Client, Cluster
+from tests.unit.node.held_letters import key_in
+
+pytestmark = pytest.mark.slow
+
+REFUSED = b"-REFUSED no\r\n"
+FIRST_SLOTS = (0, 8192)
+
+
+def load(client, name, keys):
+    callback = "function() return redis.error_reply('REFUSED no') end"
+    contract = f"name='{name}', keys='{keys}', callback={callback}"
+    source = f"#!lua name={name}\nredis.register_contract{{{contract}}}"
+    if client.ask("FUNCTION", "LOAD", "REPLACE", source).startswith(b"-"):
+        pytest.fail("the library is not loaded")
+
+
+def damaged_in(shard):
+    """A client, and a key of each shard. The library `guard` has refused all writes, and `other` none."""
+    cluster = Cluster(1, shards=2)
+    client = Client(cluster, 1)
+    load(client, "guard", "*")
+    load(client, "other", "unused")
+    cluster.pass_ms(300)
+    low = libraries_range(FIRST_SLOTS[shard])[0] + b"c"
+    client = restart_with_gap(cluster, low, low + b"\0")
+    keys = [key_in(cluster, 0), key_in(cluster, 1)]
+    if [client.ask("SET", key, "v") == REFUSED for key in keys] != [shard != 0, shard != 1]:
+        pytest.fail("not exactly that shard has lost its contracts")
+    return client, keys
+
+
+@pytest.mark.parametrize(
+    "shard", [beyond("a load copies the damaged shard's list of contracts to all others", 0), 1]
+)
+def test_loading_one_library_leaves_the_contracts_of_another_in_an_intact_shard(shard):
+    client, keys = damaged_in(shard)
+    load(client, "other", "unused")
+    assert client.ask("SET", keys[1 - shard], "v") == REFUSED
+
+
+@pytest.mark.parametrize("shard", [0, 1])
+def test_loading_all_libraries_brings_their_contracts_back_in_all_shards(shard):
+    client, keys = damaged_in(shard)
+    load(client, "other", "unused")
+    load(client, "guard", "*")
+    assert [client.ask("SET", key, "v") for key in keys] == [REFUSED, REFUSED]
