@@ -1,4 +1,4 @@
-"""Loading libraries again after one of two shards has lost its contracts with a bad block."""
+"""Loading libraries again after a bad block has taken the contracts of one of two shards."""
 
 import pytest
 
@@ -52,3 +52,14 @@ def test_loading_all_libraries_brings_their_contracts_back_in_all_shards(shard):
     load(client, "other", "unused")
     load(client, "guard", "*")
     assert [client.ask("SET", key, "v") for key in keys] == [REFUSED, REFUSED]
+
+
+def test_a_load_brings_a_contract_back_although_the_first_shard_has_kept_it():
+    """One bad block has the sources of the first shard, and the contracts of the second."""
+    cluster = Cluster(1, shards=2)
+    load(Client(cluster, 1), "guard", "*")
+    cluster.pass_ms(300)
+    first, second = (libraries_range(slot)[0] for slot in FIRST_SLOTS)
+    client = restart_with_gap(cluster, first + b"l", second + b"d")
+    load(client, "guard", "*")
+    assert [client.ask("SET", key_in(cluster, shard), "v") for shard in (0, 1)] == [REFUSED] * 2

@@ -114,7 +114,8 @@ def _put_contracts(view: View, name: bytes, new: list[Contract]) -> None:
     """Replace the contracts of the library `name`."""
     old = contracts(view)
     every = sorted([one for one in old if one.library != name] + new, key=lambda one: one.library)
-    if every != old:
+    # The other shards get only the pages that are written here, and may have lost this one to damage.
+    if new or every != old:
         # Each contract repeats the name of its library, so the encoded page could take gigabytes.
         if len(name) * len(new) > view.bytes_max:
             raise BatchFull
