@@ -37,11 +37,9 @@ def find_node(status: NodeStatus, name: str) -> int:
 
 def readiness(status: NodeStatus, stopping: bool) -> dict[str, bool]:
     """The checks of /readyz: name -> whether it passes."""
-    # Each node dials its peers to send, so it can hear a leader to which it cannot forward anything.
-    reached = {status.node_id, *(peer.id for peer in status.peers if peer.connected)}
     return {
         "not-stopping": not stopping,
-        LEADERS_CHECK: all(shard.leader in reached for shard in status.shards),
+        LEADERS_CHECK: all(shard.leader for shard in status.shards),
         RECORD_CHECK: status.record is None or bool(status.record.leader),
         "data-are-not-being-rebuilt": not status.rebuilding,
         "no-replica-is-damaged": all(shard.role != "damaged" for shard in status.shards),
