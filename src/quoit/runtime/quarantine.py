@@ -171,6 +171,7 @@ class Quarantine:
             logger.error("damage_again", times=len(recent) + 1, hint="check memory and disk")
             self.advice = _STAYS
             if not alone:
+                self.advice += f". Within that hour, first delete {_NAME} in its directory"
                 return False
         note = msgspec.structs.replace(self._note, found_ms=[*recent, wall_ms])
         reason = self._reason(error)

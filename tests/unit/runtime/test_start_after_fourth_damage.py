@@ -4,13 +4,10 @@ import pytest
 
 from quoit.base.errors import EngineDamaged
 from quoit.storage.api import Recovery
-from tests.known_limits import beyond
 from tests.unit.runtime.test_quarantine import HOUR_MS, fill, opened
 
 
-@pytest.mark.parametrize(
-    "later_ms", [HOUR_MS, beyond("only the end of the hour or deleting the note helps", 60_000)]
-)
+@pytest.mark.parametrize("later_ms", [HOUR_MS, 60_000])
 def test_the_advice_after_the_fourth_damage_leads_to_a_rebuild(tmp_path, later_ms):
     for number in range(3):
         opened(tmp_path).found(EngineDamaged("again"), number)
