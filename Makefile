@@ -82,12 +82,13 @@ redis-py-test: $(VENV)/.dev
 	    --ignore tests/client/test_examples.py $(or $(addprefix tests/client/,$(ONLY_FILE)),tests/client); \
 	done
 
-# Run the tests of signals that can fail only with a newer Python, in an environment of their own.
+# Run the tests of signals and eager tasks that can fail only with a newer Python, in an environment of their own.
 NEW_PYTHON ?= python3.14
 signal-test:
 	$(MAKE) PYTHON=$(NEW_PYTHON) VENV=$(VENV)/new-python $(VENV)/new-python/.dev
 	$(VENV)/new-python/bin/python -m pytest -m "not long" tests/client/test_held_locks.py \
-	  tests/client/test_interrupted_loops.py tests/sql/test_interrupted_locks.py tests/client/test_locks_of_redis_py.py
+	  tests/client/test_interrupted_loops.py tests/sql/test_interrupted_locks.py tests/client/test_locks_of_redis_py.py \
+	  tests/client/test_eager_tasks.py
 
 # Run Celery, RQ and other libraries on a cluster, each with real workers, in an environment of their own. Those for
 # Node.js need Node.js 20 and npm.

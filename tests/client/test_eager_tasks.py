@@ -8,14 +8,11 @@ import pytest
 
 from quoit.client import frozen
 from tests.client.test_frozen import _suspicious
-from tests.known_limits import beyond
 
 pytestmark = pytest.mark.skipif(sys.version_info < (3, 12), reason="needs eager tasks")
 
 
-@pytest.mark.parametrize(
-    "is_eager", [False, beyond("the check ends before it has got its subscribers", True)]
-)
+@pytest.mark.parametrize("is_eager", [False, True])
 def test_a_subscriber_leaves_a_frozen_node_however_tasks_begin(
     monkeypatch: pytest.MonkeyPatch, is_eager: bool
 ) -> None:

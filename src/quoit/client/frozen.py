@@ -68,6 +68,7 @@ class Check:
             self.remove(one)
 
     async def _run(self) -> None:
+        await asyncio.sleep(0)  # An eager task begins before the check has got its listeners.
         while self.listeners:
             heard = {one: one.messages for one in list(self.listeners)}
             if await self._probe(self._host) is not None:
