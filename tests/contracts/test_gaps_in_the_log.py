@@ -1,15 +1,16 @@
-"""A gap in the log takes the deletion of a library from one of two shards."""
+"""A gap in the log leaves two shards with different libraries."""
 
 import pytest
 
-from tests.known_limits import beyond
-from tests.unit.node.damage.test_later_writes import Store
+from tests.known_limits import beyond, limit
+from tests.unit.node.damage.test_later_writes import Store, load
 from tests.unit.node.held_letters import key_in
 
 pytestmark = pytest.mark.slow
 
 LIBRARY = """#!lua name=guard
-redis.register_contract{name='no', keys='*', callback=function() return redis.error_reply('REFUSED no') end}"""
+redis.register_contract{name='no', keys='*',
+  callback=function() return redis.error_reply('REFUSED no') end}"""
 OK, REFUSED = b"+OK\r\n", b"-REFUSED no\r\n"
 
 
@@ -41,4 +42,41 @@ def test_a_library_that_has_returned_in_one_shard_is_listed(options):
 def test_a_library_that_has_returned_in_one_shard_can_be_deleted_again():
     store = repaired()
     assert store.ask("FUNCTION", "DELETE", "guard") == OK
+    assert write_to_each_shard(store) == [OK, OK]
+
+
+def set_back_in_the_second_shard():
+    """A store whose libraries were loaded again after a repair. `guard` has lost its contract behind the
+    gap, but the second shard has gone back to before that."""
+    store = Store(shards=2)
+    store.ask("FUNCTION", "LOAD", LIBRARY)
+    store.ask(*load("other", "f"))
+    store.cluster.pass_s(3)
+    first = store.sequence + 1
+    store.ask(*load("other", "g"))
+    store.cluster.pass_s(3)
+    _, decision, *_ = store.lose(*load("other", "h"))
+    store.ask(*load("guard", "unchecked"))
+    store.cluster.pass_s(3)
+    store.repair(range(first, decision + 1))
+    if write_to_each_shard(store) != [OK, REFUSED]:
+        pytest.fail("not exactly the second shard has the contract")
+    store.ask(*load("other", "h"))
+    store.ask(*load("guard", "unchecked"))
+    return store
+
+
+@limit("the first shard's list of contracts does not change, so the second keeps its own")
+@pytest.mark.parametrize("flushes", [False, True])
+def test_loading_all_libraries_again_removes_a_contract_that_none_of_them_has(flushes):
+    store = set_back_in_the_second_shard()
+    if flushes:
+        store.ask("FUNCTION", "FLUSH")
+    assert write_to_each_shard(store) == [OK, OK]
+
+
+def test_loading_and_deleting_any_contract_removes_one_that_has_stayed_behind():
+    store = set_back_in_the_second_shard()
+    store.ask("FUNCTION", "LOAD", LIBRARY.replace("guard", "temporary").replace("*", "unused"))
+    store.ask("FUNCTION", "DELETE", "temporary")
     assert write_to_each_shard(store) == [OK, OK]
