@@ -47,3 +47,20 @@ def test_the_survivors_of_a_leader_are_ready_only_if_they_answer_reads(is_writin
         for number, member in cluster.members.items()
     }
     assert ready == answers
+
+
+@pytest.mark.parametrize(
+    "at_once", [False, beyond("only the next log write records that an entry is chosen", True)]
+)
+def test_reads_go_on_after_a_crash_of_all_nodes_from_which_one_does_not_return(at_once):
+    cluster = with_a_key()
+    dead = cluster.follower()
+    cluster.power_off(dead)
+    survivors = list(cluster.nodes)
+    for group in [survivors] if at_once else [[number] for number in survivors]:
+        for number in group:
+            cluster.power_off(number)
+        for number in group:
+            cluster.start(number)
+        cluster.pass_s(2)
+    assert all(reads(cluster).values())
