@@ -18,6 +18,7 @@ __all__ = [
 ]
 
 _PARAGRAPH_MAX = 240
+"""A longer summary gets a line for each sentence."""
 
 
 def every_shard(status: dict[str, Any]) -> list[dict[str, Any]]:

@@ -12,7 +12,8 @@ _Result = TypeVar("_Result")
 
 
 async def in_daemon_thread(call: Callable[[], _Result]) -> _Result:
-    """Like `asyncio.to_thread`, for a call that changes nothing and may hang, as in the lookup of a name."""
+    """Like `asyncio.to_thread`, but for a call that may hang, as the lookup of a name can. The process may
+    end in the middle of the call, so it must not write any files."""
     outcome: Future[_Result] = Future()
 
     def run() -> None:
