@@ -32,9 +32,10 @@ from quoit.base.words import ANYWHERE, url_host
 from quoit.cli.admin_client import AdminError, ask, download
 from quoit.cli.config import ServeConfig, parse_peer, typed
 from quoit.cli.credentials import known
-from quoit.cli.join import authorities_of, check_new
+from quoit.cli.join import check_new
 from quoit.cli.listening import PORTS, Unusable, known_cluster
 from quoit.cli.password import without_password
+from quoit.cli.trust import authorities_of
 from quoit.cluster.record import WAS_REMOVED
 from quoit.cluster.state import REMOVED
 from quoit.node.config import PeerAddress

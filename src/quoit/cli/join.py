@@ -1,37 +1,29 @@
 """`quoit serve --join`. A new node gets its number and the cluster's settings from any node of the cluster.
-It stores them in its data directory (runtime/nodes_file.py) for later starts. A node that was away can use
---join again to find the others."""
+It stores them in its data directory (runtime/nodes_file.py) for later starts."""
 
-import asyncio
-import os
 import secrets
 import sys
 import time
-from collections.abc import Callable, Collection, Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from typing import Any
 
 import msgspec
-import structlog
 
 from quoit.base.errors import BadRequest, QuoitError
 from quoit.base.version import VERSION
 from quoit.base.words import url_host
-from quoit.cli import credentials
 from quoit.cli.admin_client import AdminError, ask, fetch_status
-from quoit.cli.config import WORKER, ServeConfig, parse_peer, peer_entry, secret_of
+from quoit.cli.config import ServeConfig, parse_peer, peer_entry, secret_of
 from quoit.cli.listening import known_cluster, known_name
 from quoit.cli.password import without_password
-from quoit.cluster.member import Member
-from quoit.cluster.observed import fingerprint
+from quoit.cli.trust import ask_as_newcomer, ask_own_cluster, own_authorities
 from quoit.cluster.record import WAS_REMOVED
 from quoit.cluster.state import DEAD, JOINING, OBSERVERS_LEVEL, REMOVED, ClusterState
 from quoit.node.config import PeerAddress
-from quoit.runtime.daemons import in_daemon_thread
 from quoit.runtime.disk import RealDisk
-from quoit.runtime.driver import Driver
 from quoit.runtime.former_peers import has_served
 from quoit.runtime.nodes_file import ClusterView, write_view
 from quoit.runtime.output import write_now
@@ -39,33 +31,24 @@ from quoit.runtime.paths import exists
 from quoit.runtime.record_file import RECORD_FILE, read_record, write_record
 from quoit.storage.peer_marks import PeerMark, PeerMarks, read_peer_marks, write_peer_marks
 from quoit.storage.small_file import read_file, replace_file
-from quoit.wire.handshake import STRONG_SECRET_BYTES, join_proof, secrets_in
+from quoit.wire.handshake import join_proof, secrets_in
 
 __all__ = [
     "NotNow",
-    "authorities_of",
     "check_new",
     "failure_kind",
-    "find_others",
     "is_removed",
     "is_shut_out",
     "joined",
     "must_refuse_plain",
     "recorded_zone",
-    "say_if_spare",
-    "spare_text",
-    "warn_of_one_copy",
 ]
 
 _PATIENCE_S = 15.0
 _RETRY_S = 0.3
-_ASK_AGAIN_S = 0.5
-_PLAN_S = 60.0
 _NONCE = "join.nonce"
 _TIMING = ("election_timeout_ms", "heartbeat_ms", "lease")
 """The settings that a node gets from the cluster only if it has none of its own."""
-
-logger = structlog.get_logger("quoit")
 
 
 class NotNow(BadRequest):
@@ -119,7 +102,7 @@ def must_refuse_plain(config: ServeConfig) -> bool:
     if not config.join or _record_in(config.data_dir).nodes:
         return False
     try:
-        status = _ask_as_newcomer(config, partial(fetch_status, config.join))
+        status = ask_as_newcomer(config, partial(fetch_status, config.join))
     except (OSError, ValueError):
         return False
     # Older releases report no TLS, and a node without a record reports only its own settings.
@@ -202,150 +185,12 @@ def _is_own_entry(entry: dict[str, Any], data_dir: str, view: ClusterView) -> bo
 def _ask_about(own: int, config: ServeConfig, view: ClusterView) -> Iterator[dict[str, Any]]:
     """This node's entry in the cluster's record, from each other node that answers."""
     others = [_admin_of(one) for one in view.nodes if one.id != own and one.admin_port]
-    authorities = partial(_own_authorities, config, view.cluster_id)
+    authorities = partial(own_authorities, config, view.cluster_id)
     for admin in filter(None, (config.join, *others)):
         request = partial(ask, admin, f"/v1/nodes/{own}?number")
         # The log is not set up yet. A line would go to standard output, and a worker would count as started.
         with suppress(AdminError, OSError, ValueError):
-            yield _ask_own_cluster(request, authorities)["record"]
-
-
-def _ask_as_newcomer(config: ServeConfig, request: Callable[[], Any]) -> Any:
-    """The result of a new node's `request` to the node at `join`. A worker learns from its machine's files
-    whom to trust, and the other workers may not have renewed these yet."""
-    if WORKER not in os.environ:
-        return request()
-    return _ask_own_cluster(request, partial(_own_authorities, config, config.cluster_id))
-
-
-def _own_authorities(config: ServeConfig, cluster_id: str) -> str:
-    """The authorities of the node's secret, or "" if it cannot have TLS."""
-    has_tls = not config.plain and len(config.secret) >= STRONG_SECRET_BYTES
-    return authorities_of(config, cluster_id) if has_tls else ""
-
-
-def _ask_own_cluster(request: Callable[[], Any], authorities: Callable[[], str]) -> Any:
-    """The result of `request`. After a refusal, this tries the `authorities` of the node's secret, if it has
-    any, and keeps them if they fit. While the node was away, `plain` may have been turned off, or the secret
-    may have changed. Its record and `ca.pem` may stay out of date until it gets this answer."""
-    try:
-        return request()
-    except PermissionError as refusal:
-        before, own = credentials.known.ca, authorities()
-        if not own:
-            raise
-        credentials.known.ca = own
-        try:
-            return request()
-        except (AdminError, OSError, ValueError):
-            credentials.known.ca = before  # The other nodes may have no TLS.
-            raise refusal from None
-
-
-def authorities_of(config: ServeConfig, cluster_id: str) -> str:
-    """The cluster's authorities in PEM. With them, a node talks only to those who have the secret."""
-    from quoit.runtime.authority import Authority
-
-    lines = secrets_in(secret_of(config, cluster_id))
-    return "".join(Authority(one, cluster_id).certificate for one in lines)
-
-
-async def find_others(driver: Driver, join: str) -> None:
-    """Ask the node at `join` for the addresses of all nodes, until it answers. This helps when all nodes have
-    moved to new addresses at once, so that none of them finds another one."""
-
-    def authorities() -> str:
-        certificates = driver.encryption.certificates
-        return certificates.ca if certificates is not None else ""
-
-    request = partial(fetch_status, join)
-    while True:
-        try:
-            status = await in_daemon_thread(partial(_ask_own_cluster, request, authorities))
-        except PermissionError as error:
-            logger.warning("join_ignored", join=join, reason=str(error))
-            return
-        except (OSError, ValueError) as error:
-            logger.debug("join_unanswered", join=without_password(join), reason=str(error))
-            await asyncio.sleep(_ASK_AGAIN_S)
-            continue
-        if await _is_foreign(join, status, driver.member):
-            logger.warning("join_ignored", join=join, reason="that node belongs to another cluster")
-            return
-        driver.learn_nodes(msgspec.convert(status["peers"], list[PeerAddress]))
-        return
-
-
-async def _is_foreign(admin: str, status: dict[str, Any], member: Member) -> bool:
-    """Whether the node at `admin`, which has this status, is known to belong to another cluster. Most
-    clusters have the default name, so this also compares the random numbers of the nodes' directories. If
-    there are none to compare, as with older releases, it compares the founders."""
-    if status["cluster_id"] != member.config.cluster_id:
-        return True
-    directories = member.directories()
-    same = [
-        peer["directory"] == str(directories[peer["id"]])
-        for peer in status["peers"]
-        if peer.get("directory") and peer["id"] in directories
-    ]
-    if same:
-        return not any(same)
-    try:
-        view = await in_daemon_thread(partial(ask, admin, "/v1/cluster"))
-    except (AdminError, OSError, ValueError):
-        return False
-    return sorted(view["founders"]) != sorted(member.config.founders)
-
-
-async def warn_of_one_copy(member: Member) -> None:
-    """Log a warning if the cluster has several machines, but keeps one copy. This waits for the cluster's
-    record, because the node's own settings have only the factor at creation."""
-    cluster = member.cluster
-    while not cluster.is_heard or cluster.state.node(member.config.node_id) is None:
-        await asyncio.sleep(_ASK_AGAIN_S)
-    voters = [node for node in cluster.state.nodes if node.state != REMOVED and not node.observer]
-    machines = {(node.host, node.zone) for node in voters}
-    if cluster.state.settings.replication_factor == 1 and len(machines) > 1:
-        logger.warning(
-            "only_one_copy",
-            hint="The cluster is set to keep only one copy of each key, so a lost disk can lose data. Once "
-            "it has three machines, run `quoit settings replication_factor 3` and `quoit job wait`.",
-        )
-
-
-async def say_if_spare(driver: Driver) -> None:
-    """Log a warning if the cluster's placement has no replica for this new node. Log nothing if there is no
-    placement within a minute, because the rebalancer may be switched off."""
-    deadline = time.monotonic() + _PLAN_S
-    while time.monotonic() < deadline:
-        text = spare_text(driver.member.cluster.state, driver.member.config.node_id)
-        if text is not None:
-            if text:
-                logger.warning("holds_no_data", hint=text)
-            return
-        await asyncio.sleep(_ASK_AGAIN_S)
-
-
-def spare_text(state: ClusterState, own: int) -> str | None:
-    """A message for people if the cluster's placement has no replica for the node, "" if it has one, and None
-    if there is no placement with this node yet."""
-    node = state.node(own)
-    if node is None or not node.is_holder or state.placed_for != fingerprint(state):
-        return None
-    if any(own in shard.replicas for shard in state.shards):
-        return ""
-    count = sum(len(shard.replicas) for shard in state.shards)
-    if count >= sum(one.is_holder for one in state.nodes):
-        return (
-            "This node has no data, because the cluster's placement gives it no replica. Its weight or its "
-            "zone may leave it a share of less than one (see `quoit ring show`). To change that, use `quoit "
-            "node set` or `quoit shard split`."
-        )
-    return (
-        f"This node has no data yet, because the cluster has more nodes than replicas ({count}). It will "
-        "split a shard and move a part of the data here, unless `split` or `rebalance` is off (see `quoit "
-        "settings`)."
-    )
+            yield ask_own_cluster(request, authorities)["record"]
 
 
 def is_shut_out(data_dir: str, machine: Iterable[str]) -> bool:
@@ -473,7 +318,7 @@ def _ask_for_number(config: ServeConfig) -> tuple[ClusterView, str]:
     """Ask the cluster for this node's number and name, and store them so that a restart does not lose them.
     Returns the cluster's view and the name."""
     try:
-        answer = _ask_as_newcomer(config, partial(ask, config.join, "/v1/cluster"))
+        answer = ask_as_newcomer(config, partial(ask, config.join, "/v1/cluster"))
         view = msgspec.convert(answer, ClusterView)
         if config.node_id:
             _check_number(config.node_id, fetch_status(config.join))

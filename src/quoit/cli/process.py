@@ -16,10 +16,10 @@ from typing import Any, NoReturn
 import structlog
 
 from quoit.base.errors import DiskFault, QuoitError
+from quoit.cli.arrival import find_others, say_if_spare, warn_of_one_copy
 from quoit.cli.auto_join import explain_failure, find_refusal, replaces_lost_disk
 from quoit.cli.banner import banner
 from quoit.cli.config import WORKER, ServeConfig
-from quoit.cli.join import find_others, say_if_spare, warn_of_one_copy
 from quoit.cli.logs import configure_logging
 from quoit.cli.ready import remove_ready_file, say_ready, say_stopping
 from quoit.cli.refusal import laid_out

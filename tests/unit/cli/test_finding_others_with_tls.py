@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 from structlog.testing import capture_logs
 
-from quoit.cli import join
+from quoit.cli import arrival
 from quoit.cli.credentials import known
 
 OWN_CA = "the authority of the node's secret"
@@ -26,7 +26,7 @@ def found(authority: str | None) -> list[str]:
         encryption=SimpleNamespace(certificates=certificates),
         learn_nodes=learned.extend,
     )
-    asyncio.run(join.find_others(driver, "b.test:7400"))
+    asyncio.run(arrival.find_others(driver, "b.test:7400"))
     return [peer.host for peer in learned]
 
 
@@ -39,14 +39,14 @@ def answer_with_tls(admin: str) -> dict[str, Any]:
 @pytest.mark.parametrize("stored", ["", "old"], ids=["plain was on", "the secret was changed"])
 def test_a_node_finds_the_others_with_the_authority_of_its_secret(monkeypatch, stored):
     monkeypatch.setattr(known, "ca", stored)
-    monkeypatch.setattr(join, "fetch_status", answer_with_tls)
+    monkeypatch.setattr(arrival, "fetch_status", answer_with_tls)
     assert found(OWN_CA) == ["b.test"]
 
 
 @pytest.mark.parametrize("authority", [None, "", "another"])
 def test_a_node_without_that_authority_ignores_the_address(monkeypatch, authority):
     monkeypatch.setattr(known, "ca", "")
-    monkeypatch.setattr(join, "fetch_status", answer_with_tls)
+    monkeypatch.setattr(arrival, "fetch_status", answer_with_tls)
     assert found(authority) == []
     assert known.ca == ""
 
@@ -56,7 +56,7 @@ def test_the_refusal_of_a_node_without_tls_is_reported(monkeypatch):
         raise ssl.SSLError("wrong version number") if known.ca else PermissionError("no password")
 
     monkeypatch.setattr(known, "ca", "")
-    monkeypatch.setattr(join, "fetch_status", refuse)
+    monkeypatch.setattr(arrival, "fetch_status", refuse)
     with capture_logs() as lines:
         assert found(OWN_CA) == []
     assert [(line["event"], line["reason"]) for line in lines] == [("join_ignored", "no password")]

@@ -11,11 +11,11 @@ import msgspec
 import pytest
 
 from quoit.base.errors import BadRequest
-from quoit.cli import join
+from quoit.cli import arrival, join
 from quoit.cli.admin_client import AdminError
+from quoit.cli.arrival import spare_text
 from quoit.cli.config import ServeConfig
 from quoit.cli.credentials import Credentials
-from quoit.cli.join import spare_text
 from quoit.cluster.changes import Join, NodeSeen, PlaceShards
 from quoit.cluster.observed import fingerprint
 from quoit.cluster.rules import change_cluster
@@ -78,18 +78,20 @@ def test_a_node_adopts_no_addresses_from_another_cluster_of_the_same_name(
             raise PermissionError("no right")
         return {"founders": founders}
 
-    monkeypatch.setattr(join, "ask", ask)
+    monkeypatch.setattr(arrival, "ask", ask)
     peers = [
         {"id": node, "name": f"n{node}", "host": "127.0.0.1", "resp_port": 1, "peer_port": 2}
         | ({} if directory is None else {"directory": directory})
         for node, directory in theirs.items()
     ]
-    monkeypatch.setattr(join, "fetch_status", lambda admin: {"cluster_id": "local", "peers": peers})
+    monkeypatch.setattr(
+        arrival, "fetch_status", lambda admin: {"cluster_id": "local", "peers": peers}
+    )
     learned: list[Any] = []
     config = SimpleNamespace(cluster_id="local", founders=(1, 2))
     member = SimpleNamespace(config=config, directories=lambda: {1: 11, 2: 22})
     driver: Any = SimpleNamespace(member=member, learn_nodes=learned.append)
-    asyncio.run(join.find_others(driver, "other:1"))
+    asyncio.run(arrival.find_others(driver, "other:1"))
     assert bool(learned) == adopted
 
 
@@ -159,9 +161,9 @@ def test_another_machine_warns_if_the_cluster_keeps_one_copy(monkeypatch, factor
     async def hear(_):
         cluster.state, cluster.is_heard = copies.pop(0)
 
-    monkeypatch.setattr(join, "asyncio", SimpleNamespace(sleep=hear))
-    monkeypatch.setattr(join, "logger", logger := Mock())
-    asyncio.run(join.warn_of_one_copy(Mock(cluster=cluster, config=Mock(node_id=2))))
+    monkeypatch.setattr(arrival, "asyncio", SimpleNamespace(sleep=hear))
+    monkeypatch.setattr(arrival, "logger", logger := Mock())
+    asyncio.run(arrival.warn_of_one_copy(Mock(cluster=cluster, config=Mock(node_id=2))))
     assert ("quoit settings replication_factor 3" in str(logger.warning.call_args)) == warns
     # While `rebalance` is off, the shards may still have more copies.
     assert ("is set to keep" in str(logger.warning.call_args)) == warns

@@ -6,7 +6,7 @@ from unittest.mock import MagicMock
 
 import pytest
 
-from quoit.cli import join
+from quoit.cli import arrival
 
 
 def test_a_node_can_end_while_it_looks_up_the_name_in_join(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -16,9 +16,9 @@ def test_a_node_can_end_while_it_looks_up_the_name_in_join(monkeypatch: pytest.M
         is_daemon.append(threading.current_thread().daemon)
         raise PermissionError("this ends the search")
 
-    monkeypatch.setattr(join, "fetch_status", fetch_status)
-    monkeypatch.setattr(join, "logger", MagicMock())
+    monkeypatch.setattr(arrival, "fetch_status", fetch_status)
+    monkeypatch.setattr(arrival, "logger", MagicMock())
     driver = MagicMock()
     driver.encryption.certificates = None
-    asyncio.run(join.find_others(driver, "other.test:7400"))
+    asyncio.run(arrival.find_others(driver, "other.test:7400"))
     assert is_daemon == [True]
