@@ -397,7 +397,8 @@ class ClusterRecord(Service):
             peers.learn(_address_of(node))
             if node.state == DEAD:
                 liveness.mark_dead(node.id)
-            elif known is not None and known.state == DEAD:
+            elif known is not None and known.state == DEAD and node.state == LIVE:
+                # A dead node can also be decommissioned. `_readmit` notices if that one returns.
                 liveness.readmit(node.id)
 
     def tick(self, now_us: int) -> None:
