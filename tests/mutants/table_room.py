@@ -501,6 +501,28 @@ ROOM_MUTANTS = [
         "test_with_write_all_nodes_are_not_ready_if_a_frozen_leader_has_left_a_write_open",
     ),
     Mutant(
+        id="xGheld6",
+        what="one write-all shard without reads takes all nodes out of a load balancer",
+        module="quoit.cluster.member",
+        function="Member.status",
+        old="all(map(",
+        new="any(map(",
+        checks="test",
+        test="tests/unit/gateways/admin/test_ready_while_some_reads_go_on.py::"
+        "test_the_survivors_of_a_write_all_leader_are_ready_while_they_read_any_shard",
+    ),
+    Mutant(
+        id="xGmute1",
+        what="a leader's crash takes all survivors out of a load balancer",
+        module="quoit.cluster.member",
+        function="Member._cannot_send_to",
+        old="2 * self.config.election_timeout_us",
+        new="0",
+        checks="test",
+        test="tests/unit/gateways/admin/test_ready_after_a_crash.py::"
+        "test_a_crashed_leader_does_not_take_the_survivors_out_of_a_load_balancer",
+    ),
+    Mutant(
         id="xGself1",
         what="a write-all voter that nobody hears names itself as the leader",
         module="quoit.node.services.announcements",

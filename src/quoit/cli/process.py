@@ -26,7 +26,7 @@ from quoit.cli.refusal import laid_out
 from quoit.cli.securing import Protection, has_weak_password
 from quoit.cli.shared import FAILED, OK
 from quoit.cli.stop_wait import wait_while_needed
-from quoit.gateways.admin.health import LEADERS_CHECK, RECORD_CHECK, readiness
+from quoit.gateways.admin.health import LEADERS_CHECK, READS_CHECK, RECORD_CHECK, readiness
 from quoit.gateways.admin.log_in import setting_is_ignored
 from quoit.gateways.admin.server import serve_admin
 from quoit.gateways.resp.gateway import RespGateway, settings_of_process
@@ -306,6 +306,8 @@ class _Process:
         # systemd stops a node that does not become ready in time. A node that restarts while the cluster's
         # record has no leader can still serve clients, so it must not wait for that leader.
         checks.pop(RECORD_CHECK)
+        # Nor must it wait for the voter whose absence has stopped write-all's reads. No restart would help.
+        checks.pop(READS_CHECK)
         # Nor must a write-all voter wait for a majority. It names no leader without one, but answers reads.
         checks[LEADERS_CHECK] = all(shard.leader or shard.self_elected for shard in status.shards)
         return all(checks.values())

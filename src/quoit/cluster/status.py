@@ -172,6 +172,8 @@ class NodeStatus(msgspec.Struct):
     """Which slots a node without peers will never serve, and what to do; empty if there are none."""
     unserved_shards: list[int] = []
     """The shards to which those slots belong; -1 for slots without a shard."""
+    reads_stopped: bool = False
+    """With write-all, whether open writes keep this node from reading any shard."""
 
     @property
     def every_shard(self) -> list[ShardStatus]:

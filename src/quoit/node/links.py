@@ -49,6 +49,7 @@ _encode = msgspec.msgpack.Encoder().encode
 
 class Links:
     """connected   peer -> when the connection was opened
+    lost_us     peer -> when its connection was last lost
     heard_us    peer -> when its last frame arrived
     silent      the connected peers from which nothing arrives
     guard       remembers how far the peers' logs were durable
@@ -74,7 +75,8 @@ class Links:
     __slots__ = (
         "_drained", "_held_us", "_kept", "_listened_us", "_listeners", "_now_us", "_sign_us", "_sweep_us",
         "_tell_all_us", "_tell_us", "_told", "_told_all", "busy", "connected", "frames", "guard", "heard_us",
-        "history_clock", "near", "observers", "overtaking", "own", "passing", "silent", "synced", "to_self",
+        "history_clock", "lost_us", "near", "observers", "overtaking", "own", "passing", "silent", "synced",
+        "to_self",
     )  # fmt: skip
 
     def __init__(self, guard: RollbackGuard, own: int = 0) -> None:
@@ -82,6 +84,7 @@ class Links:
         self.own = own
         self.to_self: list[tuple[int, bytes]] = []
         self.connected: dict[int, int] = {}
+        self.lost_us: dict[int, int] = {}
         self.heard_us: dict[int, int] = {}
         self.silent: set[int] = set()
         self._sign_us: dict[int, int] = {}
@@ -116,7 +119,8 @@ class Links:
                 frame.replies[:0] = replies
                 frame.refused[:0] = refused
         else:
-            self.connected.pop(peer, None)
+            if self.connected.pop(peer, None) is not None:
+                self.lost_us[peer] = now_us
             self.silent.discard(peer)
             self.drop(peer)
 

@@ -6,14 +6,11 @@ from quoit.base.slots import META_SHARD
 from quoit.cluster.changes import Join
 from quoit.cluster.state import NodeRecord
 from quoit.gateways.admin.health import readiness
-from tests.known_limits import beyond
 from tests.unit.cluster.site import Site
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(
-    "hears", [False, beyond("a voter counts a record's leader to which it cannot send", True)]
-)
+@pytest.mark.parametrize("hears", [False, True])
 def test_a_node_that_cannot_send_to_the_records_leader_is_not_ready(hears):
     site = Site(shards=1)
     cluster = site.cluster

@@ -14,6 +14,7 @@ from quoit.quorum.members import quorums
 __all__ = [
     "CATCHING_UP",
     "LEADERS_CHECK",
+    "READS_CHECK",
     "RECORD_CHECK",
     "divided",
     "find_node",
@@ -26,6 +27,7 @@ __all__ = [
 
 CATCHING_UP = "still catching up"
 LEADERS_CHECK = "every-shard-has-a-leader"
+READS_CHECK = "reads-have-not-stopped"
 RECORD_CHECK = "cluster-record-has-a-leader"
 """The readiness check of the meta shard. All other checks concern clients' data."""
 
@@ -44,6 +46,7 @@ def readiness(status: NodeStatus, stopping: bool) -> dict[str, bool]:
         "data-are-not-being-rebuilt": not status.rebuilding,
         "no-replica-is-damaged": all(shard.role != "damaged" for shard in status.shards),
         "every-slot-is-served": not status.unserved_shards,
+        READS_CHECK: not status.reads_stopped,
     }
 
 

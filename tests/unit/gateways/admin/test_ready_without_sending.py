@@ -3,14 +3,11 @@
 import pytest
 
 from quoit.gateways.admin.health import readiness
-from tests.known_limits import beyond
 from tests.unit.node.harness import Client, Cluster
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(
-    "hears", [False, beyond("a voter counts a leader to which it has no connection", True)]
-)
+@pytest.mark.parametrize("hears", [False, True])
 def test_a_node_that_cannot_send_to_its_peers_is_not_ready(hears):
     cluster = Cluster()
     mute = cluster.followers()[0]

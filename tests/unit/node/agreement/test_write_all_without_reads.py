@@ -30,9 +30,7 @@ def reads(cluster):
     }
 
 
-@pytest.mark.parametrize(
-    "is_writing", [False, beyond("a leader with a dead voter never counts as held up", True)]
-)
+@pytest.mark.parametrize("is_writing", [False, True])
 def test_the_survivors_of_a_leader_are_ready_only_if_they_answer_reads(is_writing):
     cluster = with_a_key()
     leader = cluster.leader()

@@ -223,6 +223,7 @@ def test_with_write_all_nodes_are_not_ready_if_a_frozen_leader_has_left_a_write_
     cluster.slow |= {(former, one) for one in others}
     cluster.pass_s(6)
     assert not any(are_ready(cluster, others))
+    assert all(leaderless(cluster.members[one].status()) for one in others)
 
 
 @pytest.mark.slow
