@@ -2,7 +2,8 @@
 
 import pytest
 
-from tests.known_limits import beyond, limit
+from quoit.shard import intents
+from tests.known_limits import beyond
 from tests.unit.node.damage.test_later_writes import Store, load
 from tests.unit.node.held_letters import key_in
 
@@ -66,7 +67,6 @@ def set_back_in_the_second_shard():
     return store
 
 
-@limit("the first shard's list of contracts does not change, so the second keeps its own")
 @pytest.mark.parametrize("flushes", [False, True])
 def test_loading_all_libraries_again_removes_a_contract_that_none_of_them_has(flushes):
     store = set_back_in_the_second_shard()
@@ -75,8 +75,21 @@ def test_loading_all_libraries_again_removes_a_contract_that_none_of_them_has(fl
     assert write_to_each_shard(store) == [OK, OK]
 
 
-def test_loading_and_deleting_any_contract_removes_one_that_has_stayed_behind():
-    store = set_back_in_the_second_shard()
-    store.ask("FUNCTION", "LOAD", LIBRARY.replace("guard", "temporary").replace("*", "unused"))
-    store.ask("FUNCTION", "DELETE", "temporary")
+def test_loading_a_library_again_removes_a_contract_that_an_older_release_has_left(monkeypatch):
+    with monkeypatch.context() as older:
+        older.setattr(intents, "with_own_contracts", lambda view, items: items)
+        store = set_back_in_the_second_shard()
+    assert write_to_each_shard(store)[1].startswith(b"-REFUSED")
+    store.ask(*load("guard", "unchecked"))
     assert write_to_each_shard(store) == [OK, OK]
+
+
+def test_loading_another_library_does_not_spread_a_contract_that_has_returned():
+    store = repaired()
+    store.ask(
+        "FUNCTION",
+        "LOAD",
+        LIBRARY.replace("guard", "new").replace("'no', keys='*", "'n', keys='unused"),
+    )
+    assert b"new" in store.ask("FUNCTION", "LIST")
+    assert write_to_each_shard(store) == [REFUSED, OK]

@@ -91,4 +91,14 @@ CONTRACT_MUTANTS = [
         "view.command_undo()", "pass",
         "test_batches.py::test_a_long_removal_with_a_contract_is_done_at_once_if_it_fits",
     ),
+    _mutant(
+        15, "a shard takes the whole list of contracts from a damaged one", "shard.intents:_prepare",
+        "intent.keys is None", "False",
+        "test_damage.py::test_an_intact_shard_keeps_a_contract_although_the_first_has_also_lost_its_source",
+    ),
+    _mutant(
+        16, "a shard takes a contract without its source", "data.scripts.library:with_own_contracts",
+        "one.digest == digest", "True",
+        "test_gaps_in_the_log.py::test_loading_another_library_does_not_spread_a_contract_that_has_returned",
+    ),
 ]  # fmt: skip

@@ -42,6 +42,7 @@ from quoit.data.record import (
     version_of,
     with_generation,
 )
+from quoit.data.scripts.library import with_own_contracts
 from quoit.data.table import INTERNAL, Context, Spec
 from quoit.data.view import View
 from quoit.shard.excerpts import Lender
@@ -323,7 +324,9 @@ def _lent(
 
 def _prepare(view: View, args: Any, context: Context) -> bytes:
     intent = args.intent
-    stored = Intent(intent.keys, intent.flushed, _renumbered(view, intent.items))
+    # A transaction that changes libraries locks all keys.
+    items = with_own_contracts(view, intent.items) if intent.keys is None else intent.items
+    stored = Intent(intent.keys, intent.flushed, _renumbered(view, items))
     view.put_transaction(intent_key(args.shard, args.id), _encode(stored))
     return resp.OK
 

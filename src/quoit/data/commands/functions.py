@@ -326,10 +326,10 @@ def _loaded(view: View, args: list[bytes], context: Context) -> bytes:
 
 
 def _is_whole(view: View, name: bytes, found: Library) -> bool:
-    """False if damage to the disk may have taken functions or contracts of a library. Only its source tells
-    whether it has contracts."""
-    has_contracts = any(one.library == name for one in contracts(view))
-    if b"register_contract" in found.source and not has_contracts:
+    """False if a loss of data may have taken functions or contracts of a library, or left the contracts of
+    another version. Only its source tells whether it has contracts."""
+    versions = {one.digest for one in contracts(view) if one.library == name}
+    if versions - {found.digest} or (b"register_contract" in found.source and not versions):
         return False
     return all(function(view, one) is not None for one, _, _ in found.functions)
 

@@ -11,6 +11,8 @@ The last page has the contracts of all libraries, in the order in which they run
 been a contract, which requires level 8.
 """
 
+from itertools import groupby
+
 import msgspec
 
 from quoit.data.deadline import Overdue
@@ -34,6 +36,7 @@ __all__ = [
     "library",
     "loaded",
     "put",
+    "with_own_contracts",
 ]
 
 
@@ -101,13 +104,18 @@ def libraries(view: View) -> list[tuple[bytes, Library]]:
 def contracts(view: View) -> list[Contract]:
     """The contracts of all libraries, in the order in which they run. There are none if their page was in a
     damaged part of the disk. That can seem so although it has never existed, and must not stop all writes."""
+    page = _page_or_none(view, libraries_prefix(view) + b"c")
+    return [] if page is None else _contracts(page)
+
+
+def _page_or_none(view: View, address: bytes) -> bytes | None:
+    """A page, or None if it does not exist or was in a damaged part of the disk."""
     try:
-        page = view.page(libraries_prefix(view) + b"c")
+        return view.page(address)
     except Overdue:
         raise
     except CommandError:
-        return []
-    return [] if page is None else _contracts(page)
+        return None
 
 
 def _put_contracts(view: View, name: bytes, new: list[Contract]) -> None:
@@ -159,5 +167,27 @@ def put(view: View, name: bytes, new: Library, own: list[Contract]) -> None:
     for function_name, flags, _ in new.functions:
         entry = FunctionEntry(name, new.digest, flags)
         view.put_page(prefix + b"f" + function_name.lower(), _encode(entry))
-    if own:
-        _put_contracts(view, name, own)
+    _put_contracts(view, name, own)
+
+
+def with_own_contracts(view: View, items: dict[bytes, bytes | None]) -> dict[bytes, bytes | None]:
+    """What this shard writes in place of the `items` that a transaction has computed from the libraries of
+    its home. The two differ only if either shard has lost data.
+
+    The items have the home's whole list of contracts, or none. But the shard keeps its own contracts of the
+    libraries that do not change, and takes the home's only for versions of libraries that it has."""
+    prefix = libraries_prefix(view)
+    sources, address = prefix + b"l", prefix + b"c"
+    changed = {one[len(sources) :]: page for one, page in items.items() if one.startswith(sources)}
+    if not changed:
+        return items
+    own, sent = contracts(view), items.get(address)
+    every = [one for one in own if one.library not in changed]
+    kept = {one.library for one in every}
+    offered = [one for one in (_contracts(sent) if sent else own) if one.library not in kept]
+    for name, group in groupby(offered, key=lambda one: one.library):
+        page = changed[name] if name in changed else _page_or_none(view, sources + name)
+        digest = page and _library(page).digest
+        every += [one for one in group if one.digest == digest]
+    every.sort(key=lambda one: one.library)
+    return {**items, address: _encode(every)} if sent or every != own else items

@@ -259,7 +259,7 @@ def test_a_contract_runs_after_a_salvage(lost):
     "lost",
     [
         NOTHING,
-        beyond("a lost contract stays behind in other shards", CONTRACTS),
+        CONTRACTS,
         beyond("a lost library stays behind in other shards", SOURCES),
     ],
 )
