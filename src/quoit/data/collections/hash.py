@@ -185,6 +185,9 @@ class Hash(Map):
     def _erase(
         self, names: Iterable[bytes], keep: Callable[[Value], Value] | None = None
     ) -> dict[bytes, Value]:
+        if self._due:
+            # To remove an expired field here would look like the command's own change (notices.py).
+            names = [name for name in names if self.get(name) is not None]
         gone = super()._erase(names, keep)
         if self.field_expire_ms:
             for name, old in gone.items():
