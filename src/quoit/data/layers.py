@@ -75,7 +75,7 @@ class Layers:
     deadline   that of the running command, or None if nothing may interrupt it. With one, reading a key or a
                page may raise Overdue
     wary       how many more commands the runner has to time although they are usually short, because one has
-               read a large record or page, or removed many expired fields
+               read a large record, a large page or an extreme float, or removed many expired fields
     may_hold   whether the running command may leave a collection open (`hold`)
     has_reopened  whether it has got an open one
     held       (database, key) -> an open collection whose changes are not in the overlay, and the room that

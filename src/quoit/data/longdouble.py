@@ -8,7 +8,7 @@ import re
 from decimal import Context, Decimal
 from fractions import Fraction
 
-__all__ = ["format_number", "parse_number", "total"]
+__all__ = ["format_number", "is_extreme", "parse_number", "total"]
 
 _SIGNIFICAND_BITS = 64
 _EXPONENT_MAX = 16384
@@ -18,7 +18,9 @@ _EXPONENT_MIN = -16445
 _TEXT_BYTES_MAX = 5 * 1024
 _DIGITS = 17
 """Digits after the decimal point, before trailing zeros are removed."""
+_USUAL_BYTES_MAX = 100
 
+_LONG_EXPONENT = re.compile(rb"[eE][+-]?\d{3}")
 _NUMBER = re.compile(rb"[+-]?(?:\d+(?:\.\d*)?|\.\d+)(?:[eE][+-]?\d{1,7})?\Z")
 _INFINITY = re.compile(rb"[+-]?inf(?:inity)?\Z", re.IGNORECASE)
 _exact = Context(prec=_TEXT_BYTES_MAX * 2, Emax=99_999_999, Emin=-99_999_999)
@@ -36,6 +38,11 @@ def _rounded(value: Fraction) -> Fraction:
     unit = max(exponent - _SIGNIFICAND_BITS + 1, _EXPONENT_MIN)
     scaled = round(value / Fraction(2) ** unit)
     return scaled * Fraction(2) ** unit
+
+
+def is_extreme(text: bytes) -> bool:
+    """Whether the fraction of this number may have so many digits that arithmetic takes milliseconds."""
+    return len(text) > _USUAL_BYTES_MAX or _LONG_EXPONENT.search(text) is not None
 
 
 def parse_number(text: bytes) -> Fraction | str | None:

@@ -1,14 +1,12 @@
 """INCRBYFLOAT computes with fractions, which takes 1 to 3 ms if an exponent is near 5,000."""
 
 import pytest
-from tests.known_limits import beyond
 
 from quoit.data import longdouble
 from quoit.data.table import COMMANDS
 from quoit.shard.batch import Runner
 from quoit.shard.items import Item
 
-UNTIMED = "the runner does not time increments, however extreme their numbers are"
 LONG_BITS = 10_000
 
 
@@ -16,8 +14,9 @@ LONG_BITS = 10_000
     "command",
     [
         "EVAL return(redis.call('INCRBYFLOAT','k','1e-4900')) 0",
-        beyond(UNTIMED, "INCRBYFLOAT k 1e-4900"),
-        beyond(UNTIMED, "HINCRBYFLOAT k f 1e-4900"),
+        "INCRBYFLOAT k 1e-4900",
+        "HINCRBYFLOAT k f 1e-4900",
+        pytest.param(f"INCRBYFLOAT k 0.{1:04900}", id="without an exponent"),
     ],
 )
 def test_a_batch_of_slow_increments_lets_the_node_pause(shard, monkeypatch, command):

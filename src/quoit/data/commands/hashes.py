@@ -2,10 +2,17 @@
 
 from quoit.data.collections import Hash
 from quoit.data.commands.keyspace import scan_filter, scan_options, scan_reply, scan_start
-from quoit.data.commands.parse import INT64_MAX, INT64_MIN, integer, integer_or_none, negatable
+from quoit.data.commands.parse import (
+    INT64_MAX,
+    INT64_MIN,
+    integer,
+    integer_or_none,
+    long_double,
+    negatable,
+)
 from quoit.data.commands.values import values_reply
 from quoit.data.errors import NOT_A_FLOAT, OVERFLOW, SYNTAX, CommandError, wrong_arity
-from quoit.data.longdouble import format_number, parse_number, total
+from quoit.data.longdouble import format_number, total
 from quoit.data.table import Context, command
 from quoit.data.view import View
 from quoit.wire import resp
@@ -142,14 +149,14 @@ def hincrby(view: View, args: list[bytes], context: Context) -> bytes:
 )
 def hincrbyfloat(view: View, args: list[bytes], context: Context) -> bytes:
     """HINCRBYFLOAT key field increment: the new value as text."""
-    delta = parse_number(args[3])
+    delta = long_double(view, args[3])
     if delta is None:
         raise CommandError(NOT_A_FLOAT)
     if isinstance(delta, str):
         raise CommandError("ERR value is NaN or Infinity")
     fields = _open(view, args, context)
     old = fields.get(args[2])
-    value = parse_number(b"0" if old is None else old)
+    value = long_double(view, b"0" if old is None else old)
     if value is None:
         raise CommandError("ERR hash value is not a float")
     result = None if isinstance(value, str) else total(value, delta)

@@ -1,8 +1,8 @@
 """Commands that add to the number that a string holds."""
 
-from quoit.data.commands.parse import INT64_MAX, INT64_MIN, integer, integer_or_none
+from quoit.data.commands.parse import INT64_MAX, INT64_MIN, integer, integer_or_none, long_double
 from quoit.data.errors import NOT_A_FLOAT, NOT_AN_INTEGER, OVERFLOW, CommandError
-from quoit.data.longdouble import format_number, parse_number, total
+from quoit.data.longdouble import format_number, total
 from quoit.data.record import STRING
 from quoit.data.table import Context, command
 from quoit.data.view import View
@@ -69,8 +69,8 @@ def incrbyfloat(view: View, args: list[bytes], context: Context) -> bytes:
     """INCRBYFLOAT key increment: the new value as text."""
     db, key = context.db, args[1]
     record = view.get_string_record(db, key)
-    value = parse_number(b"0" if record is None else record.payload)
-    delta = parse_number(args[2])
+    value = long_double(view, b"0" if record is None else record.payload)
+    delta = long_double(view, args[2])
     if value is None or delta is None:
         raise CommandError(NOT_A_FLOAT)
     result = None

@@ -1,9 +1,13 @@
 """Parsing of numbers and options in arguments, with the rules of Redis."""
 
 import re
+from fractions import Fraction
 
 from quoit.base.slots import DATABASES
 from quoit.data.errors import NOT_A_FLOAT, NOT_AN_INTEGER, SYNTAX, CommandError
+from quoit.data.layers import WARY_COMMANDS
+from quoit.data.longdouble import is_extreme, parse_number
+from quoit.data.view import View
 
 __all__ = [
     "INT64_MAX",
@@ -14,6 +18,7 @@ __all__ = [
     "double_or_none",
     "integer",
     "integer_or_none",
+    "long_double",
     "negatable",
     "pop_arguments",
     "span",
@@ -138,3 +143,10 @@ def database(text: bytes) -> int:
     if not 0 <= value < DATABASES:
         raise CommandError("ERR DB index is out of range")
     return value
+
+
+def long_double(view: View, text: bytes) -> Fraction | str | None:
+    """See `parse_number`. After an extreme number, the runner times the next commands."""
+    if is_extreme(text):
+        view.wary = WARY_COMMANDS
+    return parse_number(text)
