@@ -169,7 +169,7 @@ Where it deviates from Redis 7.2, on purpose:
   - If `pcall` catches a table whose `err` is a number, it returns the table instead of the number.
   - Line breaks at the end of a returned `{err = ...}` become spaces. Redis removes them.
   - If a script raises a table that only inherits `err` from its metatable, the client gets
-    `ERR unknown error`, and `pcall` returns the table instead of that field.
+    `ERR unknown error`.
   - If the handler of `xpcall` fails, it is not called again for its own error.
   - The errors of `redis.pcall` lack the field `ignore_error_stats_update`, and `cmsgpack` lacks `_COPYRIGHT`.
   - `redis.set_repl` has no effect: all writes of a script reach the disk and the replicas.

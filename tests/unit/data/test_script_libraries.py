@@ -281,7 +281,6 @@ def test_nan_in_json_keeps_its_sign(json: str, first_byte: str) -> None:
     assert text_of(f"return struct.pack('>d', cjson.decode('{json}')):byte()") == first_byte
 
 
-@pytest.mark.xfail(strict=True, reason="`pcall` ignores the metatable of an error.")
 def test_pcall_returns_the_message_that_an_error_inherits(shard):
     script = "return select(2, pcall(error, setmetatable({}, {__index = {err = 'x'}})))"
     assert shard.run("EVAL", script, 0) == b"$1\r\nx\r\n"

@@ -164,8 +164,9 @@ local function caught(ok, ...)
     error(problem, 0)
   end
   check()
-  if type(problem) == 'table' and type(rawget(problem, 'err')) == 'string' then
-    return false, problem.err
+  local text = type(problem) == 'table' and problem.err
+  if type(text) == 'string' then
+    return false, text
   end
   if type(problem) == 'string' then
     problem = gsub(problem, '^quoit:%d+: ', '')
