@@ -231,6 +231,17 @@ LOAD_MUTANTS = [
         "::test_transactions_behind_blocking_commands_leave_room_for_the_push_that_ends_them",
     ),
     Mutant(
+        id="xBEHINDREAD",
+        what="writes behind reads fill the node, and stay there when their client stops reading",
+        module="quoit.node.dispatcher",
+        function="Dispatcher.has_room_behind",
+        old="not session.is_reading",
+        new="True",
+        checks="test",
+        test="tests/unit/gateways/test_writes_behind_unread_replies.py"
+        "::test_clients_that_stop_reading_together_cause_no_refusals_for_others",
+    ),
+    Mutant(
         id="xLATEDIAL",
         what="a node writes to a connection that has timed out during a long script, and stops",
         module="quoit.runtime.dialer",

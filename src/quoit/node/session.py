@@ -201,6 +201,11 @@ class Session(Pipeline):
         """Whether the client numbers its commands, and so sends them again if it loses the connection."""
         return isinstance(self.numbering, Counted)
 
+    @property
+    def is_reading(self) -> bool:
+        """Whether a read is under way. This is exact only while no command is parked."""
+        return bool(self.joined) or self.under_way > sum(self.unanswered.values())
+
     def is_doubtful(self, router: Router, item: Item) -> bool:
         """Whether this command must not run because of what became of an earlier one of its pipeline."""
         once, numbering = item.once, self.numbering

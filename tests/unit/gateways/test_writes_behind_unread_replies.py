@@ -1,4 +1,4 @@
-"""The node accepts writes behind an unanswered read before it can know that they will have to wait."""
+"""The node accepts writes behind an unanswered command before it can know that they will have to wait."""
 
 import pytest
 
@@ -12,7 +12,9 @@ _LARGE = b"x" * 1100 * _KB
 """After such a reply, the leader sends the rest of the pipeline back."""
 _VALUE = b"y" * 50 * _KB
 _WRITES = 15
-_NO_ROOM = "the bytes of commands that wait for their own client count against all other clients"
+_GET = encode("GET", "large")
+_SCRIPT = encode("EVAL", "return redis.call('GET', KEYS[1])", 1, "large")
+_NO_ROOM = "the node expects no large reply to a write, and accepts any writes behind it"
 
 
 @pytest.fixture(params=["follower", "leader"])
@@ -32,12 +34,12 @@ def _send(client, requests):
         client.send(requests.pop(0))
 
 
-def _reader(host):
+def _reader(host, read=_GET):
     """A client that has asked for large replies, and will not read them."""
     client = host.client()
     client.transport.jammed = True
     # Without the write, a leader would answer the reads at once.
-    client.send(encode("SET", "first", 1) + encode("GET", "large") * 3)
+    client.send(encode("SET", "first", 1) + read * 3)
     return client
 
 
@@ -53,9 +55,9 @@ def _run_until_stalled(host, clients):
     host.turn()
 
 
-def _stall(host, early_writes):
+def _stall(host, early_writes, read=_GET):
     """Return a client that has left replies unread, and the writes that it has yet to send."""
-    client, write = _reader(host), encode("APPEND", "a", _VALUE)
+    client, write = _reader(host, read), encode("APPEND", "a", _VALUE)
     requests = [write] * early_writes
     _send(client, requests)
     _run_until_stalled(host, [client])
@@ -63,9 +65,9 @@ def _stall(host, early_writes):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("writes", [2, beyond(_NO_ROOM, _WRITES)])
-def test_a_client_that_stops_reading_slows_down_no_other_pipeline(host, writes):
-    _stall(host, writes)
+@pytest.mark.parametrize("read", [_GET, beyond(_NO_ROOM, _SCRIPT)], ids=["read", "script"])
+def test_a_client_that_stops_reading_slows_down_no_other_pipeline(host, read):
+    _stall(host, _WRITES, read)
 
     before = host.commands.pending
     host.client().send(encode("INCR", "n") * 10)
@@ -86,9 +88,8 @@ def test_the_writes_run_once_and_free_their_room_when_the_client_reads(host):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("count", [3, beyond(_NO_ROOM, 7)])
-def test_clients_that_stop_reading_together_cause_no_refusals_for_others(host, count):
-    clients = [_reader(host) for _ in range(count)]
+def test_clients_that_stop_reading_together_cause_no_refusals_for_others(host):
+    clients = [_reader(host) for _ in range(7)]
     write = encode("SET", "a", _VALUE * 3)
     # All writes become complete in one pass of the event loop.
     for part in (write[:-_KB], write[-_KB:]):
@@ -96,3 +97,20 @@ def test_clients_that_stop_reading_together_cause_no_refusals_for_others(host, c
             _send(client, [part])
     _run_until_stalled(host, clients)
     assert host.client().run("SET", "b", 1) == b"+OK\r\n"
+
+
+def test_a_pipeline_without_reads_may_use_more_of_the_room(host):
+    requests = [encode("APPEND", "a", _VALUE)] * 9
+    _send(host.client(), requests)
+    assert host.commands.pending == 9
+
+
+def test_writes_behind_a_read_go_on_when_it_has_its_reply(host):
+    client, write = host.client(), encode("APPEND", "a", _VALUE)
+    requests = [write + encode("STRLEN", "a")] * _WRITES
+    for _ in range(_WRITES):
+        _send(client, requests)
+        host.turn()
+    lengths = (len(_VALUE) * count for count in range(1, _WRITES + 1))
+    assert client.taken() == b"".join(b":%d\r\n" % length * 2 for length in lengths)
+    assert client.transport.reading and host.cluster.idle()
