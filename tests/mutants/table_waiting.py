@@ -287,12 +287,23 @@ WAITING_MUTANTS = [
         test=_TEST_GONE + "test_nothing_runs_behind_a_reader_of_changes_whose_client_hangs_up",
     ),
     Mutant(
+        id="xCUTPUBLISH",
+        what="a message is published behind a wait that was cut short, and again with the repetition",
+        module="quoit.node.session",
+        function="Session.may_publish",
+        old="ticket < self.cut_ticket",
+        new="True",
+        checks="test",
+        test="tests/unit/gateways/test_early_hang_ups.py"
+        "::test_only_the_repetition_publishes_behind_a_wait_that_was_cut_short",
+    ),
+    Mutant(
         id="xW44d",
         what="a transaction publishes behind a blocking command whose client has gone",
         module="quoit.gateways.resp.transaction",
         function="Transaction._begin",
-        old="self._connection.session.given_up",
-        new="False",
+        old="self._connection.session.may_publish(ticket)",
+        new="True",
         checks="test",
         test=_TEST_GONE
         + "test_a_transaction_of_messages_publishes_nothing_behind_a_blocking_command_that_is_given_up",

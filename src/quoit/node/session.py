@@ -159,6 +159,7 @@ class Session(Pipeline):
               writes in that batch, and later reads must not see an older state
     joined    the tickets of these reads
     ended     the client sends nothing more. It has probably gone, so its commands do not wait for elements
+    cut_ticket  that of the blocking command which got UNKNOWN for this reason, or NO_LIMIT
     waits_to_copy  whether one of its reads waits for its turn to copy collections (copies.py)
     has_hung_up  whether the client has hung up during such a wait, while the node was not reading from it
     watched   the versions that the next EXEC checks. EXEC and UNWATCH replace the dict, so a late reply to a
@@ -167,8 +168,8 @@ class Session(Pipeline):
     """
 
     __slots__ = (
-        "answered_us", "caches", "db", "ended", "has_hung_up", "joined", "led_only", "max_age_ms",
-        "only_displays", "proto", "readonly", "rights", "seen_us", "sink", "unanswered", "user",
+        "answered_us", "caches", "cut_ticket", "db", "ended", "has_hung_up", "joined", "led_only",
+        "max_age_ms", "only_displays", "proto", "readonly", "rights", "seen_us", "sink", "unanswered", "user",
         "waits_to_copy", "watched", "watched_bytes",
     )  # fmt: skip
     direct = True
@@ -185,6 +186,7 @@ class Session(Pipeline):
         self.seen_us = self.answered_us = -1 << 62
         self.led_only = False
         self.ended = self.waits_to_copy = self.has_hung_up = False
+        self.cut_ticket = NO_LIMIT
         self.unanswered: dict[int, int] = {}
         self.joined: set[int] = set()
         self.watched: Watched = {}
@@ -205,6 +207,14 @@ class Session(Pipeline):
     def is_reading(self) -> bool:
         """Whether a read is under way. This is exact only while no command is parked."""
         return bool(self.joined) or self.under_way > sum(self.unanswered.values())
+
+    def note_cut_short(self, ticket: int) -> None:
+        """The wait of this command has ended early, and the client may repeat it."""
+        self.cut_ticket = min(self.cut_ticket, ticket)
+
+    def may_publish(self, ticket: int) -> bool:
+        """Whether the command with this ticket may still send messages."""
+        return not self.given_up and ticket < self.cut_ticket
 
     def is_doubtful(self, router: Router, item: Item) -> bool:
         """Whether this command must not run because of what became of an earlier one of its pipeline."""

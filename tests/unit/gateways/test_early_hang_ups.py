@@ -109,10 +109,25 @@ def test_a_stopping_node_tells_no_other_client_that_its_time_is_over() -> None:
     assert b"*-1" not in stop_during(Host(), encode("INCR", "done") + encode("BLPOP", "jobs", 0))
 
 
-@pytest.mark.xfail(strict=True, reason="in a pipeline, PUBLISH runs even after UNKNOWN")
-def test_nothing_is_published_behind_a_wait_that_was_cut_short() -> None:
+@pytest.mark.parametrize("reads", [0, 30], ids=["in the node", "in the connection"])
+@pytest.mark.parametrize("message", ["PUBLISH news taken", "MULTI,PUBLISH news taken,EXEC"])
+def test_only_the_repetition_publishes_behind_a_wait_that_was_cut_short(
+    message: str, reads: int
+) -> None:
+    host = Host()
+    subscriber, worker = host.client(), host.client()
+    subscriber.run("SUBSCRIBE", "news")
+    lines = "BLPOP jobs 0", *["GET a"] * reads, *message.split(",")
+    hang_up(host, pipeline(*lines))
+    worker.raw(pipeline(*lines, again=True))
+    assert not subscriber.taken()
+    host.client().run("RPUSH", "jobs", "job")
+    assert subscriber.taken() == encode("message", "news", "taken")
+
+
+def test_a_message_before_a_wait_that_was_cut_short_is_published() -> None:
     host = Host()
     subscriber = host.client()
     subscriber.run("SUBSCRIBE", "news")
-    hang_up(host, pipeline("BLPOP jobs 0", "PUBLISH news taken"))
-    assert not subscriber.taken()
+    hang_up(host, pipeline("SET a 1", "PUBLISH news ready", "BLPOP jobs 0"))
+    assert subscriber.taken() == encode("message", "news", "ready")

@@ -109,8 +109,10 @@ class Transaction:
             connection.change_reply(ticket, self.complete)
         elif answer is None:
             connection.publishing = (ticket, self)
-        elif (reply := connection.run_in_order(ticket, partial(self._begin, answer))) is not None:
-            return reply
+        else:
+            reply = connection.run_in_order(ticket, partial(self._begin, ticket, answer))
+            if reply is not None:
+                return reply
         # Later commands may depend on a SELECT that has not run so far.
         connection.completing = self._holds = has_own
         return None
@@ -119,9 +121,9 @@ class Transaction:
         """Why a command may not run any more. The rights may have changed since it was queued."""
         return next(filter(None, (rights.denial(*command) for command in self.commands())), None)
 
-    def _begin(self, answer: bytes) -> bytes:
+    def _begin(self, ticket: int, answer: bytes) -> bytes:
         """Run a transaction of which the node runs nothing, unless its client may send it again."""
-        return self.complete(_GIVEN_UP if self._connection.session.given_up else answer)
+        return self.complete(answer if self._connection.session.may_publish(ticket) else _GIVEN_UP)
 
     def complete(self, answer: bytes) -> bytes:
         """Run the gateway's own commands, and insert their replies into the node's array. Note what its

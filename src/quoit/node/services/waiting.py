@@ -410,6 +410,7 @@ class Waiting(Service):
         if session.ended and reply in _NULLS and isinstance(session.numbering, Counted):
             # The wait was cut short, and the client may repeat it. Later commands must not run before that.
             session.numbering.stop()
+            session.note_cut_short(wait.item.ticket)
             reply = UNKNOWN
         self.commands.take_back()
         self.commands.answer(wait.shard, wait.item, reply)

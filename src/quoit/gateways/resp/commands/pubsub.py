@@ -40,7 +40,7 @@ def publish(connection: "RespConnection", args: list[bytes], ticket: int) -> byt
 
     def run() -> bytes:
         # A transaction has no ticket for its commands, and has already made its changes.
-        if ticket >= 0 and connection.session.given_up:
+        if ticket >= 0 and not connection.session.may_publish(ticket):
             return b"-ERR this connection is being closed; nothing was published\r\n"
         connection.kick()
         channels, name = connection.host.member.channels, kind + args[1]
