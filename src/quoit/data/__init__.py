@@ -120,7 +120,7 @@ Where it deviates from Redis 7.2, on purpose:
     meets an expired key, the function runs again, and so changes its variables at least twice.
   - CLIENT ONCE exists only here. With it, a client names its connection and numbers its commands, so that
     nodes recognize the writes that it sends again. In a MULTI, it answers with an error, as does
-    CLIENT REPLY SKIP. After ON or OFF there, the reply to EXEC can follow either mode.
+    CLIENT REPLY SKIP. After ON or OFF there, the reply to EXEC follows the new mode.
   - MONITOR and CLIENT PAUSE concern the node to which the client is connected. A pause lasts up to 24 hours.
   - COMMAND INFO gives FUNCTION LIST, DUMP and STATS the flag `write`. For a subcommand without keys, such
     as OBJECT HELP, COMMAND GETKEYS can answer with an empty list instead of an error.

@@ -9,7 +9,6 @@ from quoit.base.errors import Corruption
 from quoit.data.table import COMMANDS
 from quoit.gateways.resp.own import OWN
 from quoit.gateways.resp.splice import elements, end_of
-from tests.known_limits import limit
 from tests.unit.gateways.harness import Client, FakeNode, Place, encode, key_of_shard
 
 OK = b"+OK\r\n"
@@ -461,7 +460,6 @@ def test_a_transaction_cannot_skip_the_replies_of_other_commands(
     assert replies.endswith(b"-ERR CLIENT REPLY SKIP is not possible inside a transaction\r\n")
 
 
-@limit("EXEC follows the new mode only if it is answered at once")
 def test_whether_exec_is_answered_does_not_depend_on_earlier_writes(place: Place) -> None:
     transaction = (
         encode("MULTI")
@@ -471,6 +469,20 @@ def test_whether_exec_is_answered_does_not_depend_on_earlier_writes(place: Place
     )
     alone = place.client().raw(transaction)
     assert place.client().raw(encode("SET", "a", "1") + transaction) == b"+OK\r\n" + alone
+
+
+@pytest.mark.parametrize("before", ["ON", "OFF"])
+@pytest.mark.parametrize("inside", ["CLIENT REPLY ON", "CLIENT REPLY OFF", "PING"])
+@pytest.mark.parametrize("other", ["PING", "SET a 1", "SET a 1,PUBLISH news 1"])
+def test_exec_is_answered_if_replies_are_on_after_it(
+    client: Client, before: str, inside: str, other: str
+) -> None:
+    for line in (f"CLIENT REPLY {before}", "MULTI", *other.split(","), inside):
+        client.run(*line.split())
+    is_on = (before if inside == "PING" else inside).endswith("ON")
+    replies = client.raw(encode("EXEC") + encode("ECHO", "end"))
+    assert replies.startswith(b"*") and replies.endswith(b"end\r\n") if is_on else not replies
+    assert client.run("CLIENT", "REPLY", "ON") == OK
 
 
 def test_unwatch_behind_a_watch(place: Place, client: Client) -> None:
@@ -556,9 +568,7 @@ def test_a_transaction_without_a_reply_still_selects_its_database(client: Client
     client.run("MULTI")
     client.run("SET", "a", "1")
     client.run("SELECT", 1)
-    client.run("CLIENT", "REPLY", "ON")
-    client.connection.skip = 1
-    client.connection.refresh()
+    client.run("CLIENT", "REPLY", "OFF")
     assert client.run("EXEC") == b"" and client.connection.session.db == 1
 
 

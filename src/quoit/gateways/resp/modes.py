@@ -146,6 +146,8 @@ class Modes(Outlet):
         if command.endswith("SUBSCRIBE") and (reply is None or reply[:1] != b"-"):
             return reply
         if reply is None:
+            if command == "EXEC" and self.completing:
+                return None  # `Transaction.complete` decides.
             change = self._after.pop(ticket, bytes)
             self._after[ticket] = lambda reply: change(reply)[:0]
             return None

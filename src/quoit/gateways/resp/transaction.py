@@ -131,8 +131,12 @@ class Transaction:
         connection = self._connection
         if self._holds:
             connection.completing = False
-        if not _has_run(answer):
-            return answer
+        reply = self._with_own_replies(answer) if _has_run(answer) else answer
+        # It may contain a CLIENT REPLY, so the mode is known only now (see `Modes._muted`).
+        return b"" if self._holds and connection.skip else reply
+
+    def _with_own_replies(self, answer: bytes) -> bytes:
+        connection = self._connection
         parts = elements(answer)
         room = limits.TRANSACTION_REPLIES_BYTES_MAX - len(answer)
         for place, (_, spec, args) in enumerate(self._commands):
