@@ -224,7 +224,7 @@ LOAD_MUTANTS = [
         what="commands behind blocking ones fill the node, which then refuses the push that would end them",
         module="quoit.node.dispatcher",
         function="Dispatcher.has_room_behind",
-        old="session.may_run and not session.waiting",
+        old="8 * self.pending_bytes <= eighths * self.config.pending_bytes_max",
         new="True",
         checks="test",
         test="tests/unit/gateways/test_stalled_commands.py"
