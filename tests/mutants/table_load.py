@@ -410,7 +410,7 @@ LOAD_MUTANTS = [
         id="xOWNROOM1",
         what="the gateway's own replies in a transaction fill the memory",
         module="quoit.gateways.resp.transaction",
-        function="Transaction.complete",
+        function="Transaction._with_own_replies",
         old="room -= len(reply)",
         new="pass",
         checks="test",
