@@ -1237,4 +1237,26 @@ ONCE_MUTANTS = [
         test="tests/unit/node/receipts/test_replies_of_earlier_copies.py::"
         "test_a_job_that_has_reached_the_node_survives_a_failed_repetition",
     ),
+    Mutant(
+        id="xLargePop4",
+        what="a pop gets the null of an earlier copy, although its repetition may take something",
+        module="quoit.node.large_pops",
+        function="LargePops.ended",
+        old="len(own) > ignored_max",
+        new="own",
+        checks="test",
+        test="tests/unit/node/receipts/test_replies_of_earlier_copies.py::"
+        "test_an_empty_reply_does_not_prove_that_the_repetition_takes_nothing",
+    ),
+    Mutant(
+        id="xLargePop5",
+        what="a return gives up a large job whose reply is still on its way",
+        module="quoit.node.services.returning",
+        function="Return.deliver",
+        old="self.earlier.may_arrive",
+        new="False",
+        checks="test",
+        test="tests/unit/node/receipts/test_replies_of_earlier_copies.py::"
+        "test_a_return_waits_for_the_reply_of_the_previous_leader_until_that_is_overdue",
+    ),
 ]

@@ -38,6 +38,7 @@ from quoit.base.seams import Trace
 from quoit.data.errors import TOO_MUCH_LENT
 from quoit.data.table import COMMANDS, is_nothing, keys_of
 from quoit.node.dispatcher import REFUSALS, UNKNOWN, Dispatcher
+from quoit.node.large_pops import Pop
 from quoit.node.search import TOO_LATE
 from quoit.node.services.coordinator import NOT_STORED
 from quoit.node.session import Pipeline
@@ -46,6 +47,7 @@ from quoit.shard.batch import EXEC, SPANNING, Transaction
 from quoit.shard.forgetting import FORGET_MS
 from quoit.shard.holders import HOLDERS_LEVEL, attempt_number
 from quoit.shard.items import Item, Origin
+from quoit.shard.receipt_format import TOO_LARGE
 from quoit.shard.receipts import FIRST_PLACE, OVERTAKEN, UNCHANGED, Once
 from quoit.wire import resp
 
@@ -201,11 +203,12 @@ class Return(Origin):
     probes     whether it probes instead of sending the pop
     releases   whether the push waits until the element is released in the receipt
     later      the pushes that follow this one, if the elements go back in parts
+    earlier    collects the late reply to the pop, in case that is too large for the receipt; or None
     """
 
     __slots__ = (
-        "_owner", "args", "db", "failed_us", "first_key", "later", "once", "pause_us", "probes", "proto",
-        "releases", "returns", "until_us",
+        "_owner", "args", "db", "earlier", "failed_us", "first_key", "later", "once", "pause_us", "probes",
+        "proto", "releases", "returns", "until_us",
     )  # fmt: skip
 
     def __init__(
@@ -231,6 +234,7 @@ class Return(Origin):
         self.pause_us = _LATE_US
         self.probes = self.releases = False
         self.later: list[list[bytes]] = []
+        self.earlier: Pop | None = None
 
     @property
     def owner(self) -> Pipeline:
@@ -249,6 +253,8 @@ class Return(Origin):
 
     def find_out(self) -> None:
         """Learn what the pop has taken, and put that back."""
+        if self.once is not None:
+            self.earlier = self.returns.commands.forwarder.large_pops.failed.get(self.once)
         self.returns.pause(self)
 
     def fence(self) -> bool:
@@ -275,6 +281,7 @@ class Return(Origin):
     def put_back(self, reply: bytes) -> None:
         """Put back what the pop has taken according to its reply. If the client has numbered the pop, the
         leader refuses this while somebody else has the element, too."""
+        self.earlier = None
         try:
             self.args = _push(self.args, reply)
         except ValueError:
@@ -321,6 +328,8 @@ class Return(Origin):
             size = sum(
                 len(word) + _WORD_BYTES for args in (self.args, *self.later) for word in args
             )
+            if self.earlier is not None and self.earlier.reply != TOO_LARGE:
+                size += len(self.earlier.reply)
             is_over = now_us >= self.failed_us + limits.RETURN_US_MAX
             if is_over or not self.returns.admit_late(self, size):
                 reason = "it has failed for a day" if is_over else "too many are waiting"
@@ -396,6 +405,8 @@ class Return(Origin):
         if self.first_key is not None and not self.can_repeat:
             self._note_final(reply)
             return
+        if reply == TOO_LARGE and self.earlier is not None:
+            reply = UNKNOWN if self.earlier.may_arrive else self.earlier.reply
         if reply.startswith(REFUSALS) or (reply == UNKNOWN and self.can_repeat):
             self._try_later(reply)
         elif self._pops and reply[:1] == b"*" and reply[1:2] != b"-":

@@ -1,10 +1,9 @@
-"""A repeated pop gets the reply of its earlier copy if that is too large for a receipt."""
+"""A repeated pop gets the reply of its earlier copy if no receipt can provide it."""
 
 import pytest
 
 from quoit.shard.receipt_format import TOO_LARGE
 from quoit.shard.receipts import POPPED_BYTES_MAX
-from tests.known_limits import beyond
 from tests.unit.node.harness import Client, Cluster
 from tests.unit.node.held_letters import another_leaders_shard, key_in
 from tests.unit.node.receipts.test_receipts import count
@@ -127,13 +126,20 @@ def test_a_job_that_has_reached_the_node_survives_a_failed_repetition(line, coun
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(
-    "size", [1100, beyond("a node collects only late replies above 1 KiB", 1000)]
-)
+@pytest.mark.parametrize("size", [0, 1000])
 def test_a_short_job_that_has_reached_the_node_survives_a_failed_repetition(size):
     cluster, worker, ticket = pop_slowly("LPOP jobs", job=JOB[:size])
     fail_repetition(cluster, worker, "no leader")
-    assert (JOB[:size] in worker.replies[ticket]) + jobs_left(cluster) == 2
+    assert worker.replies[ticket] == b"$%d\r\n%b\r\n" % (size, JOB[:size])
+    assert jobs_left(cluster) == 1
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("line", ["LPOP none", "LPOP jobs 0"])
+def test_an_empty_reply_does_not_prove_that_the_repetition_takes_nothing(line):
+    cluster, worker, ticket = pop_slowly(line, job=b"job")
+    fail_repetition(cluster, worker, "no answer")
+    assert worker.replies[ticket].startswith(b"-UNKNOWN")
 
 
 @pytest.mark.slow
@@ -156,13 +162,7 @@ def test_such_a_job_goes_back_once_if_its_worker_has_left(size, counts, fault):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("end", ["time-out", "unblock", "hang-up"])
-@pytest.mark.parametrize(
-    "is_large",
-    [
-        False,
-        beyond("a pop whose wait has ended is not repeated, so nobody collects its reply", True),
-    ],
-)
+@pytest.mark.parametrize("is_large", [False, True])
 def test_a_job_survives_if_its_wait_ends_before_the_node_doubts_the_leader(is_large, end):
     job = JOB if is_large else b"small job"
     line = "BLPOP jobs 0.1" if end == "time-out" else "BLPOP jobs 0"
@@ -177,6 +177,24 @@ def test_a_job_survives_if_its_wait_ends_before_the_node_doubts_the_leader(is_la
     cluster.release()
     cluster.pass_ms(500)
     assert jobs_left(cluster) + (job in worker.replies[ticket]) == 2
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("counts", [False, True])
+@pytest.mark.parametrize("seconds, left", [(1, 2), (5, 1)])
+def test_a_return_waits_for_the_reply_of_the_previous_leader_until_that_is_overdue(
+    seconds, left, counts
+):
+    cluster, worker, ticket = pop_slowly("BLPOP jobs 0", counts=counts)
+    cluster.members[worker.number].waiting.unblock(worker.session, b"")
+    hand_over(cluster, worker)
+    assert worker.replies[ticket].startswith(b"-UNKNOWN")
+    cluster.pass_s(seconds)
+    cluster.release()
+    cluster.pass_ms(500)
+    assert jobs_left(cluster) == left
+    cluster.pass_s(4)
+    assert not worker.node.commands.forwarder.large_pops.failed
 
 
 def test_a_pop_from_several_shards_gets_the_reply_of_a_late_leader():
