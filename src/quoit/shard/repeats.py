@@ -25,7 +25,14 @@ from quoit.wire import resp
 if TYPE_CHECKING:
     from quoit.shard.replica import Replica
 
-__all__ = ["RECEIPTS_PART", "answer_again", "answer_repeated", "hold_behind", "receipts_of"]
+__all__ = [
+    "RECEIPTS_PART",
+    "answer_again",
+    "answer_before_locks",
+    "answer_repeated",
+    "hold_behind",
+    "receipts_of",
+]
 
 RECEIPTS_PART = 26
 """This part of an entry, 2 MiB, is kept free for receipts. The replies of a batch have little more than half
@@ -37,6 +44,24 @@ _RECEIPT_BYTES = 160
 _NOTHING_BYTES_MAX = 900
 """Receipts can drop long replies, so a longer "found nothing" reply is stored as null."""
 _DISK_FULL = resp.error(DISK_FULL)
+
+
+def answer_before_locks(replica: "Replica", items: list[Item]) -> list[Item]:
+    """Answer the repetitions whose receipts have their replies, and return the other commands. Those use no
+    keys, and a lock can outlast a receipt, which may have the only copy of a popped element."""
+    others = []
+    for item in items:
+        once, owner = item.once, item.origin.owner
+        # The commands of a pipeline keep their order, and the steps of transactions never wait for locks.
+        is_alone = owner.under_way == 1 and item.spec is not DECIDE
+        if is_alone and once is not None and once.is_again and not once.gives_back:
+            below = [batch.effects.receipts for batch in replica.inflight]
+            answer = replica.receipts.answer(once, below, owner)
+            if answer is not None and answer[0] not in (OVERTAKEN, UNCHANGED):
+                answer_again(replica, item, *answer)
+                continue
+        others.append(item)
+    return others
 
 
 def answer_repeated(replica: "Replica", items: list[Item], now_ms: int, now_us: int) -> list[Item]:

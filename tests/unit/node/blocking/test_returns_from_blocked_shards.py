@@ -3,10 +3,10 @@
 import pytest
 
 from quoit.node.node import Node
+from quoit.node.numbering import Claim, Counted
 from quoit.node.services import returning
 from quoit.node.services.participant import End
 from quoit.shard import forgetting
-from tests.known_limits import beyond
 from tests.unit.node.blocking.test_late_returns import length, lose_replies, wait
 from tests.unit.node.harness import Client, Cluster
 from tests.unit.node.held_letters import HeldLetters, another_leaders_shard, key_in
@@ -52,10 +52,7 @@ def test_a_job_goes_back_although_its_node_has_asked_in_vain_for_minutes():
 
 
 @pytest.mark.only("raft")
-@pytest.mark.parametrize(
-    "seconds", [6, beyond("a lock on the key keeps the node from reading the receipt", 17)]
-)
-def test_a_job_goes_back_after_an_unfinished_transaction_has_locked_its_list(seconds):
+def test_a_job_goes_back_after_an_unfinished_transaction_has_locked_its_list():
     cluster = make_cluster(shards=3)
     shard = another_leaders_shard(cluster)
     queue, home = key_in(cluster, shard, "q"), key_in(cluster, 0)
@@ -66,10 +63,45 @@ def test_a_job_goes_back_after_an_unfinished_transaction_has_locked_its_list(sec
     Client(cluster, node).ask("BLPOP", queue, "0")
     ends = HeldLetters(cluster, End)
     producer.transact(f"SET {home} v", f"RPUSH {queue} second")
-    keep_writing(other, key_in(cluster, shard, "n"), seconds)
+    keep_writing(other, key_in(cluster, shard, "n"), 17)
     ends.release()
     wait(cluster, 10)
     assert other.ask("LLEN", queue) == b":2\r\n"
+
+
+def repeat_behind_a_lock(line, *, has_run):
+    """A transaction locks a list of two jobs, and then a client repeats a command. Returns that client, the
+    list, and the messages that end the lock."""
+    cluster = make_cluster(shards=3)
+    shard = another_leaders_shard(cluster)
+    queue, producer = key_in(cluster, shard, "q"), Client(cluster, cluster.leader())
+    producer.ask("RPUSH", queue, "a", "b")
+    original, repetition = (Client(cluster, node) for node in cluster.followers(shard))
+    for again, client in enumerate((original, repetition)):
+        client.session.numbering = Counted(Claim(b"worker-1", 1, again=again), 1)
+    words = line.replace("Q", queue).split()
+    if has_run:
+        original.ask(*words)
+    ends = HeldLetters(cluster, End)
+    producer.transact(f"SET {key_in(cluster, 0)} v", f"LPUSH {queue} first")
+    repetition.ask(*words)
+    return repetition, queue, ends
+
+
+@pytest.mark.parametrize("line", ["BLPOP Q 0", "LPOP Q"])
+def test_a_repetition_gets_its_job_from_the_receipt_while_the_list_is_locked(line):
+    worker, queue, ends = repeat_behind_a_lock(line, has_run=True)
+    assert worker.replies[1].endswith(b"\na\r\n")
+    ends.release()
+    assert worker.ask("LRANGE", queue, "0", "-1").split()[2::2] == [b"first", b"b"]
+
+
+@pytest.mark.parametrize("line", ["BLPOP Q 0", "LPOP Q"])
+def test_a_repetition_without_a_receipt_waits_for_the_lock(line):
+    worker, _, ends = repeat_behind_a_lock(line, has_run=False)
+    assert not worker.replies
+    ends.release()
+    assert worker.replies[1].endswith(b"first\r\n")
 
 
 @pytest.mark.only("paxos")
