@@ -616,6 +616,28 @@ WAITING_MUTANTS = [
         "::test_pops_that_were_repeated_elsewhere_do_not_hold_up_their_line",
     ),
     Mutant(
+        id="xLockHidesReceipt",
+        what="a repeated pop waits for a lock although its receipt has the job",
+        module="quoit.shard.repeats",
+        function="answer_before_locks",
+        old="owner.under_way == 1",
+        new="False",
+        checks="test",
+        test="tests/unit/node/blocking/test_returns_from_blocked_shards.py"
+        "::test_a_repetition_gets_its_job_from_the_receipt_while_the_list_is_locked",
+    ),
+    Mutant(
+        id="xJobForFailedPipeline",
+        what="a delayed attempt hands its job to a pipeline that is about to fail",
+        module="quoit.node.services.waiting",
+        function="Waiting._finish",
+        old="self._is_next_overdue(session)",
+        new="False",
+        checks="test",
+        test="tests/unit/node/blocking/test_lines_after_outages.py"
+        "::test_a_delayed_attempt_gives_its_job_back_once_the_write_behind_it_is_too_old",
+    ),
+    Mutant(
         id="xStopRefusesPop",
         what="a stop refuses a pop that has just begun, and the commands behind it run without a job",
         module="quoit.node.services.waiting",

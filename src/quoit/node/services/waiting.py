@@ -400,6 +400,10 @@ class Waiting(Service):
         if can_return and took and (session.closed or session in self._gone):
             self._give_back(wait, reply)
             reply = wait.null
+        elif can_return and took and self._can_seal(wait) and self._is_next_overdue(session):
+            # As in `_try`, but the time has run out during the attempt.
+            self._give_back(wait, reply)
+            reply = TOO_OLD
         elif can_return and reply == UNKNOWN and (way_back := self._return_of(wait)).can_repeat:
             # The client cannot ask again what this has taken, or may never do so.
             way_back.find_out()

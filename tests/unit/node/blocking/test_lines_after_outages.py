@@ -57,14 +57,16 @@ def test_repetitions_that_are_too_old_do_not_hold_up_their_line(pop: str) -> Non
     assert Client(cluster, node).ask("LLEN", "b") == b":3\r\n"
 
 
-@pytest.mark.xfail(strict=True, reason="an attempt that is under way can still take a job")
-def test_a_delayed_attempt_takes_nothing_once_the_write_behind_it_is_too_old() -> None:
+def test_a_delayed_attempt_gives_its_job_back_once_the_write_behind_it_is_too_old() -> None:
     cluster = Cluster()
     node, other = cluster.follower(), Client(cluster, cluster.leader())
-    workers(cluster, node, "BLPOP b 0", "INCR done", again=2, age_ms=numbering._BEGIN_MS_MAX - 50)
+    age_ms = numbering._BEGIN_MS_MAX - 50
+    repetitions = workers(cluster, node, "BLPOP b 0", "INCR done", again=2, age_ms=age_ms)
     cluster.slow = {(node, other.number)}
     other.ask("RPUSH", "b", "job")
     cluster.pass_ms(100, tick_ms=50)
     cluster.release()
     cluster.run()
-    assert other.ask("EXISTS", "b", "done") == b":1\r\n"
+    assert all(one.replies[1] == TOO_OLD for one in repetitions)
+    assert other.ask("LLEN", "b") == b":1\r\n"
+    assert other.ask("EXISTS", "done") == b":0\r\n"
