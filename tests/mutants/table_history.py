@@ -263,6 +263,39 @@ HISTORY_MUTANTS = [
         "test_the_longer_log_of_a_deposed_leader_does_not_count",
     ),
     Mutant(
+        id="xRESCUEFORK1",
+        what="in a rescue, the later term of a refused copy displaces an intact directory",
+        module="quoit.backup.survivors",
+        function="_forks",
+        old="one.lacks(*intact.last)",
+        new="False",
+        checks="test",
+        test="tests/unit/node/damage/test_rescue_with_older_copies.py::"
+        "test_a_refused_copy_does_not_displace_the_writes_of_an_intact_directory",
+    ),
+    Mutant(
+        id="xRESCUEFORK2",
+        what="in a rescue, a replica that lags displaces a refused one that continues it",
+        module="quoit.backup.survivors",
+        function="_forks",
+        old="one.lacks(*intact.last)",
+        new="True",
+        checks="test",
+        test="tests/unit/node/damage/test_rescue_with_older_copies.py::"
+        "test_a_refused_node_that_is_ahead_of_its_witness_counts",
+    ),
+    Mutant(
+        id="xRESCUEFORK3",
+        what="in a rescue, a leader that was deposed before a copy was made displaces that copy",
+        module="quoit.backup.rescue",
+        function="_witnesses",
+        old="noted.marks[number].synced > last",
+        new="True",
+        checks="test",
+        test="tests/unit/node/damage/test_rescue_with_older_copies.py::"
+        "test_a_leader_that_was_deposed_before_the_copy_was_made_does_not_count",
+    ),
+    Mutant(
         id="xRESCUE2",
         what="in a rescue, a replica that has missed a split keeps both halves",
         module="quoit.backup.survivors",

@@ -17,7 +17,7 @@ from quoit.base.slots import META_SHARD
 from quoit.base.words import count
 from quoit.cluster.state import ClusterState
 from quoit.node.first_placement import first_places
-from quoit.node.rollback_guard import HAD_REACHED
+from quoit.node.rollback_guard import HAD_REACHED, set_back_to
 from quoit.runtime.descriptors import raise_limit
 from quoit.runtime.directory import DirectoryLock
 from quoit.runtime.disk import PatientDisk, RealDisk
@@ -76,12 +76,13 @@ def rescue(
     with ExitStack() as opened:
         survivors = [_open(*pair, opened) for pair in zip(paths, views, strict=True)]
         _check_numbers({Path(node.name): _origins(node) for node in survivors if node.states})
-        remains = Remains(survivors)
+        remains = Remains(survivors, _witnesses(survivors))
         if not remains.claims:
             raise BackupError("no directory has the whole data of any shard; restore a backup")
-        records = [record for path in paths if (record := read_record(RealDisk(str(path))))]
+        sound = [node for node in survivors if node not in remains.forked]
+        records = _records(sound) or _records(survivors)
         saved = max(records, key=lambda one: one.version, default=ClusterState())
-        record = newest_record(survivors, saved)
+        record = newest_record(sound, saved)
         losses = list(dict.fromkeys(_losses(remains, has_record=bool(records or record.nodes))))
         if losses and not accept_loss:
             raise Incomplete("; ".join(losses))
@@ -161,6 +162,25 @@ def _open(path: Path, view: ClusterView, opened: ExitStack) -> Survivor:
     return Survivor(str(path), engine, PatientDisk(str(path / "log")), first)
 
 
+def _witnesses(survivors: list[Survivor]) -> dict[Survivor, list[Survivor]]:
+    """Each survivor that was refused for a shorter log -> the unrefused ones that know of a longer one."""
+    notes = {node: read_peer_marks(RealDisk(node.name)) or PeerMarks() for node in survivors}
+    found = {}
+    for node in survivors:
+        if point := set_back_to(notes[node].refused):
+            number, last = point
+            found[node] = [
+                other
+                for other, noted in notes.items()
+                if not noted.refused and number in noted.marks and noted.marks[number].synced > last
+            ]
+    return found
+
+
+def _records(survivors: list[Survivor]) -> list[ClusterState]:
+    return [record for node in survivors if (record := read_record(RealDisk(node.name)))]
+
+
 def _losses(remains: Remains, *, has_record: bool) -> Iterator[str]:
     if remains.missing:
         runs = [f"{low}-{high}" for low, high in remains.missing]
@@ -171,6 +191,8 @@ def _losses(remains: Remains, *, has_record: bool) -> Iterator[str]:
             yield f"the slots {claim.low}-{claim.high} have only their data from before a split"
     for node in remains.damaged:
         yield f"the log of {node.name} is damaged or incomplete"
+    for node, witness in remains.forked.items():
+        yield f"{node.name} went on from an older copy, so {witness.name} replaces its later writes"
     for node in remains.ahead:
         yield f"the log of {node.name} goes further than the rescued data, but its own data cannot be used"
     for replica in (claim.replica for claim in remains.claims):

@@ -2,13 +2,14 @@
 
 A replica's data are its part of the engine and all later entries of its log, because a minority cannot know
 which of these were committed. Of several replicas of one shard, the one that would win an election is the
-newest.
+newest. But older copies of a majority can elect a leader, and so get a later term without the later writes.
+`_forks` finds their replicas, which count last.
 
 Replicas disagree about who has which slots if one has missed a split or a merge. Whenever slots
 change hands, their epoch rises (shard/state.py), so the claim with the greatest epoch wins.
 """
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import closing, suppress
 from itertools import groupby
 from typing import NamedTuple
@@ -180,6 +181,13 @@ class Replica:
         """The steps that follow the engine's data."""
         return steps(Position.of(self.shard, self.state), self._entries())
 
+    def lacks(self, term: int, index: int) -> bool:
+        """Whether the replica is known to lack this entry. Nothing is known of those before its log."""
+        if index >= self.last[1]:
+            return (term, index) != self.last
+        entries, place = self._scan.entries, index - self._scan.base - 1
+        return 0 <= place < len(entries) and entries[place].term != term
+
     def check_gift(self, halves: list[Position]) -> None:
         """Count a gift that only the log has as outdated, if one of these shards has got its slots since."""
         if self.end.given is not None and not self.state.applied_index:
@@ -234,16 +242,27 @@ class Replica:
 class Remains:
     """The newest data of some survivors. Raises Conflict if these belong to different stores.
 
+    `witnesses` has, for each survivor that was refused as an older copy, those that have heard from its node
+    after the copy was made.
+
     claims   the winning claims, which do not overlap, in the order of their slots
     missing  the first and last slot of each run that no survivor has
     damaged  the survivors whose logs have lost entries that the claims may lack
+    forked   the survivors that went on from an older copy -> the witness whose data count instead
     ahead    the other survivors whose logs go further than the claims, but that lack the data to apply them
     """
 
-    def __init__(self, survivors: Sequence[Survivor]) -> None:
+    def __init__(
+        self,
+        survivors: Sequence[Survivor],
+        witnesses: Mapping[Survivor, Sequence[Survivor]] | None = None,
+    ) -> None:
         replicas = [replica for node in survivors for replica in node.replicas()]
         _check_origins(replicas)
         replicas.sort(key=lambda one: one.last)
+        self._forks = dict(_forks(replicas, witnesses or {}))
+        self.forked = {one.node: witness for one, witness in self._forks.items()}
+        replicas.sort(key=lambda one: one not in self._forks)
         self._newest = {one.shard: one for one in replicas}
         halves = [half for one in self._newest.values() for half in one.halves]
         for one in replicas:
@@ -265,7 +284,7 @@ class Remains:
         self.ahead = [
             node
             for node in survivors
-            if node not in self.damaged
+            if node not in self.damaged and node not in self.forked
             if any(node.log_end(shard) > last for shard, last in ends.items())
         ]
 
@@ -277,7 +296,8 @@ class Remains:
         # Its successor may have reached the same epoch with another change, which has passed the slots on.
         is_overruled = replica.end.epoch == newest.end.epoch and claim.high > newest.end.slot_high
         is_own = claim.is_own and not is_overruled
-        return is_possible, claim.epoch, is_own, replica is newest, newest.end.moment
+        is_sound = replica not in self._forks
+        return is_sound, is_possible, claim.epoch, is_own, replica is newest, newest.end.moment
 
     def write(self, engine: Engine, progress: Progress = lambda part, size: None) -> int:
         """Write the records and pages into `engine`. Returns a write counter that is not below any of their
@@ -334,6 +354,32 @@ def _continued(replica: Replica, saved: ClusterState) -> ClusterState:
             record = decode_cluster(data)
             continues = continues or record == saved
     return record if continues else saved
+
+
+def _forks(
+    replicas: list[Replica], witnesses: Mapping[Survivor, Sequence[Survivor]]
+) -> Iterator[tuple[Replica, Survivor]]:
+    """The replicas that went on from an older copy, each with a witness whose writes it would displace.
+
+    A refusal alone does not show that. A node that has lost only the end of its log may still be ahead of a
+    witness. And a survivor that stopped before the copy was made may end with entries that were never
+    committed."""
+    trusted = {node for nodes in witnesses.values() for node in nodes}
+    for intact in (one for one in replicas if one.node in trusted):
+        rivals = {
+            one.node
+            for one in replicas
+            if one.shard == intact.shard and one.node not in trusted
+            if one.last > intact.last and one.lacks(*intact.last)
+        }
+        # One refusal is enough, because the other copies may have stopped before they met a witness.
+        if any(intact.node in witnesses.get(node, ()) for node in rivals):
+            low, high = intact.end.slot_low, intact.end.slot_high
+            for one in (one for one in replicas if one.node in rivals):
+                # The copies may have split the shard.
+                overlaps = one.end.slot_low <= high and low <= one.end.slot_high
+                if one.shard == intact.shard or overlaps:
+                    yield one, intact.node
 
 
 def _check_origins(replicas: list[Replica]) -> None:

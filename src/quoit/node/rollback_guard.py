@@ -11,11 +11,13 @@ and when it loses the connection. The guard fails only if every peer that has he
 copy was made is away or has forgotten it, and that takes more than one fault.
 """
 
+import re
+
 import msgspec
 
 from quoit.storage.peer_marks import PeerMark, PeerMarks
 
-__all__ = ["BEFORE_JOINING", "HAD_REACHED", "RollbackGuard", "Standing"]
+__all__ = ["BEFORE_JOINING", "HAD_REACHED", "RollbackGuard", "Standing", "set_back_to"]
 
 BEFORE_JOINING = (
     "Without auto_join, first remove node_id and peers from its settings. "
@@ -89,6 +91,12 @@ class RollbackGuard:
         """The marks to save now."""
         self.changed = False
         return PeerMarks(dict(self.known))
+
+
+def set_back_to(refusal: str) -> tuple[int, int] | None:
+    """The refused node and the record at which its log ended, if the refusal is one of a shorter log."""
+    found = re.search(rf"node (\d+)'s data directory .* record (\d+), {HAD_REACHED}", refusal)
+    return (int(found[1]), int(found[2])) if found else None
 
 
 def _lost(last: int, known: int) -> str:

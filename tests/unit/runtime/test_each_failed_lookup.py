@@ -179,7 +179,7 @@ def test_a_rescue_tells_of_lost_keys(results):
         claim = SimpleNamespace(
             replica=SimpleNamespace(node=SimpleNamespace(name=str(home))), is_outdated=False
         )
-        remains = SimpleNamespace(missing=[], damaged=[], ahead=[], claims=[claim])
+        remains = SimpleNamespace(missing=[], damaged=[], forked={}, ahead=[], claims=[claim])
         return any(rescue._losses(remains, has_record=True))
 
     assert results(empty("data.damaged-1/lost.json"), tells) == {True}

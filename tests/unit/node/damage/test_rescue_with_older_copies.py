@@ -3,6 +3,7 @@
 import pytest
 
 from quoit.backup import rescue
+from quoit.backup.errors import Incomplete
 from quoit.data.keys import physical_key
 from quoit.data.record import decode_record
 from quoit.node.rollback_guard import RollbackGuard, Standing
@@ -10,21 +11,24 @@ from quoit.runtime.disk import RealDisk
 from quoit.runtime.nodes_file import completed, view_of, write_view
 from quoit.storage.memory import MemoryEngine
 from quoit.storage.peer_marks import PeerMark, PeerMarks, write_peer_marks
-from tests.known_limits import beyond
-from tests.unit.node.damage.test_survivors import KEYS, flush, survivor, write
-from tests.unit.node.harness import Cluster
+from tests.unit.node.damage.test_survivors import KEYS, flush, mset, survivor, write
+from tests.unit.node.harness import Client, Cluster
+from tests.unit.node.splits.test_splitting import split
+
+pytestmark = pytest.mark.slow
 
 RESTORED, INTACT = (1, 2), 3
 
 
-def restore_two_copies(cluster):
+def restore_two_copies(cluster, *, is_flushed=True):
     """The copies elect a leader before the third node refuses them. Returns what each node has noted."""
     write(cluster, "old")
     flush(cluster)
     copies = {one: (cluster.disks[one].image(), cluster.engines[one].crash(0)) for one in RESTORED}
     for _ in range(20):
         write(cluster, "new")
-    flush(cluster)
+    if is_flushed:
+        flush(cluster)
     owns = {one: cluster.members[one].links.guard.own for one in RESTORED}
     known = {one: PeerMark(own.directory, own.life, own.synced) for one, own in owns.items()}
     for one in (*RESTORED, INTACT):
@@ -39,29 +43,80 @@ def restore_two_copies(cluster):
     return {INTACT: PeerMarks(known)} | {one: PeerMarks(refused=refusals[one]) for one in RESTORED}
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize(
-    "named", [(INTACT,), beyond("the later term of a refused copy wins", (*RESTORED, INTACT))]
-)
-def test_a_refused_copy_does_not_displace_the_writes_of_an_intact_directory(
-    tmp_path, monkeypatch, named
-):
-    cluster = Cluster()
-    marks = restore_two_copies(cluster)
-    if not all("older copy" in marks[one].refused for one in RESTORED):
-        pytest.fail(f"the copies were not refused: {marks}")
+@pytest.fixture
+def rescued(tmp_path, monkeypatch):
+    """Rescues survivors with their notes, and returns the values of all keys."""
+
+    def run(config, noted, *, accept_loss=True):
+        nodes, engine = {}, MemoryEngine()
+        for node, marks in noted:
+            node.name = str(tmp_path / node.name)
+            nodes[tmp_path / node.name] = node
+            write_view(RealDisk(node.name), view_of(config, config.nodes))
+            write_peer_marks(RealDisk(node.name), marks)
+        monkeypatch.setattr(rescue, "_open", lambda path, view, opened: nodes[path])
+        monkeypatch.setattr(rescue, "build_store", lambda into, fill, moment, record: fill(engine))
+        rescue.rescue(list(nodes), tmp_path / "new", accept_loss=accept_loss)
+        return {decode_record(engine.get(physical_key(0, key.encode()))).payload for key in KEYS}
+
+    return run
+
+
+def stop_all(cluster, marks):
+    """Returns the cluster's settings, and each survivor with its notes."""
     config = completed(cluster.nodes[1].config, None)
-    nodes = {tmp_path / f"n{one}": survivor(cluster, one) for one in RESTORED}
+    noted = [(survivor(cluster, one), marks[one]) for one in RESTORED]
     cluster.start(INTACT)
-    nodes[tmp_path / f"n{INTACT}"] = survivor(cluster, INTACT)
-    for one, (path, node) in enumerate(nodes.items(), 1):
-        node.name = str(path)
-        write_view(RealDisk(node.name), view_of(config, config.nodes))
-        write_peer_marks(RealDisk(node.name), marks[one])
+    return config, [*noted, (survivor(cluster, INTACT), marks[INTACT])]
 
-    engine = MemoryEngine()
-    monkeypatch.setattr(rescue, "_open", lambda path, view, opened: nodes[path])
-    monkeypatch.setattr(rescue, "build_store", lambda into, fill, moment, record: fill(engine))
-    rescue.rescue([tmp_path / f"n{one}" for one in named], tmp_path / "new", accept_loss=True)
 
-    assert decode_record(engine.get(physical_key(0, KEYS[0].encode()))).payload == b"new"
+def refused(number, last):
+    """The notes of a node whose log was set back to this record."""
+    guard = RollbackGuard(Standing(0, 0, 0), {number: PeerMark(1, 1, last + 1)})
+    return PeerMarks(refused=guard.refusal(number, Standing(1, 2, last)))
+
+
+@pytest.mark.parametrize("then", ["nothing", "no flush", "writes", "a split", "one refusal"])
+def test_a_refused_copy_does_not_displace_the_writes_of_an_intact_directory(rescued, then):
+    cluster = Cluster()
+    marks = restore_two_copies(cluster, is_flushed=then != "no flush")
+    assert all("older copy" in marks[one].refused for one in RESTORED)
+    if then == "writes":
+        for _ in range(30):
+            write(cluster, "forked")
+    elif then == "a split":
+        split(cluster)
+    elif then == "one refusal":
+        marks[2] = PeerMarks()
+    config, noted = stop_all(cluster, marks)
+    assert rescued(config, noted) == rescued(config, noted[::-1]) == {b"new"}
+    with pytest.raises(Incomplete, match="n1 went on from an older copy"):
+        rescued(config, noted, accept_loss=False)
+
+
+def test_a_refused_node_that_is_ahead_of_its_witness_counts(rescued):
+    cluster = Cluster()
+    config = completed(cluster.nodes[1].config, None)
+    write(cluster, "old")
+    behind = survivor(cluster, cluster.follower())
+    write(cluster, "new")
+    number = cluster.leader()
+    knows = PeerMarks({number: PeerMark(1, 1, 101)})
+    noted = [(behind, knows), (survivor(cluster, number), refused(number, 100))]
+    assert rescued(config, noted) == {b"new"}
+
+
+def test_a_leader_that_was_deposed_before_the_copy_was_made_does_not_count(rescued):
+    cluster = Cluster()
+    config, old = completed(cluster.nodes[1].config, None), cluster.leader()
+    cluster.cut.update((old, other) for other in cluster.followers())
+    for _ in range(4):
+        Client(cluster, old).send(*mset("never committed"))
+        cluster.run()
+    deposed = survivor(cluster, old)
+    cluster.settle()
+    write(cluster, "new")
+    number = cluster.leader()
+    knows = PeerMarks({number: PeerMark(1, 1, 100)})
+    noted = [(deposed, knows), (survivor(cluster, number), refused(number, 100))]
+    assert rescued(config, noted) == {b"new"}
