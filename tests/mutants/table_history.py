@@ -415,6 +415,17 @@ HISTORY_MUTANTS = [
         test="tests/real/test_backup_places.py::test_an_unreadable_backup_keeps_what_it_may_need",
     ),
     Mutant(
+        id="xPRUNEBEHIND",
+        what="one backup that is dated in the past takes all earlier ones with it",
+        module="quoit.backup.archive",
+        function="Archive.ages",
+        old="is_ahead(ages[moment], ages[moments[0]])",
+        new="ages[moment] < ages[later]",
+        checks="test",
+        test="tests/real/test_backup_places.py::"
+        "test_no_earlier_backup_goes_because_the_clock_was_behind_for_one_run",
+    ),
+    Mutant(
         id="xPARENTS2",
         what="a power cut can remove a new directory with finished backups",
         module="quoit.backup.place",

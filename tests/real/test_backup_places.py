@@ -264,28 +264,43 @@ def test_old_chains_go_and_nothing_else(tmp_path, store, backup):
     assert newest_value(tmp_path) == b"28"
 
 
-_FUTURE = pytest.mark.xfail(
-    strict=True,
-    raises=AssertionError,
-    reason="a backup that is dated in the future keeps all later ones",
-)
-
-
-@pytest.mark.parametrize("is_touched", [True, pytest.param(False, marks=_FUTURE)])
-def test_old_backups_go_after_the_clock_was_ahead_for_one_run(tmp_path, backup, is_touched):
+@pytest.mark.parametrize("options", [(), ("--full",)])
+def test_old_backups_go_after_the_clock_was_ahead_for_one_run(tmp_path, store, backup, options):
     backup("create", tmp_path)
     earlier = files(tmp_path)
-    backup("create", tmp_path)
-    ahead_s = time.time() + 1000 * HOUR_S
-    for path in files(tmp_path) - earlier:
+    store[1].set("key", "ahead")
+    backup("create", tmp_path, *options)
+    ahead, ahead_s = files(tmp_path) - earlier, time.time() + 1000 * HOUR_S
+    for path in ahead:
         os.utime(path, (ahead_s, ahead_s))
-        if is_touched:
-            path.touch()
     moments = []
     for _ in range(4):
         let_pass(tmp_path, 3)
         moments.append(backup("create", tmp_path, "--keep", "1h")["moment"])
+        assert not backup("verify", tmp_path)["problems"]
     assert moments[0] not in Archive(open_place(str(tmp_path))).moments()
+    # The note of a base has none of its data.
+    assert ahead & files(tmp_path) <= set(tmp_path.glob("*/base-*"))
+
+
+def test_no_earlier_backup_goes_because_the_clock_was_behind_for_one_run(tmp_path, backup):
+    first = backup("create", tmp_path)["moment"]
+    earlier = files(tmp_path)
+    backup("create", tmp_path, "--full")
+    for path in files(tmp_path) - earlier:
+        os.utime(path, (0, 0))
+    assert prune(Archive(open_place(str(tmp_path))), 24 * HOUR_S) == 0
+    for _ in range(2):
+        let_pass(tmp_path, 3)
+        backup("create", tmp_path, "--full", "--keep", "1d")
+    assert first in Archive(open_place(str(tmp_path))).moments()
+
+
+def test_a_slow_full_backup_is_not_taken_for_one_from_the_future(tmp_path, backup):
+    made = [backup("create", tmp_path, "--full")["moment"] for _ in range(3)]
+    let_pass(tmp_path, 3)
+    (tmp_path / f"at-{made[0]}").touch()
+    assert Archive(open_place(str(tmp_path))).ages()[made[0]] < HOUR_S
 
 
 def test_the_next_run_completes_a_removal_that_was_interrupted(tmp_path, backup, monkeypatch):

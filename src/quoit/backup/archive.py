@@ -18,6 +18,7 @@ import hmac
 import re
 from contextlib import suppress
 from hashlib import sha256
+from itertools import pairwise
 from typing import Any, TypeVar
 
 import msgspec
@@ -32,7 +33,7 @@ from quoit.data.users import User
 from quoit.node.services.history import Head
 from quoit.shard.replay import Position
 
-__all__ = ["OTHER_STORE", "Archive", "Backup", "Piece", "Stored", "Tip"]
+__all__ = ["is_ahead", "OTHER_STORE", "Archive", "Backup", "Piece", "Stored", "Tip"]
 
 FORMAT = 1
 OTHER_STORE = (
@@ -41,6 +42,7 @@ OTHER_STORE = (
 
 _STORE = "store"
 _ZSTD = b"\x28\xb5\x2f\xfd"
+_AHEAD_S = 3600.0
 _NUMBER = "[0-9]{16,}"
 _OF_SHARD = rf"[0-9]+/(part-{_NUMBER}-[0-9a-f]{{16}}|base-{_NUMBER}|log-{_NUMBER}-{_NUMBER})"
 _LEFT = re.compile(rf"{_OF_SHARD}|({_OF_SHARD}|at-{_NUMBER}|{_STORE}){re.escape(PARTIAL)}\w+")
@@ -123,6 +125,12 @@ class Backup(msgspec.Struct, frozen=True, kw_only=True):
 
 class _AnyFormat(msgspec.Struct):
     format: int
+
+
+def is_ahead(age_s: float, newest_s: float) -> bool:
+    """Whether something is dated well after both the present and the newest backup. One of these is not
+    enough: this machine's clock may be behind, and a slow full backup may end after later ones."""
+    return age_s < min(newest_s, 0) - _AHEAD_S
 
 
 class Archive:
@@ -284,8 +292,14 @@ class Archive:
         self.place.delete(_name(moment))
 
     def ages(self) -> dict[int, float]:
-        """Moment -> age in seconds, for all backups."""
-        return self._numbered("", "at-")
+        """Moment -> age in seconds, for all backups. One that was written while the place's clock was ahead
+        counts as old as the next one."""
+        ages = self._numbered("", "at-")
+        moments = sorted(ages, reverse=True)
+        for later, moment in pairwise(moments):
+            if is_ahead(ages[moment], ages[moments[0]]):
+                ages[moment] = ages[later]
+        return ages
 
     def moments(self) -> list[int]:
         """The moments of all backups, the oldest first."""

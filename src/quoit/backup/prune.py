@@ -1,6 +1,7 @@
 """Removes old backups. A backup needs all earlier ones of its chain, so they go together.
 
-Ages are those of the objects, and count from the newest backup. So only the place's own clock matters.
+Ages are those of the objects, and count from the newest backup. So only the place's own clock matters,
+except to recognize what is dated in the future.
 """
 
 from collections.abc import Iterable, Iterator
@@ -8,7 +9,7 @@ from contextlib import suppress
 
 import msgspec
 
-from quoit.backup.archive import Archive, Backup
+from quoit.backup.archive import Archive, Backup, is_ahead
 from quoit.backup.errors import BackupError, Damaged, Missing, Unreadable
 
 __all__ = ["KEEP_MIN_S", "prune"]
@@ -41,18 +42,28 @@ def prune(archive: Archive, keep_s: float) -> int:
     needed: set[str] = set()
     for backup in _readable(archive, (one for one in sorted(ages, reverse=True) if one in kept)):
         kept.add(backup.previous)
-        needed.update(one.name for piece in backup.pieces for one in piece.objects)
+        needed.update(_names(backup))
     with suppress(BackupError):  # The place may be full.
         archive.place.create(_UNFINISHED, b"")
     # The newest goes first, so that whatever an interruption leaves can still be restored.
     gone = sorted(ages.keys() - kept, reverse=True)
+    # An object that is dated in the future may be from a later run, unless an old backup names it.
+    ahead = {name for name, age_s in objects.items() if is_ahead(age_s, ages[max(ages)])} - needed
+    misdated: set[str] = set()
     for moment in gone:
+        if ahead:
+            with suppress(BackupError):
+                misdated |= ahead & _names(archive.backup(moment))
         archive.remove(moment)
     for name, age_s in objects.items():
-        if age_s > limit_s and name not in needed:
+        if name in misdated or (age_s > limit_s and name not in needed):
             archive.place.delete(name)
     archive.place.delete(_UNFINISHED)
     return len(gone)
+
+
+def _names(backup: Backup) -> set[str]:
+    return {one.name for piece in backup.pieces for one in piece.objects}
 
 
 def _wanted(ages: dict[int, float], keep_s: float) -> set[int]:
