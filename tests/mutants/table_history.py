@@ -426,6 +426,17 @@ HISTORY_MUTANTS = [
         "test_no_earlier_backup_goes_because_the_clock_was_behind_for_one_run",
     ),
     Mutant(
+        id="xFOREIGNDB",
+        what="a new node writes into the database of another program",
+        module="quoit.runtime.foreign_data",
+        function="keep_foreign_data",
+        old="_has_shards(data)",
+        new="True",
+        checks="test",
+        test="tests/unit/runtime/test_foreign_files.py::"
+        "test_the_database_of_another_program_is_refused_and_stays_as_it_is",
+    ),
+    Mutant(
         id="xPARENTS2",
         what="a power cut can remove a new directory with finished backups",
         module="quoit.backup.place",

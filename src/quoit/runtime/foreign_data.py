@@ -3,15 +3,24 @@
 A file such as `2024.log` makes that folder look like a damaged engine, and a start deletes one such as
 `20240101.blob` as a leftover. So such a folder is renamed at once. Other files stay beside those of the
 engine, and must outlast its deletion after damage (quarantine.py).
+
+Another program's RocksDB database is refused instead, because that program may be using it.
 """
 
 import os
 import re
 import shutil
+import tempfile
 from collections.abc import Callable
+from contextlib import closing
 from pathlib import Path
 
+import msgspec
+
+from quoit.base.errors import BadRequest, WorldFault
+from quoit.node.inventory import stored_states
 from quoit.runtime.paths import matching, unused_path
+from quoit.storage.engine import RocksEngine
 
 __all__ = ["delete_engine", "keep_foreign_data"]
 
@@ -19,7 +28,9 @@ _LIKE_AN_ENGINE = (
     "data/[0-9]*.log", "data/*.sst", "data/[0-9]*.blob", "data/[0-9]*.dbtmp", "data/OPTIONS-*", "data/LOG",
     "data/LOG.old*", "data/spare",
 )  # fmt: skip
-_OF_A_NODE = ("data/CURRENT", "data/MANIFEST-*", "node.json*", "nodes.json*")
+_OF_A_DATABASE = ("data/CURRENT", "data/MANIFEST-*")
+_OF_A_NODE = ("node.json*", "nodes.json*")
+_LEFT_BY_A_NODE = ("log/[0-9]*.log", "data/spare/MANIFEST-*")
 _OF_AN_ENGINE = re.compile(
     r"(\d{6,}\.(sst|log|dbtmp)|(MANIFEST|OPTIONS)-\d+|CURRENT|IDENTITY|LOCK|LOG(\.old\.\d+)?"
     r"|rocksdict-config\.json|spare|older|beside|lost\.json(\.copy)?|unreadable-.+\.orig)(\.new|\.dbtmp)?"
@@ -28,11 +39,36 @@ _OF_AN_ENGINE = re.compile(
 
 
 def keep_foreign_data(directory: Path, warn: Callable[[str], object]) -> None:
-    """Rename such a folder, and call `warn` to say so. Raises OSError."""
-    if not _has(directory, _LIKE_AN_ENGINE) or _has(directory, _OF_A_NODE):
+    """Rename such a folder, and call `warn` to say so. Raises OSError, and BadRequest for the database of
+    another program."""
+    data = directory / "data"
+    if _has(directory, _OF_A_NODE):
         return
-    kept = _keep(directory / "data")
-    warn(f"the node needs the name {directory / 'data'}, so that folder is now {kept}")
+    if _has(directory, _OF_A_DATABASE):
+        if matching(data, "CURRENT") and not (
+            _has(directory, _LEFT_BY_A_NODE) or _has_shards(data)
+        ):
+            raise BadRequest(
+                f"{data} seems to be the database of another program, and was not changed; give the node "
+                "a directory of its own"
+            )
+    elif _has(directory, _LIKE_AN_ENGINE):
+        kept = _keep(data)
+        warn(f"the node needs the name {data}, so that folder is now {kept}")
+
+
+def _has_shards(folder: Path) -> bool:
+    """Whether the database can be read and has the state of a shard. It is opened through links, because
+    rocksdict writes its settings even into a folder that it only reads."""
+    with tempfile.TemporaryDirectory() as links:
+        for pattern in ("CURRENT", "MANIFEST-*", "*.sst"):
+            for path in matching(folder, pattern):
+                Path(links, path.name).symlink_to(path.absolute())
+        try:
+            with closing(RocksEngine(links, read_only=True)) as engine:
+                return bool(stored_states(engine))
+        except (WorldFault, msgspec.DecodeError):
+            return False
 
 
 def delete_engine(folder: Path, *, ignore_errors: bool = False) -> None:

@@ -7,12 +7,14 @@ from pathlib import Path
 import pytest
 from rocksdict import Options, Rdict
 
-from quoit.base.errors import EngineDamaged
+from quoit.base.errors import BadRequest, EngineDamaged
 from quoit.runtime.foreign_data import delete_engine, keep_foreign_data
 from quoit.runtime.lost import note_loss
 from quoit.runtime.spares import SparedEngine
+from quoit.shard.state import ShardState, encode_state, state_key
 from quoit.storage.api import Recovery
-from tests.known_limits import limit
+from quoit.storage.engine import RocksEngine
+from quoit.storage.log_format import segment_name
 from tests.unit.runtime.test_quarantine import fill, opened
 
 FOREIGN = ["2024.log", "LOGINS", "photos/1.jpg", "x.csv"]
@@ -98,12 +100,27 @@ def test_the_starts_of_a_new_node_delete_no_foreign_file(tmp_path, name):
 
 
 @pytest.mark.slow
-@limit("a new node takes another program's RocksDB database for its own engine")
-def test_the_database_of_another_program_is_kept(tmp_path):
-    with closing(Rdict(str(tmp_path / "data"), Options(raw_mode=True))) as other:
-        other[b"user:1"] = b"value"
-    keep_foreign_data(tmp_path, lambda text: None)
-    assert os.listdir(tmp_path) == ["data.before-quoit-1"]
+@pytest.mark.parametrize("is_raw", [True, False])
+@pytest.mark.parametrize("key", [b"user:1", state_key(0)])
+def test_the_database_of_another_program_is_refused_and_stays_as_it_is(tmp_path, is_raw, key):
+    with closing(Rdict(str(tmp_path / "data"), Options(raw_mode=is_raw))) as other:
+        other[key] = b"value"
+    before = {name: (tmp_path / name).read_bytes() for name in files(tmp_path)}
+    with pytest.raises(BadRequest, match="another program"):
+        keep_foreign_data(tmp_path, pytest.fail)
+    assert {name: (tmp_path / name).read_bytes() for name in files(tmp_path)} == before
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("sign", ["node.json", "log", "spare", "state"])
+def test_the_engine_of_a_node_that_has_lost_other_files_is_not_refused(tmp_path, sign):
+    kind = SparedEngine if sign == "spare" else RocksEngine
+    with closing(kind(str(tmp_path / "data"))) as engine:
+        state = encode_state(ShardState(slot_low=0, slot_high=1))
+        engine.fill({state_key(0): state} if sign == "state" else {b"m1": b"value"})
+        engine.flush()
+    create(tmp_path, {"node.json": ["node.json"], "log": [f"log/{segment_name(1)}"]}.get(sign, []))
+    keep_foreign_data(tmp_path, pytest.fail)
 
 
 def test_a_file_that_cannot_be_deleted_keeps_no_other_one_of_the_engine(tmp_path, monkeypatch):
