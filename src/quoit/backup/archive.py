@@ -33,7 +33,7 @@ from quoit.data.users import User
 from quoit.node.services.history import Head
 from quoit.shard.replay import Position
 
-__all__ = ["is_ahead", "OTHER_STORE", "Archive", "Backup", "Piece", "Stored", "Tip"]
+__all__ = ["OTHER_STORE", "Archive", "Backup", "Piece", "Stored", "Tip", "is_ahead"]
 
 FORMAT = 1
 OTHER_STORE = (
