@@ -5,20 +5,12 @@ import select
 
 import pytest
 
-from tests.known_limits import beyond
-
 pytestmark = pytest.mark.slow
-
-_NO_SWITCH = "a poll without a socket lets no other greenlet run"
 
 
 @pytest.mark.parametrize(
     ("store", "timeout"),
-    [
-        ("quoit_cluster", 0.001),
-        beyond(_NO_SWITCH, "quoit_cluster", 0),
-        beyond(_NO_SWITCH, "quoit_memory", 0),
-    ],
+    [("quoit_cluster", 0.001), ("quoit_cluster", 0), ("quoit_memory", 0)],
 )
 def test_a_subscriber_that_polls_lets_another_greenlet_publish(
     request, monkeypatch, store, timeout

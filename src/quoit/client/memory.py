@@ -8,10 +8,12 @@ from hiredis import PushNotification
 from redis.connection import AbstractConnection
 
 from quoit.client.errors import OutcomeUnknown
+from quoit.client.greenlets import has_greenlets, let_greenlets_run
 from quoit.client.memory_channel import LOST, SILENT, Channel, Common, is_news
 from quoit.client.news import NewsReader
 from quoit.client.packing import Packer, as_pipeline
 from quoit.client.retries import SingleAttempt
+from quoit.client.rule import has_subscriber
 from quoit.client.signals import uninterrupted
 
 __all__ = ["MemoryConnection"]
@@ -158,6 +160,8 @@ class MemoryConnection(Common, NewsReader, AbstractConnection):
         elif channel.served.subscriptions:
             # A subscriber that polls never waits, but must hear of expired keys as well.
             channel.store.pass_time(channel.served)
+        if not timeout and has_greenlets() and has_subscriber(self) and channel.must_wait(reader):
+            let_greenlets_run()
         # Another thread may have closed the connection meanwhile, or have sent a pipeline on it.
         return channel is self._sock and channel.is_used(reader) and not channel.is_lent()
 

@@ -5,10 +5,8 @@ They choose nodes and retry like those in nodes.py and careful.py, but they wait
 
 import asyncio
 import math
-import select
 import sys
 from collections.abc import Awaitable, Callable
-from types import BuiltinFunctionType
 from typing import TYPE_CHECKING, Any
 
 import redis
@@ -17,6 +15,7 @@ from redis.backoff import AbstractBackoff, NoBackoff
 from redis.connection import Connection
 
 from quoit.client.careful import AsyncRetry, Retry
+from quoit.client.greenlets import has_greenlets, let_greenlets_run
 from quoit.client.kinds import Sent
 from quoit.client.news import NEWS
 from quoit.client.nodes import AsyncNodeConnection, NodeConnection, arguments
@@ -100,12 +99,11 @@ class _Channel:
         return self.has_news()
 
     def blocks(self, end_us: int) -> bool:
-        """Like `arrives`, but lets other greenlets run, as a socket would. gevent and Eventlet replace
-        `select` with a function that switches to them."""
-        if isinstance(select.select, BuiltinFunctionType):
+        """Like `arrives`, but lets other greenlets run, as a socket would."""
+        if not has_greenlets():
             return self.arrives(end_us)
         while not self.arrives(slice_us := min(end_us, self.end_us(_SLICE_S))):
-            select.select([], [], [], 0)
+            let_greenlets_run()
             if slice_us == end_us:
                 break
         return self.has_news()
@@ -179,8 +177,10 @@ class _Simulated(Connection):
         if channel.has_news() or parser._reader.has_data():
             return True
         if timeout == 0:
-            # Pools ask as well.
-            return has_subscriber(self) and channel.poll()
+            if not has_subscriber(self):
+                return False  # Pools ask as well.
+            let_greenlets_run()
+            return channel is self._sock and channel.poll()
         return channel.blocks(channel.end_us(timeout))
 
     def read_response(self, *args: Any, **options: Any) -> Any:
