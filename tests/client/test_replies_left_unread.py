@@ -121,9 +121,7 @@ def test_in_memory_a_library_may_stay_one_command_ahead(single: Any, watches: bo
     assert single.echo("new") == b"new"
 
 
-@pytest.mark.parametrize(
-    "is_callback", [False, beyond("a callback of redis-py looks like one of its commands", True)]
-)
+@pytest.mark.parametrize("is_callback", [False, True])
 def test_in_memory_a_library_may_send_ahead_wherever_it_is_called(
     quoit_memory: MemoryStore, is_callback: bool
 ) -> None:
@@ -141,6 +139,23 @@ def test_in_memory_a_library_may_send_ahead_wherever_it_is_called(
             single.transaction(send_ahead)
         else:
             send_ahead()
+
+
+@pytest.mark.parametrize("executes", [False, True])
+def test_a_pipeline_that_watches_gets_its_own_replies_after_a_library_has_sent_ahead(
+    quoit_memory: MemoryStore, executes: bool
+) -> None:
+    with quoit_memory.client() as db, db.pipeline() as pipeline:
+        pipeline.watch("k")
+        connection: Any = pipeline.connection
+        connection.send_command("ECHO", "a")
+        connection.send_command("ECHO", "stale")
+        connection.read_response()
+        if executes:
+            pipeline.multi()
+            assert pipeline.echo("new").execute() == [b"new"]
+        else:
+            assert pipeline.echo("new") == b"new"
 
 
 def test_the_next_call_of_a_library_gets_its_own_reply_after_one_has_raised(single: Any) -> None:

@@ -3,7 +3,6 @@
 import sys
 from collections.abc import Sequence
 from threading import get_ident
-from traceback import walk_stack
 from typing import Any
 
 import redis
@@ -39,18 +38,11 @@ SILENT = "the store has sent nothing within the time-out"
 _PARSER_BYTES = 64 * 1024
 """The parser gets no further replies while it has this much, because hiredis moves its unparsed bytes after
 each reply."""
-_CLIENTS = ("redis.client", "redis.asyncio.client")
 
 
 def is_news(message: PushNotification) -> bool:
     """Whether this is a message of CLIENT TRACKING, which comes between the replies."""
     return is_word(message[0], *NEWS_WORDS)
-
-
-def _is_within_client() -> bool:
-    """Whether a command or pipeline of redis-py has led to this call."""
-    frames = walk_stack(sys._getframe())
-    return any(frame.f_globals.get("__name__") in _CLIENTS for frame, _ in frames)
 
 
 def _count_to_fill(writes: list[bytes], room: int) -> int:
@@ -367,7 +359,7 @@ class Common:
         watches keys, so it may still have the reply to an interrupted command."""
         is_stale = self._begins and channel.owes > 0 and not self._sends_ahead(channel)
         must = is_stale and channel.discard_replies(self)
-        self._begins = False
+        self._begins = self._retry.is_of_client = False
         return must
 
     def _sends_ahead(self, channel: Channel) -> bool:
@@ -375,7 +367,7 @@ class Common:
         last sent something, it has read as many replies as that has added, and no call has raised."""
         if channel.owes > channel.backlog or self._retry.has_raised:
             return False
-        return not (getattr(self, "has_cache", False) or _is_within_client())
+        return not (getattr(self, "has_cache", False) or self._retry.is_of_client)
 
     def _keep_state(self, channel: Channel | None) -> None:
         """Let the next connection use the database that the client has selected on this one, as in

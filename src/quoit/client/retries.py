@@ -46,6 +46,7 @@ _PATIENCE_S = 3.0
 _PAUSE_MIN_S = 0.02
 _PAUSE_MAX_S = 0.5
 _DOUBLINGS_MAX = 32
+_CLIENTS = ("redis.client", "redis.asyncio.client")
 
 
 _Result = TypeVar("_Result")
@@ -184,9 +185,11 @@ class SingleAttempt(RetryBase):
     """The policy of a store in memory, which repeats nothing.
 
     has_raised  whether an exception has ended a call. The connection resets this, also when it sends
+    is_of_client  whether the latest call runs a function of redis-py's clients and pipelines, rather than one
+                of a library. The connection resets this when it sends
     """
 
-    has_raised = False
+    has_raised = is_of_client = False
 
     def call_with_retry(
         self,
@@ -195,6 +198,7 @@ class SingleAttempt(RetryBase):
         is_retryable: _RetryRule | None = None,
         with_failure_count: bool = False,
     ) -> _Result:
+        self.is_of_client = getattr(do, "__module__", None) in _CLIENTS
         try:
             return do()
         except OutcomeUnknown:
@@ -211,7 +215,7 @@ class SingleAttempt(RetryBase):
 class AsyncSingleAttempt(AsyncRetryBase):
     """Like SingleAttempt, for asyncio."""
 
-    has_raised = False
+    has_raised = is_of_client = False
 
     async def call_with_retry(
         self,
@@ -220,6 +224,7 @@ class AsyncSingleAttempt(AsyncRetryBase):
         is_retryable: _RetryRule | None = None,
         with_failure_count: bool = False,
     ) -> _Result:
+        self.is_of_client = getattr(do, "__module__", None) in _CLIENTS
         try:
             return await do()
         except OutcomeUnknown:
