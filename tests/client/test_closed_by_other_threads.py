@@ -12,16 +12,17 @@ from typing import Any
 
 import pytest
 import redis
+from redis.asyncio.retry import Retry
+from redis.backoff import NoBackoff
 
 import quoit
 from quoit.client.memory_async import AsyncMemoryConnection
+from quoit.client.nodes import AsyncNodeConnection
 from quoit.client.testing import MemoryStore
-from tests.client.fake import FakeNode
-from tests.known_limits import limit
+from tests.client.fake import HANG_UP, FakeNode
 from tests.real.nodes import PATIENCE_S
 
 _Start = Callable[[Coroutine[Any, Any, Any]], Future[Any]]
-_NO_LOCK = "a pool closes its connections without regard to other threads"
 _TRACED = ("quoit.client.pool", "quoit.client.careful_async", "redis.asyncio.connection")
 
 
@@ -55,7 +56,6 @@ def _close_with_pause(db: Any, line: int, pause: Callable[[], None]) -> bool:
 
 
 @pytest.mark.slow
-@limit(_NO_LOCK, RuntimeError)
 def test_closing_succeeds_whenever_another_thread_opens_a_connection(start: _Start) -> None:
     async def take(pool: Any) -> Any:
         return await pool.get_connection()
@@ -81,7 +81,6 @@ def test_closing_succeeds_whenever_another_thread_opens_a_connection(start: _Sta
         assert line > 5
 
 
-@limit(_NO_LOCK, redis.ConnectionError)
 def test_commands_in_memory_get_their_replies_although_another_thread_closes_the_client(
     quoit_memory: MemoryStore, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -103,3 +102,80 @@ def test_commands_in_memory_get_their_replies_although_another_thread_closes_the
             assert await db.blpop("q", 0.001) is None
 
     asyncio.run(main())
+
+
+def _before_reads(monkeypatch: pytest.MonkeyPatch, do: Callable[[Any], None]) -> None:
+    """Call `do` with the connection before each read of the login for a repeated write."""
+    read = AsyncNodeConnection.read_response
+
+    async def do_and_read(connection: Any, *args: Any, **options: Any) -> Any:
+        if connection.numbers.doubt is not None and connection._logs_in:
+            do(connection)
+        return await read(connection, *args, **options)
+
+    monkeypatch.setattr(AsyncNodeConnection, "read_response", do_and_read)
+
+
+@pytest.mark.slow
+def test_a_write_keeps_its_number_whenever_it_begins_during_the_closing(
+    start: _Start, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The closing ends while the write logs in for its repetition."""
+    logs_in, is_closed = threading.Event(), threading.Event()
+
+    def wait(connection: Any) -> None:
+        logs_in.set()
+        is_closed.wait(PATIENCE_S)
+
+    def pause() -> None:
+        node.answers.append(HANG_UP)
+        writes.append(start(db.set("k", 2)))
+        assert logs_in.wait(PATIENCE_S)
+
+    _before_reads(monkeypatch, wait)
+    with closing(FakeNode()) as node:
+        node.once = b":1\r\n"
+        for line in itertools.count():
+            db = quoit.connect_async(f"redis://{node.address}", retry=Retry(NoBackoff(), 3))
+            writes: list[Future[Any]] = []
+            start(db.set("k", 1)).result(PATIENCE_S)
+            logs_in.clear()
+            is_closed.clear()
+            has_paused = _close_with_pause(db, line, pause)
+            is_closed.set()
+            if not has_paused:
+                break
+            assert writes[0].result(PATIENCE_S) is True
+            assert b"AGAIN" in node.greetings[-1]
+            start(db.aclose()).result(PATIENCE_S)
+        assert line > 5
+
+
+def test_a_write_is_not_repeated_without_its_number_if_its_login_loses_count(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """A thread that calls the connection's own `disconnect` can reset the count at any moment."""
+
+    async def main() -> None:
+        async with quoit.connect_async(f"redis://{node.address}") as db:
+            with pytest.raises(quoit.OutcomeUnknown):
+                await db.incr("k")
+
+    _before_reads(monkeypatch, lambda connection: connection._forget_replies())
+    with closing(FakeNode(HANG_UP)) as node:
+        node.once = b":1\r\n"
+        asyncio.run(main())
+        assert node.names == [b"INCRBY"]
+
+
+@pytest.mark.parametrize("single", [False, True])
+def test_closing_ends_a_pop_that_waits_in_memory_in_another_thread(
+    start: _Start, quoit_memory: MemoryStore, single: bool
+) -> None:
+    db = quoit_memory.async_client(single_connection_client=single)
+    asyncio.run(db.ping())
+    pop = start(db.blpop("q", 0))
+    start(asyncio.sleep(0)).result(PATIENCE_S)
+    asyncio.run(db.aclose())
+    with pytest.raises(redis.ConnectionError):
+        pop.result(PATIENCE_S)

@@ -291,6 +291,9 @@ class AsyncCareful(Rule, AsyncConnectionBase):
         if self._unread < 0:
             # redis-py has already subscribed to the channels of a PubSub again.
             self.numbers.known = False
+            if self.numbers.doubt is not None:
+                # Another thread has reset the count during this login. The write would go without its number.
+                raise unknown(self.numbers.doubt)
             return
         if packed := self._reselection():
             await self.send_packed_command(packed, check_health=False)
