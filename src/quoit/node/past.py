@@ -1,25 +1,31 @@
 """Finds the committed entries of a shard on this node: in the log of its replica, or in the history
-(storage/history.py). services/history.py asks."""
+(storage/history.py). services/history.py asks.
+
+Moves, snapshots and damage leave each node with some stretches of a shard's log. `join` decides where a
+reader begins, by the same rule for the stretches of one node and for those of several.
+"""
 
 from collections.abc import Callable
 from contextlib import closing, suppress
 from functools import partial
 
 import msgspec
+from msgspec.structs import replace
 
 from quoit.base.checksum import crc32c
 from quoit.base.errors import Corruption
 from quoit.node.disk import Disk
 from quoit.quorum.agreement import GIVE, Entry
 from quoit.shard.replica import Replica
-from quoit.shard.seeking import first_moment, givers_after, last_until
+from quoit.shard.seeking import Read, first_moment, givers, last_until
 from quoit.shard.state import ShardState
 from quoit.storage.history_files import OldReader, Run
 
-__all__ = ["Found", "LogPart", "Past", "Start"]
+__all__ = ["Finding", "Found", "LogPart", "Past", "Start", "Stretch", "join"]
 
 _WHOLE = 2
 """A log that begins here or earlier lacks nothing, because the first entry never has effects."""
+_NEVER = 1 << 62
 
 
 class LogPart(msgspec.Struct, frozen=True, array_like=True):
@@ -47,26 +53,75 @@ class Start(msgspec.Struct, frozen=True, array_like=True):
     ended: list[int]
 
 
-Found = LogPart | Start | Callable[[], LogPart | Start | None] | None
-"""An answer, or None if entries are missing. If old segments have to be read for that, a function that does
-so, and may run in another thread."""
+class Stretch(msgspec.Struct, frozen=True, array_like=True):
+    """What the committed entries from `first` to `last` say about one moment.
+
+    after      the last of them with effects that are not later than the moment, or `first` - 1
+    since      no effects up to `after` are later than this. If it is later than the moment, the place of the
+               moment may be before the stretch
+    has_later  whether it has effects that are later than the moment
+    givers     shard -> its last moment, for each TAKE
+    give       the index of the GIVE that ends the shard, or 0
+    taken      all shards that this one has taken, if the stretch ends in a replica that is up to date
+    """
+
+    first: int
+    last: int
+    after: int
+    since: int
+    has_later: bool
+    givers: dict[int, int]
+    give: int
+    taken: tuple[int, ...] | None = None
+
+    @property
+    def is_final(self) -> bool:
+        """Whether no later entry can name a shard that a reader has to know when it begins."""
+        return self.give > 0 or self.taken is not None
+
+
+Finding = LogPart | Start | list[Stretch] | None
+"""An answer. If entries are missing, None for LOG, and for SEEK the stretches that the node has."""
+Found = Finding | Callable[[], Finding]
+"""If old segments have to be read, a function that does so, and may run in another thread."""
+
+
+def join(stretches: list[Stretch], moment: int, takes: int) -> Start | None:
+    """The start for `moment`, if the stretches show its place and all shards that have ended since.
+
+    They show both if they lead from the place to a final stretch without a gap. If they have the TAKE of
+    every shard that was ever taken, it is enough that they lead to the next effects.
+    See Question for `takes`.
+    """
+    places = [one.after for one in stretches if one.since <= moment]
+    if not places:
+        return None
+    # Marks and changes of receipts can follow the GIVE that ends the shard. A reader has to begin before that
+    # entry, or it would ask for more when the log is over.
+    after = reach = min([max(places), *(one.give - 1 for one in stretches if one.give)])
+    lasts = {giver: last for one in stretches for giver, last in one.givers.items()}
+    named = [set(one.taken) <= set(lasts) for one in stretches if one.taken is not None]
+    has_all_takes = takes >= 0 and (all(named) if named else len(lasts) == takes)
+    for one in sorted(stretches, key=lambda one: one.first):
+        if one.first - 1 <= reach and one.last >= after:
+            if one.is_final or (one.has_later and has_all_takes):
+                return Start(after, moment, [giver for giver in lasts if lasts[giver] > moment])
+            reach = max(reach, one.last)
+    return None
 
 
 class _Live(msgspec.Struct, frozen=True):
     """What a search in the history must know about the replica.
 
-    oldest     all entries after this moment are in its log
-    merges     the entries GIVE and TAKE in its log
-    landmarks  see Compaction
+    log        the stretch that its log has
     first      the first moment in its log, or 0
+    landmarks  see Compaction
     state      a copy of its state record
     """
 
-    first_index: int
-    oldest: int
-    merges: list[Entry]
-    landmarks: dict[int, int]
+    log: Stretch
     first: int
+    landmarks: dict[int, int]
     state: ShardState
 
 
@@ -113,143 +168,107 @@ class Past:
 
     def start(self, moment: int, takes: int) -> Found:
         """Where the entries after a moment begin. See Question for `takes`."""
-        replica, history, live = self.replica, self.disk.log.old, None
-        if replica is not None:
-            state = replica.state
-            is_behind = takes < 0 or len(state.taken) < takes or state.moment <= moment
-            if is_behind and not self.leads and state.given is None:
-                return None
-            low, high, read = (
-                replica.core.first_index,
-                state.applied_index,
-                partial(_entry, replica),
-            )
-            merges = [read(index) for index in history.merges(self.shard, low, high)]
-            after = last_until(read, low, high, moment)
-            if after >= low:
-                return self._start_after(after, moment, merges)
-            _, first = first_moment(read, low, high) or (0, 0)
-            oldest = first - 1 if first else state.moment
-            landmarks = dict(self.disk.compaction.landmarks.get(self.shard, {}))
-            live = _Live(low, oldest, merges, landmarks, first, msgspec.structs.replace(state))
+        history = self.disk.log.old
+        live = self._live(self.replica, moment, takes) if self.replica is not None else None
+        if live is not None and live.log.after >= live.log.first:
+            return _conclude([live.log], moment, takes)
         old = history.reader(self.shard)
-        runs = _unbroken(old.runs, live.first_index if live else None)
-        indexes = history.merges(self.shard, runs[0].first, runs[-1].last) if runs else []
-        search = partial(self._search, old, runs, indexes, live, moment)
-        if live is not None and moment and len(runs) < len(old.runs):
-            known = history.merges(self.shard, 0, live.first_index - 1)
-            is_whole = partial(_has_all_merges, live.state)
-            return lambda: search() or _start_before_gap(old, known, live.merges, is_whole, moment)
-        if live is None and moment and runs:
-            # The copy has moved away, so the later entries are on other nodes.
-            known = history.merges(self.shard, 0, runs[-1].last)
-            is_whole = partial(_has_takes, takes)
-            return lambda: search() or _start_before_gap(old, known, [], is_whole, moment)
-        return search if runs else search()
+        merges = history.merges(self.shard, 0, _NEVER)
 
-    def _start_after(self, index: int, moment: int, merges: list[Entry]) -> Start:
-        """Marks and changes of receipts can follow the GIVE that ends the shard. A reader has to begin
-        before that entry, or it would ask for more when the log is over."""
-        bounds = [entry.index - 1 for entry in merges if self._ends([entry])]
-        return Start(min([index, *bounds]), moment, givers_after(merges, moment))
+        def search() -> Finding:
+            with closing(old):
+                return _conclude(self._stretches(old, merges, live, moment), moment, takes)
 
-    def _search(
-        self, old: OldReader, runs: list[Run], merges: list[int], live: _Live | None, moment: int
-    ) -> Start | None:
-        with closing(old):
-            # Damage makes the history begin later.
-            for skipped in range(len(runs) + 1):
-                with suppress(Corruption):
-                    return self._start_in(old, runs[skipped:], merges, live, moment)
-        return None
+        return search if old.runs else search()
 
-    def _start_in(
-        self, old: OldReader, runs: list[Run], indexes: list[int], live: _Live | None, moment: int
-    ) -> Start | None:
-        if live is not None:
-            low, high = runs[0].first if runs else live.first_index, live.first_index - 1
-        elif runs:
-            low, high = runs[0].first, runs[-1].last
+    def _live(self, replica: Replica, moment: int, takes: int) -> _Live:
+        state, read = replica.state, partial(_entry, replica)
+        low, high = replica.core.first_index, state.applied_index
+        merges = self.disk.log.old.merges(self.shard, low, high)
+        log = self._stretch(read, low, high, merges, moment)
+        is_behind = takes < 0 or len(state.taken) < takes or state.moment <= moment
+        if self.leads or state.given is not None or not is_behind:
+            log = replace(log, taken=state.taken)
+        _, first = first_moment(read, low, high) or (0, 0)
+        landmarks = dict(self.disk.compaction.landmarks.get(self.shard, {}))
+        return _Live(log, first, landmarks, replace(state))
+
+    def _stretch(self, read: Read, low: int, high: int, merges: list[int], moment: int) -> Stretch:
+        """Raises Corruption. `merges` has the indexes of all entries GIVE and TAKE, and perhaps others."""
+        after = last_until(read, low, high, moment)
+        later = first_moment(read, after + 1, high)
+        if after >= low:
+            _, since = first_moment(read, after, after) or (0, 0)
+        elif low <= _WHOLE:
+            since = 0
         else:
-            return None
-        merges = [old.entry(index) for index in indexes if low <= index <= high]
-        if live is not None:
-            merges += live.merges
-        elif not self._ends(merges):
-            return None  # Later entries are missing here, and might name shards that have ended.
-        after = last_until(old.entry, low, high, moment)
-        if after < low and low > _WHOLE:
-            first = first_moment(old.entry, low, high)
-            bounds = [first[1] - 1] if first else []
-            if live is not None:
-                bounds.append(live.oldest)
-                bounds += [known for index, known in live.landmarks.items() if index >= low - 1]
-                if _lacks_nothing(live.state, first[1] if first else live.first, merges):
-                    # The feed's reader refuses IDs from before a restore.
-                    bounds.append(0)
-            if not bounds or 0 < moment < min(bounds):
-                return None
-            moment = moment or min(bounds)
-        return self._start_after(after, moment, merges)
+            since = later[1] - 1 if later else _NEVER  # Moments rise along the log.
+        entries = [read(index) for index in merges if low <= index <= high]
+        give = next((entry.index for entry in entries if self._ends([entry])), 0)
+        return Stretch(low, high, after, since, later is not None, givers(entries), give)
+
+    def _stretches(
+        self, old: OldReader, merges: list[int], live: _Live | None, moment: int
+    ) -> list[Stretch]:
+        """All that this node has. The one with the replica's log is the last."""
+        found = []
+        for runs in _unbroken(old.runs):
+            high = runs[-1].last
+            if live is not None and runs[0].first < live.log.first:
+                high = min(high, live.log.first - 1)
+            # Damage makes a stretch begin later.
+            for low in (run.first for run in runs if run.first <= high):
+                with suppress(Corruption):
+                    found.append(self._stretch(old.entry, low, high, merges, moment))
+                    break
+        if live is None:
+            return found
+        before = next((one for one in found if one.last + 1 == live.log.first), None)
+        return [*(one for one in found if one is not before), _with_replica(before, live)]
 
 
-def _start_before_gap(
-    old: OldReader,
-    indexes: list[int],
-    later: list[Entry],
-    is_whole: Callable[[list[Entry]], bool],
-    moment: int,
-) -> Start | None:
-    """The start among entries that a gap follows, as it does after a snapshot or a move. LOG looks for the
-    rest on the other nodes. Returns None unless a node without the gap would give the same answer.
-
-    indexes   those of the merges in the history; `later` are the merges in the replica's log
-    is_whole  whether some merges are all that the shard has had
-    """
-    with closing(old), suppress(Corruption):
-        kept = [one for one in indexes if any(run.first <= one <= run.last for run in old.runs)]
-        merges = [*map(old.entry, kept), *later]
-        if not is_whole(merges):
-            return None
-        earlier = old.runs
-        while runs := _unbroken(earlier, None):
-            low, high = runs[0].first, runs[-1].last
-            after = last_until(old.entry, low, high, moment)
-            if after >= low or low <= _WHOLE:
-                if first_moment(old.entry, after + 1, high) is None:
-                    return None  # The place may be in the gap.
-                return Start(after, moment, givers_after(merges, moment))
-            earlier = earlier[: -len(runs)]
-    return None
+def _with_replica(before: Stretch | None, live: _Live) -> Stretch:
+    """The stretch of the replica's log and of the history just `before` it. The replica's state can show that
+    the missing entries are older than the stretch alone would say."""
+    whole, state, first = live.log, live.state, live.first
+    if before is not None:
+        first = before.since + 1 if before.has_later else first
+        whole = replace(
+            whole,
+            first=before.first,
+            after=before.after,
+            since=min(before.since, whole.since),
+            has_later=before.has_later or whole.has_later,
+            givers=before.givers | whole.givers,
+            give=before.give or whole.give,
+        )
+    if whole.after >= whole.first:
+        return whole
+    bounds = [whole.since, state.moment]
+    bounds += [known for index, known in live.landmarks.items() if index >= whole.after]
+    # A shard that has ended may lack its GIVE, for which a reader would wait for ever.
+    if first == state.origin and state.given is None and set(state.taken) <= set(whole.givers):
+        bounds.append(0)  # The feed's reader refuses IDs from before a restore.
+    return replace(whole, since=min(bounds))
 
 
-def _has_all_merges(state: ShardState, merges: list[Entry]) -> bool:
-    """Whether the shard has not ended, and these entries name all shards that it has taken."""
-    return state.given is None and set(state.taken) <= set(givers_after(merges, -1))
-
-
-def _has_takes(takes: int, merges: list[Entry]) -> bool:
-    """Like `_has_all_merges`, on a node without a replica. See Question for `takes`."""
-    return len(set(givers_after(merges, -1))) == takes
-
-
-def _lacks_nothing(state: ShardState, first: int, merges: list[Entry]) -> bool:
-    """Whether entries with this first moment and these merges are all that a reader needs of the shard.
-    Those of a shard that has ended may lack its GIVE, for which a reader would wait for ever."""
-    return _has_all_merges(state, merges) and first == state.origin
+def _conclude(stretches: list[Stretch], moment: int, takes: int) -> Start | list[Stretch]:
+    """The answer of one node to SEEK."""
+    if moment:
+        return join(stretches, moment, takes) or stretches
+    final = [one for one in stretches if one.is_final and one.since < _NEVER]
+    return (join(final[-1:], final[-1].since, takes) if final else None) or []
 
 
 def _entry(replica: Replica, index: int) -> Entry:
     return replica.core.entries_between(index, index + 1, 0)[0]
 
 
-def _unbroken(runs: list[Run], until: int | None) -> list[Run]:
-    """The newest runs without a gap between them, or before the index `until`."""
-    found: list[Run] = []
-    for run in reversed(runs):
-        if until is not None and run.last + 1 < until:
-            break
-        if until is None or run.first < until:
-            found.append(run)
-            until = run.first
-    return found[::-1]
+def _unbroken(runs: list[Run]) -> list[list[Run]]:
+    """The runs in groups without a gap."""
+    groups: list[list[Run]] = []
+    for run in runs:
+        if not groups or groups[-1][-1].last + 1 < run.first:
+            groups.append([])
+        groups[-1].append(run)
+    return groups

@@ -7,7 +7,7 @@ import msgspec
 from quoit.base.errors import Corruption
 from quoit.quorum.agreement import EFFECTS, TAKE, Entry
 
-__all__ = ["Read", "first_moment", "givers_after", "last_until"]
+__all__ = ["Read", "first_moment", "givers", "last_until"]
 
 Read = Callable[[int], Entry]
 """Returns the entry at an index. Raises Corruption."""
@@ -50,7 +50,7 @@ def last_until(read: Read, low: int, high: int, moment: int) -> int:
     return found
 
 
-def givers_after(entries: Iterable[Entry], moment: int) -> list[int]:
-    """The shards whose slots these entries take, and that had effects after `moment`."""
+def givers(entries: Iterable[Entry]) -> dict[int, int]:
+    """The shards whose slots these entries take, each with its last moment."""
     takes = (_numbers(entry, 0, _MOMENT) for entry in entries if entry.kind == TAKE)
-    return [giver for giver, last in takes if last > moment]
+    return {take[0]: take[1] for take in takes}

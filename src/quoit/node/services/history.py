@@ -10,7 +10,8 @@ of a follower may have newer records. A base stays on the node where it began, e
 
 If the leader no longer has the entries for LOG or SEEK, neither in its log nor in its history (node/past.py),
 it asks the other nodes, one after the other. For a shard that has ended, the node that was asked does that.
-GONE means that no connected node has them.
+GONE means that no connected node has them. A node that cannot answer SEEK alone puts its stretches of the log
+behind its GONE, where older releases ignore them. The asking node joins those of all nodes.
 
 For SEEK with 0, the other replicas may have older entries than the node that has answered. They are asked
 all at once, and the oldest start that arrives within a second is the answer.
@@ -30,7 +31,7 @@ from quoit.base.seams import Clock
 from quoit.base.slots import META_SHARD
 from quoit.node.dispatcher import Dispatcher
 from quoit.node.links import Links
-from quoit.node.past import LogPart, Past, Start
+from quoit.node.past import Finding, LogPart, Past, Start, Stretch, join
 from quoit.node.service import Service, reader
 from quoit.node.services.outboxes import Outboxes
 from quoit.node.services.participant import Answered, run_step
@@ -143,6 +144,7 @@ Done = Callable[[bytes], None]
 
 _read = reader(Ask | Answer)
 _encode = msgspec.msgpack.Encoder().encode
+_stretches = msgspec.msgpack.Decoder(list[Stretch]).decode
 
 
 class Copy(msgspec.Struct):
@@ -341,18 +343,29 @@ class History(Service):
         if question.kind == SEEK and not question.after:
             done = partial(self._seek_older, question, done)
         failure = _COMPACTED % question.shard
-        self._look(question, partial(self._searched, question, done, None, failure))
+        self._look(question, partial(self._searched, question, done, None, [], failure))
 
     def _searched(
-        self, question: Question, done: Done, others: list[int] | None, failure: bytes, reply: bytes
+        self,
+        question: Question,
+        done: Done,
+        others: list[int] | None,
+        stretches: list[Stretch],
+        failure: bytes,
+        reply: bytes,
     ) -> None:
         """One node has replied. `others` are the nodes that are left to ask, None if this is the first reply.
-        `failure` is the result if none has the entries."""
+        `stretches` are those of the earlier replies. `failure` is the result if none has the entries."""
         if not reply.startswith(b"-"):
             done(reply)
             return
         if not reply.startswith(b"-GONE"):
             failure = reply
+        elif attached := reply.partition(b"\r\n")[2]:
+            stretches += _stretches(attached)
+            if start := join(stretches, question.after, question.takes or 0):
+                done(_bulk(start))
+                return
         if others is None:
             replica = self.shards.replicas.get(question.shard)
             members = replica.core.members.everyone if replica is not None else ()
@@ -363,7 +376,7 @@ class History(Service):
                 key=lambda peer: (peer not in self.silent, peer not in far, peer in members, peer),
             )
         if others:
-            answered = partial(self._searched, question, done, others, failure)
+            answered = partial(self._searched, question, done, others, stretches, failure)
             self._ask_node(others.pop(), question, answered)
         else:
             done(failure)
@@ -417,7 +430,9 @@ class History(Service):
             # The entry was applied long ago, so only the history lacks it. That must not stop the node.
             found = None
 
-        def reply(answer: LogPart | Start | None) -> bytes:
+        def reply(answer: Finding) -> bytes:
+            if isinstance(answer, list):
+                return _COMPACTED % shard + (_encode(answer) if answer else b"")
             return _COMPACTED % shard if answer is None else _bulk(answer)
 
         def finished(answer: bytes) -> None:

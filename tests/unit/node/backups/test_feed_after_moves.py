@@ -4,10 +4,11 @@ import pytest
 
 from quoit.cluster.membership import Request
 from quoit.cluster.state import ClusterState
+from quoit.node.services.history import SEEK
 from tests.known_limits import beyond
 from tests.unit.node.backups.test_feed import Consumer, write
 from tests.unit.node.backups.test_history import end, lose_history, state
-from tests.unit.node.backups.test_old_segments import restart, small
+from tests.unit.node.backups.test_old_segments import GONE, ask, restart, small
 from tests.unit.node.harness import Client
 from tests.unit.node.splits.test_splitting import split
 
@@ -61,27 +62,26 @@ def test_a_consumer_gets_the_changes_from_before_a_merge_and_a_move(monkeypatch)
     assert consumer.read_all() == written
 
 
-def test_a_former_node_that_has_not_seen_a_merge_names_no_start_before_it(monkeypatch):
-    """The reader would leave out the changes of the shard that has ended."""
+@pytest.mark.parametrize("is_lost", [False, True])
+def test_a_former_node_that_has_not_seen_a_merge_names_no_start_before_it(is_lost, monkeypatch):
+    """The reader would leave out the changes of the shard that has ended. Only the new node can name that."""
     cluster = small(2, replication_factor=1)
-    consumer = Consumer(cluster)
-    write(cluster, "first")
+    consumer, written = Consumer(cluster), write(cluster, "first")
     consumer.read_all()
-    write(cluster, "second")
+    moment = state(cluster).moment
+    written += write(cluster, "second")
     move(cluster)
-    split_write_and_merge(cluster, monkeypatch)
+    written += split_write_and_merge(cluster, monkeypatch)
     cluster.members[1].feed.kept.clear()
-    assert consumer.read().startswith("GONE")
+    if is_lost:
+        lose_history(cluster, cluster.leader())
+        assert ask(cluster, SEEK, moment) is GONE
+        assert consumer.read().startswith("GONE")
+    else:
+        assert consumer.read_all() == written
 
 
-@pytest.mark.parametrize(
-    ("count", "has_merged"),
-    [
-        (2, False),
-        (1, True),
-        beyond("a node keeps the place of only one of the consumers at an ID", 2, True),
-    ],
-)
+@pytest.mark.parametrize(("count", "has_merged"), [(2, False), (1, True), (2, True)])
 def test_consumers_that_wait_at_the_same_id_go_on_after_a_move(count, has_merged, monkeypatch):
     cluster = small(2, replication_factor=1)
     if has_merged:
@@ -105,10 +105,7 @@ def test_consumers_that_wait_at_the_same_id_go_on_after_a_move(count, has_merged
         assert consumer.read_all() == [("order", "first"), ("order", "second")]
 
 
-@pytest.mark.parametrize(
-    "writes_first",
-    [True, beyond("no node has changes on both sides of the ID, so none names its place", False)],
-)
+@pytest.mark.parametrize("writes_first", [True, False])
 def test_an_id_from_plus_outlasts_a_move_and_a_restart(writes_first):
     cluster = small(2, replication_factor=1)
     write(cluster, "too early")
@@ -146,4 +143,21 @@ def test_a_former_node_keeps_the_last_changes_before_its_removal(crashes):
     cluster.pass_ms(200)
     cluster.held.clear()
     restart(cluster, source)
+    assert consumer.read_all() == written
+
+
+def test_a_former_node_gives_its_changes_while_the_shard_moves_back():
+    cluster = small(2, replication_factor=1)
+    consumer, written = Consumer(cluster), write(cluster, "first")
+    consumer.read_all()
+    written += write(cluster, "v" * 500)
+    move(cluster)
+    source, target = cluster.leader(), cluster.follower()
+    cluster.still.add(target)  # Its new replica stays empty.
+    cluster.members[source].membership.begin(
+        Request(kind="move", shard=0, node=target, source=source)
+    )
+    cluster.pass_ms(200)
+    assert cluster.nodes[target].replicas[0].state.applied_index == 0
+    cluster.members[1].feed.kept.clear()
     assert consumer.read_all() == written

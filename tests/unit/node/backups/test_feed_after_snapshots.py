@@ -84,9 +84,6 @@ def test_a_node_that_has_missed_a_merge_names_no_start_before_it():
     assert ask(cluster, SEEK, early) is GONE
 
 
-@pytest.mark.xfail(
-    strict=True, reason="one node must have the whole rest of a shard that has ended"
-)
 def test_a_consumer_joins_the_histories_of_a_shard_that_has_ended():
     cluster = small()
     split(cluster)

@@ -3,7 +3,6 @@
 import pytest
 
 from quoit.cluster.membership import Request
-from tests.known_limits import beyond
 from tests.unit.node.backups.test_feed import Consumer, write
 from tests.unit.node.backups.test_old_segments import small
 
@@ -21,14 +20,7 @@ def move(cluster, target):
     assert not cluster.nodes[source].replicas
 
 
-@pytest.mark.parametrize(
-    ("moves", "is_quiet"),
-    [
-        (1, True),
-        (2, False),
-        beyond("former nodes do not find a place between their histories", 2, True),
-    ],
-)
+@pytest.mark.parametrize(("moves", "is_quiet"), [(1, True), (2, False), (2, True)])
 def test_a_consumer_goes_on_after_moves(moves, is_quiet):
     """`is_quiet`: the shard has no change between the consumer's ID and the first move."""
     cluster = small(replication_factor=1)
@@ -43,9 +35,7 @@ def test_a_consumer_goes_on_after_moves(moves, is_quiet):
     assert consumer.read_all() == written
 
 
-@pytest.mark.parametrize(
-    "count", [2, beyond("a former node does not name the place of its first change", 1)]
-)
+@pytest.mark.parametrize("count", [2, 1])
 def test_the_id_of_an_early_change_after_a_move_outlasts_the_next_move(count):
     cluster = small(replication_factor=1)
     second, third = cluster.followers()
