@@ -463,13 +463,14 @@ SQL_MUTANTS = [
     ),
     Mutant(
         id="xSQLNEW1",
-        what="SQLite keeps the pages of a new database that was deleted and created again",
+        what="the cache applies changes to another version than the one that it has asked about",
         module="quoit.client.sql.cache",
         function="Cache.refresh",
-        old="since and ",
-        new="",
+        old="continue",
+        new="moves = self._moves",
         checks="test",
-        test="tests/sql/test_recreated_databases.py::test_a_late_first_pull_revives_no_rows",
+        test="tests/sql/test_identity.py"
+        "::test_a_client_that_reaches_two_stores_does_not_mix_their_pages[True]",
     ),
     Mutant(
         id="xSQLNEW2",

@@ -9,7 +9,6 @@ import pytest
 import quoit
 import quoit.sql
 from quoit.client import store
-from tests.known_limits import beyond
 from tests.real.nodes import Cluster, client_at, port_of, sure
 from tests.sql.conftest import column, remote_of
 
@@ -119,9 +118,7 @@ def test_cached_pages_do_not_pass_for_those_of_another_database_number(tmp_path)
             assert column(quoit.sql.connect(f"{address}/2", "shop")) == ["new", "second"]
 
 
-@pytest.mark.parametrize(
-    "overlap", [False, beyond("the cache takes overlapping replies for those of one store", True)]
-)
+@pytest.mark.parametrize("overlap", [False, True])
 def test_a_client_that_reaches_two_stores_does_not_mix_their_pages(url, monkeypatch, overlap):
     """After a symbolic link has changed, a client can have sockets to both of its targets."""
     clients = [quoit.connect(url), quoit.connect(f"{url}-other")]
@@ -156,3 +153,22 @@ def test_a_client_that_reaches_two_stores_does_not_mix_their_pages(url, monkeypa
         b"first",
         b"second",
     ]
+
+
+def test_a_reader_that_others_always_overtake_asks_only_twice(url, process, monkeypatch):
+    con, other, writer = quoit.sql.connect(url, "shop"), quoit.sql.connect(url, "shop"), process()
+    writer.execute("create table t(x)")
+    remote, asked = remote_of(con), []
+
+    def overtaken_pull(since):
+        monkeypatch.undo()
+        asked.append(since)
+        writer.execute("insert into t values (1)")
+        column(other)
+        writer.execute("insert into t values (2)")
+        if len(asked) < 5:
+            monkeypatch.setattr(remote, "pull", overtaken_pull)
+        return type(remote).pull(remote, since)
+
+    monkeypatch.setattr(remote, "pull", overtaken_pull)
+    assert (column(con), len(asked)) == ([1, 1, 2], 2)

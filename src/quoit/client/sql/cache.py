@@ -64,6 +64,7 @@ class Cache:
     def refresh(self, lock_wait_s: float | None = None) -> bool:
         """Learn what others have committed. With `lock_wait_s`, also ask for the writer's lock, and return
         whether the process has it."""
+        needed = 0
         while True:
             with self._lock:
                 since, moves = self.version, self._moves
@@ -75,13 +76,12 @@ class Cache:
                 return False
             with self._lock:
                 if moves != self._moves:
-                    # Another thread has learned something, too. A deletion has no place in their order,
-                    # and the changes since version 0 do not show one.
-                    if not (since and news.version and self.version):
-                        continue
-                    if news.version < self.version:
+                    # Another thread has learned something, too, perhaps from another store. So the changes
+                    # do not fit the cache any more. A deletion has no place in the order of versions.
+                    needed = needed or news.version
+                    if 0 < needed <= self.version:
                         return True
-                    moves = self._moves
+                    continue
                 if news.version != self.version:
                     uninterrupted(self._advance, moves, news.version, news.length, _changes(news))
                 return True
