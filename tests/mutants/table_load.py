@@ -68,9 +68,9 @@ LOAD_MUTANTS = [
         id="xQUEUEDUSER",
         what="a change of users that was queued before a freeze runs after it",
         module="quoit.cluster.users",
-        function="Users.drop_abandoned",
-        old="one.proposal.give_up()",
-        new="pass",
+        function="Users._caught_up",
+        old="if one.given_up:",
+        new="if False:",
         checks="test",
         test="tests/unit/runtime/test_late_changes.py"
         "::test_no_prepared_change_of_users_runs_after_a_freeze",

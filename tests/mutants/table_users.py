@@ -88,7 +88,7 @@ USER_MUTANTS = [
     ),
     _mutant(
         15, "a change of users outlives the right to make it", "gateways.resp.commands.acl:_change",
-        "elif not is_owner and", "elif False and",
+        "None if is_owner else", "None if True else",
         _REVOCATION + "test_a_change_of_users_that_waits_for_its_hashes_ends_with_its_right",
     ),
     _mutant(
@@ -169,6 +169,18 @@ USER_MUTANTS = [
         30, "a change of users is derived from an old copy", "gateways.resp.commands.acl:_change",
         "users.catch_up(begin)", 'begin("")',
         "tests/users/test_old_copies.py::test_a_new_user_gets_no_channels_from_an_outdated_default",
+    ),
+    _mutant(
+        "cut1", "a change of users is checked with the copy of a node that was cut off",
+        "cluster.users:Users.tick", "self.cluster.propose(_NO_CHANGE, partial(then, one))",
+        "self.cluster.propose(one.change, partial(self._proposed, one))",
+        "tests/users/test_user_added_again.py"
+        "::test_a_change_from_a_node_that_was_cut_off_gives_the_new_user_no_old_password",
+    ),
+    _mutant(
+        "cut2", "a change of users waits for a leader after its check", "cluster.users:Users._caught_up",
+        "one.proposal.give_up()", "pass",
+        "tests/users/test_user_added_again.py::test_a_change_that_was_checked_does_not_wait_for_the_end_of_a_cut",
     ),
     _mutant(
         31, "a retired password changes users at a new node", "gateways.resp.commands.acl:_change",

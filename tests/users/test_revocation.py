@@ -357,7 +357,7 @@ def test_a_change_waits_for_a_change_of_users_that_is_tried_again(
     assert admin.take(1) is ...
     late.proposal.end("there is no leader")
     assert admin.take(1) in (1, b"OK")
-    assert b"late" in admin("ACL USERS")
+    assert b"late" not in admin("ACL USERS")
 
 
 def test_a_repeated_transaction_does_not_run_piece_by_piece_without_the_right_to_multi(cluster):

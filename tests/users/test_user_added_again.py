@@ -5,7 +5,6 @@ import pytest
 from quoit.cluster.record import RecordMessage
 from quoit.cluster.state import encode_cluster
 from quoit.node.links import _encode
-from tests.known_limits import beyond
 
 
 def replace_shop_at_node_3(cluster, before_records=lambda: None):
@@ -146,9 +145,7 @@ def test_nothing_that_the_deleted_user_has_begun_shows_later_data(cluster, kind)
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(
-    "cut_s", [6, beyond("the record's leader does not check who has sent a change", 0)]
-)
+@pytest.mark.parametrize("cut_s", [6, 0])
 def test_a_change_from_a_node_that_was_cut_off_gives_the_new_user_no_old_password(cluster, cut_s):
     """`cut_s` is how long the cut goes on after the new user was added."""
     _, go_on = hold_a_change_of_ada(cluster, "offload_audit")
@@ -162,3 +159,22 @@ def test_a_change_from_a_node_that_was_cut_off_gives_the_new_user_no_old_passwor
     cluster.heal()
     cluster.run(5)
     assert "WRONGPASS" in str(cluster.line()("AUTH ada old"))
+
+
+@pytest.mark.slow
+def test_a_change_that_was_checked_does_not_wait_for_the_end_of_a_cut(cluster, monkeypatch):
+    ada, go_on = hold_a_change_of_ada(cluster, "offload_audit")
+    caught_up = []
+    with monkeypatch.context() as patch:
+        patch.setattr(cluster.member(2).users, "_caught_up", lambda *args: caught_up.append(args))
+        go_on()
+    cluster.partition(2)
+    cluster.run(3.2)
+    cluster.member(2).users._caught_up(*caught_up.pop())
+    admin = cluster.line()
+    assert admin("ACL DELUSER ada") == 1
+    assert admin("ACL SETUSER ada on >new +@all ~*") == b"OK"
+    cluster.heal()
+    cluster.run(5)
+    assert "WRONGPASS" in str(cluster.line()("AUTH ada old"))
+    assert ada.take().startswith("NOPERM")

@@ -5,6 +5,10 @@ connected node has *confirmed* it: the node has the new rules, and the commands 
 ones have ended. From then on, nothing that the rules forbid takes effect through these nodes, except writes
 whose clients were told that the outcome is unknown. A node that does not answer is waited for until the
 change's time is over.
+
+Such a node may still have a change of a user who was deleted meanwhile, and the record's leader does not know
+who has asked for a change. So each attempt begins by bringing the node's copy up to date. The node then
+checks the author's rights again, and sends the change at once or not at all.
 """
 
 from collections.abc import Callable
@@ -29,6 +33,7 @@ GIVEN_UP = "ERR this node took too long, and closes the connection; nothing was 
 _PATIENCE_US = 5_000_000
 _AGAIN_US = 50_000
 _NO_CHANGE = DeleteUsers(())
+_OLD_COPY = "TRYAGAIN this node could not get the newest users; nothing was changed"
 _NO_LEVEL = "TRYAGAIN nodes may still run an older release; finish the upgrade first"
 
 
@@ -53,6 +58,7 @@ class UserChange:
     done        is called once, with "" or with the outcome of the `Proposal` that failed
     allowed_at  the version of the record whose rules have allowed the change
     client      the session that has asked for the change, if any
+    refusal     returns why the present rules forbid the change, or ""
     given_up    whether no further attempt may begin
     proposal    the latest attempt; None while the next one waits
     missing     the nodes that have not confirmed the change; None until it is in the record
@@ -65,12 +71,14 @@ class UserChange:
         allowed_at: int,
         until_us: int,
         client: Session | None,
+        refusal: Callable[[], str],
     ) -> None:
         self.change = change
         self.done = done
         self.allowed_at = allowed_at
         self.until_us = until_us
         self.client = client
+        self.refusal = refusal
         self.given_up = False
         self.proposal: Proposal | None = None
         self.missing: list[int] | None = None
@@ -126,11 +134,17 @@ class Users(Service):
         self.is_drained = is_drained
 
     def change(
-        self, change: AclChange, done: Callable[[str], None], client: Session | None = None
+        self,
+        change: AclChange,
+        done: Callable[[str], None],
+        client: Session | None = None,
+        refusal: Callable[[], str] = lambda: "",
     ) -> None:
-        """Make the change. `done` is called in a later turn."""
+        """Make the change. `done` is called in a later turn. See `UserChange` for the arguments."""
         until_us = self.clock.now_us() + _PATIENCE_US
-        self.changes.append(UserChange(change, done, self.cluster.state.version, until_us, client))
+        self.changes.append(
+            UserChange(change, done, self.cluster.state.version, until_us, client, refusal)
+        )
         self._next_us = 0
 
     def catch_up(self, done: Callable[[str], None]) -> None:
@@ -143,8 +157,6 @@ class Users(Service):
         for one in self.changes:
             if one.client is not None and (one.client.given_up or one.client.closed):
                 one.given_up = True
-                if one.proposal is not None:
-                    one.proposal.give_up()
 
     @property
     def in_a_hurry(self) -> bool:
@@ -169,7 +181,23 @@ class Users(Service):
                 if now_us >= one.until_us:
                     self._end(one, _NO_LEVEL)
             elif one.proposal is None:
-                one.proposal = self.cluster.propose(one.change, partial(self._proposed, one))
+                then = self._proposed if one.change is _NO_CHANGE else self._caught_up
+                one.proposal = self.cluster.propose(_NO_CHANGE, partial(then, one))
+
+    def _caught_up(self, one: UserChange, outcome: str) -> None:
+        probe = one.proposal
+        if one.given_up:
+            self._end(one, GIVEN_UP)
+        elif outcome and outcome != UNKNOWN:
+            self._proposed(one, outcome)
+        elif outcome or probe is None or self.cluster.state.version < probe.version:
+            self._proposed(one, _OLD_COPY)
+        elif refusal := one.refusal():
+            self._end(one, refusal)
+        else:
+            one.proposal = self.cluster.propose(one.change, partial(self._proposed, one))
+            # It must neither wait for a leader nor go on to the next one, because the rules may change.
+            one.proposal.give_up()
 
     def _proposed(self, one: UserChange, outcome: str) -> None:
         if not outcome and one.change is _NO_CHANGE:

@@ -248,12 +248,15 @@ def _change(connection: "RespConnection", ticket: int, plan: Callable[[], _Plan]
             answer(resp.error(_FAILED))
         elif isinstance(change, bytes):
             answer(change)
-        elif not is_owner and (denial := _denial(by, access.author(connection), change)):
-            # Hashing can take long, and whoever took the right away meanwhile has not waited for it.
-            answer(resp.error(f"NOPERM {denial.text(by)}"))
         else:
-            users.change(change, partial(report, success), connection.session)
+            done = partial(report, success)
+            users.change(change, done, connection.session, partial(refusal, change))
         connection.kick()
+
+    def refusal(change: AclChange) -> str:
+        # Hashing can take long, and whoever took the right away meanwhile has not waited for it.
+        denial = None if is_owner else _denial(by, access.author(connection), change)
+        return f"NOPERM {denial.text(by)}" if denial else ""
 
     def report(success: bytes, outcome: str) -> None:
         nonlocal is_outage
