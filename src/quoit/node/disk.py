@@ -140,7 +140,12 @@ class Disk:
         shard = replica.id
         if shard in self._replays and ready.committed:
             self._count_replayed(shard, ready.committed)
-        if ready.hard_state is not None or ready.entries or ready.snapshot is not None:
+        if (
+            ready.hard_state is not None
+            or ready.entries
+            or ready.snapshot is not None
+            or ready.chosen
+        ):
             entries = ready.entries
             self.updates.append(
                 ShardUpdate(

@@ -105,6 +105,7 @@ def on_beat(core: Core, sender: NodeId, message: Beat, now_us: int) -> None:
     if core.follow(sender, message.term, now_us):
         round_number = message.round
         core.learn(message.commit, message.commit_term)
+        core.record_if_quiet()
         if core.incomplete:
             # The leader may believe that this log is complete, and so send no entries.
             _ask_for_snapshot(core, sender, message.round)

@@ -15,6 +15,9 @@ from quoit.quorum.rounds import Rounds
 
 __all__ = ["CANDIDATE", "FOLLOWER", "LEADER", "PRE_CANDIDATE", "Core"]
 
+_QUIET_US = 500_000
+"""For how long nothing must have been chosen before a log write is spent only on the commit index."""
+
 
 class Core(SharedCore):
     """The state of one replica, in addition to that in quorum/core.py. A replica is proposer, acceptor and
@@ -36,6 +39,9 @@ class Core(SharedCore):
     Reads with write-all (see Paxos.readable)
     looked_at       (applied index, last index, its term) when `harmless` was found out
     harmless        whether the entries that were not applied then change nothing
+    chosen_us       when commit_index last rose
+    recorded_index  the commit index in the newest write that was handed out, or at the start
+    must_record     whether the next Ready records the commit index, even if it has nothing else to write
 
     Candidate
     asked_us        when the pre-phase began
@@ -55,18 +61,21 @@ class Core(SharedCore):
     """
 
     __slots__ = (
-        "after_removal", "asked", "asked_us", "backlogs", "config_pending", "contact", "cut_off_at",
-        "electors", "groups", "harmless", "leaving", "looked_at", "members_promise",
-        "now_us", "prepare", "promised_us", "refused", "removal_us", "round_seen", "votes", "willing",
+        "after_removal", "asked", "asked_us", "backlogs", "chosen_us", "config_pending", "contact",
+        "cut_off_at", "electors", "groups", "harmless", "leaving", "looked_at", "members_promise",
+        "must_record", "now_us", "prepare", "promised_us", "recorded_index", "refused", "removal_us",
+        "round_seen", "votes", "willing",
     )  # fmt: skip
 
     def begin(self, entries: list[Entry], now_us: int) -> None:
         """Use the members from the engine's state record."""
-        self.now_us = self.promised_us = now_us
+        self.now_us = self.promised_us = self.chosen_us = now_us
         self.round_seen = round_of(self.term)
         self.members_promise = 0
         self.looked_at: tuple[Index, Index, Term] = (0, 0, 0)
         self.harmless = True
+        self.recorded_index = self.commit_index
+        self.must_record = False
         self.backlogs: dict[NodeId, tuple[tuple[Index, Index, Term], bool]] = {}
         self.asked_us = 0
         self.refused = False
@@ -94,6 +103,7 @@ class Core(SharedCore):
         if index > self.commit_index:
             invariant(index <= self.log.last_index, "commit beyond the log", index=index)
             self.commit_index = index
+            self.chosen_us = self.now_us
             self.wake()
             if 0 < self.config_pending <= index and self.id not in self.groups[-1][0]:
                 # The remaining voters no longer need this leader. If only one is left, it may lead as soon as
@@ -104,6 +114,19 @@ class Core(SharedCore):
         """The entry (index, term) is chosen. If this log has it, everything before it is chosen, too."""
         if self.log.term(index) == term:
             self.commit_to(index)
+
+    def record_if_quiet(self) -> None:
+        """Call this at each heartbeat. Each log write records what is chosen, but no other may follow the
+        last one. With write-all, a replica that forgot its outcome in a crash would need every voter to
+        choose it again, and could not serve reads until then."""
+        if (
+            self.recorded_index < self.commit_index
+            and self.config.quorum == "all"
+            and self.now_us - self.chosen_us >= _QUIET_US
+            and not self.alone
+        ):
+            self.must_record = True
+            self.wake()
 
     # Members
 

@@ -47,9 +47,7 @@ def test_the_survivors_of_a_leader_are_ready_only_if_they_answer_reads(is_writin
     assert ready == answers
 
 
-@pytest.mark.parametrize(
-    "at_once", [False, beyond("only the next log write records that an entry is chosen", True)]
-)
+@pytest.mark.parametrize("at_once", [False, True])
 def test_reads_go_on_after_a_crash_of_all_nodes_from_which_one_does_not_return(at_once):
     cluster = with_a_key()
     dead = cluster.follower()
