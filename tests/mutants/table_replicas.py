@@ -65,6 +65,28 @@ REPLICA_MUTANTS = [
         scenario="copied-before-its-split",
     ),
     Mutant(
+        id="xV5Vote",
+        what="the child of a split forgets the term and vote of a replica that began too early",
+        module=_SHARDS,
+        function="Shards._begin_child",
+        old="found.hard_state = promised.hard_state",
+        new="pass",
+        checks="test",
+        test="tests/unit/cluster/test_leaders_that_wait_for_slots.py::"
+        "test_a_replica_that_began_too_early_passes_its_promises_on_to_the_next",
+    ),
+    Mutant(
+        id="xV5Lease",
+        what="the child of a split votes while a lease may rely on a replica that began too early",
+        module=_SHARDS,
+        function="Shards._begin_child",
+        old="fresh=fresh",
+        new="fresh=True",
+        checks="test",
+        test="tests/unit/cluster/test_leaders_that_wait_for_slots.py::"
+        "test_a_replica_that_began_too_early_passes_its_promises_on_to_the_next",
+    ),
+    Mutant(
         id="xV5Again",
         what="a node that has lost its engine and its log repeats a split, and votes by an empty log",
         module=_SHARDS,

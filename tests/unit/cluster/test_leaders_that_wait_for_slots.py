@@ -6,7 +6,7 @@ import pytest
 from quoit.base.slots import META_SHARD
 from quoit.cluster.changes import BeginMerge, BeginSplit
 from quoit.node.services.snapshot_receiving import IncomingSnapshots
-from tests.known_limits import beyond
+from tests.known_limits import limit
 from tests.unit.cluster.site import Site
 from tests.unit.node.harness import Client
 from tests.unit.node.splits.test_merging import lead
@@ -19,21 +19,22 @@ def propose(site, change):
     site.cluster.members[1].cluster.propose(change, lambda outcome: None)
 
 
-def delay_for_n3(cluster, shards=()):
-    """Node 3 gets no snapshots, and no messages of these shards' logs."""
+def delay_for_n3(cluster, shards=(), *, gets_snapshots=False):
+    """Node 3 gets no messages of these shards' logs."""
 
     def edit(source, target, frame):
         if target == 3:
             frame.core = [one for one in frame.core if one[0] not in shards]
+        if target == 3 and not gets_snapshots:
             frame.services = [one for one in frame.services if one[0] != IncomingSnapshots.number]
         return frame
 
     cluster.edit = edit
 
 
-def returned(protocol, late=(0,)):
-    """Node 3 has missed a merge and a split. If the log of shard 0 is `late`, it hears of the new shard
-    first. Then it has caught up, except for the snapshot of that shard."""
+def missed(protocol, late):
+    """Node 3 has missed a merge and a split, and has just begun a replica of the new shard. If the log of
+    shard 0 is `late`, it has applied neither."""
     site = Site(3, consensus=protocol)
     site.settings(rebalance=False, split=False)
     cluster = site.cluster
@@ -47,7 +48,13 @@ def returned(protocol, late=(0,)):
     delay_for_n3(cluster, late)
     cluster.start(3)
     site.until(lambda: UPPER in cluster.nodes[3].replicas)
-    delay_for_n3(cluster)
+    return site
+
+
+def returned(protocol, late=(0,)):
+    """Node 3 has then caught up with shard 0, but gets no snapshots."""
+    site = missed(protocol, late)
+    delay_for_n3(site.cluster)
     site.wait(3)
     return site
 
@@ -88,6 +95,13 @@ def check_served(site):
     site.check_whole()
 
 
+def check_elects_without_n2(site):
+    cluster = site.cluster
+    cluster.stop(2)
+    cluster.edit = None
+    site.until(lambda: any(UPPER in node.serving for node in cluster.nodes.values()), 10)
+
+
 def test_a_leader_that_cannot_apply_a_merge_hands_over_to_one_that_has(protocol):
     """The record learns of the merge's end only from a leader that serves."""
     site = returned(protocol)
@@ -105,15 +119,37 @@ def test_a_node_applies_a_merge_once_the_record_has_ended_it(protocol):
     check_served(site)
 
 
-@pytest.mark.parametrize(
-    "late",
-    [(), beyond("a replica that began too early does not vote until it has a snapshot", (0,))],
-    ids=["log first", "announcement first"],
-)
+@pytest.mark.parametrize("late", [(), (0,)], ids=["log first", "announcement first"])
 def test_a_node_that_has_missed_a_merge_and_a_split_votes_in_the_new_shard(protocol, late):
     site = returned(protocol, late)
+    lead(site.cluster, UPPER, 2)
+    check_elects_without_n2(site)
+
+
+def test_a_replica_that_began_too_early_passes_its_promises_on_to_the_next(protocol):
+    site = missed(protocol, (0,))
+    cluster = site.cluster
+    lead(cluster, UPPER, 1)
+    lead(cluster, UPPER, 2)
+    site.wait(1)
+    early = cluster.nodes[3].replicas[UPPER]
+    assert early.core.term > 1
+    delay_for_n3(cluster, (UPPER,))
+    site.until(lambda: cluster.nodes[3].replicas.get(UPPER, early) is not early)
+    core = cluster.nodes[3].replicas[UPPER].core
+    assert (core.term, core.vote) == (early.core.term, early.core.vote)
+    assert not (core.damaged or core.incomplete)
+    assert core.refuse_until_us > cluster.clock.us
+
+
+@limit("a replica that has dropped acknowledged entries does not vote until it has a snapshot")
+def test_a_node_that_had_a_snapshot_too_early_votes_in_the_new_shard(protocol):
+    site = missed(protocol, (0,))
     cluster = site.cluster
     lead(cluster, UPPER, 2)
-    cluster.stop(2)
-    cluster.edit = None
-    site.until(lambda: any(UPPER in node.serving for node in cluster.nodes.values()), 10)
+    delay_for_n3(cluster, (0,), gets_snapshots=True)
+    site.until(lambda: not cluster.nodes[3].replicas[UPPER].core.incomplete)
+    site.wait(1)
+    delay_for_n3(cluster)
+    site.wait(3)
+    check_elects_without_n2(site)
