@@ -3,7 +3,6 @@
 import pytest
 
 from quoit.gateways.admin.health import readiness
-from tests.known_limits import beyond
 from tests.unit.node.harness import Client, Cluster
 
 pytestmark = [pytest.mark.slow, pytest.mark.only("paxos")]
