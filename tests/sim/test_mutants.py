@@ -19,9 +19,10 @@ from tests.mutants.patch import Mutant, _find, applied
 
 QUICK = {
     "xR1": 5, "xR2": 1, "xR8": 5, "xS3": 8, "xR12a": 1, "xG3d": 1, "xPr1": 2, "xPr4": 1, "xV5Reach": 2,
+    "xFeedTwice": 1, "xFeedOrder": 1, "xFeedMerge": 1,
 }  # fmt: skip
 """Mutant -> the seed that caught it when this was written."""
-LONG = ("xR1", "xR8", "xR12a", "xPr1", "xPr4")
+LONG = ("xR1", "xR8", "xR12a", "xPr1", "xPr4", "xFeedTwice", "xFeedOrder")
 
 
 @pytest.mark.parametrize("mutant", MUTANTS, ids=lambda mutant: mutant.id)

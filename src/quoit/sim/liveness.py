@@ -52,9 +52,10 @@ def settle(world: World) -> None:
             _fail_liveness(world, f"reads keep their room for copies on {_copying_nodes(world)}")
     if world.failure is None and world.far_sites.observers:
         _demand_following(world)
+    if world.failure is None and world.options.consumers:
+        _demand_changes(world)
     if world.failure is None:
-        if not wait_for_copies(world, _COPY_US, lambda: _are_equal(world)):
-            _fail_liveness(world, "replicas do not become equal and free: " + _positions(world))
+        _demand_equality(world)
     if world.failure is None:
         world.watcher.compare_replicas()
 
@@ -200,6 +201,26 @@ def _demand_deliveries(world: World) -> None:
         world.after(1, jobs.reader.act)
         if not world.run_until(world.now_us + LIVE_US, lambda: jobs.reader.done):
             jobs.fail(jobs.problem())
+
+
+def _demand_equality(world: World) -> None:
+    if not wait_for_copies(world, _COPY_US, lambda: _are_equal(world)):
+        _fail_liveness(world, "replicas do not become equal and free: " + _positions(world))
+
+
+def _demand_changes(world: World) -> None:
+    """Let the consumers read the feed to its end, once the replicas show which writes have happened."""
+    _demand_equality(world)
+    if world.failure is not None:
+        return
+    machines = [machine for machine in world.machines.values() if machine.node is not None]
+    consumers = world.consumers
+    consumers.writes.decide(
+        lambda key, value: any(one.value(0, key) == value for one in machines), world.now_us
+    )
+    consumers.finish()
+    if not world.run_until(world.now_us + LIVE_US, consumers.have_finished):
+        _fail_liveness(world, "consumers do not reach the end of the feed")
 
 
 def _copying_nodes(world: World) -> list[int]:

@@ -174,6 +174,8 @@ class Options(msgspec.Struct, kw_only=True):
     """The number of additional clients that accept old data (old_readers.py)."""
     committers: int = 0
     """The number of additional clients that commit pages of SQLite databases (committers.py)."""
+    consumers: int = 0
+    """The number of additional clients that read the feed of changes (consumers.py). That needs `sealed`."""
     waiters: int = 0
     """The number of additional clients that wait for the elements of lists (waiters.py)."""
     abandoned_pops: float = 0.0

@@ -18,6 +18,7 @@ from quoit.sim.clock import PPM, START_MS, NodeClock, TrueTime
 from quoit.sim.collectors import Calls, FinalReader, collectors
 from quoit.sim.commanders import commanders
 from quoit.sim.committers import committers
+from quoit.sim.consumers import Consumers
 from quoit.sim.endless import no_endless_turns
 from quoit.sim.failure import CORRECTNESS, CRASH, Failure
 from quoit.sim.far_sites import FarSites
@@ -62,6 +63,7 @@ class World:
     commanders     the clients that send random commands of all types
     jobs           the clients that wait for elements, with their records
     news           the publishers and subscribers, with their records
+    consumers      the clients that read the feed of changes, with their writers and records
     """
 
     def __init__(
@@ -105,6 +107,9 @@ class World:
         self.news = News(
             self.workload, self._member, self.network, partial(self.fail, CORRECTNESS, "MSG")
         )
+        self.consumers = Consumers(
+            self.workload, self._member, partial(self.fail, CORRECTNESS, "FEED")
+        )
         self.workload.clients += [
             *pipeliners(self.workload), *self.readers, *collectors(self.workload, self.calls),
             *transactors(self.workload, self.deeds), *self.commanders, *importers(self.workload),
@@ -112,6 +117,7 @@ class World:
             *self.news.clients,
             *old_readers(self.workload, self._member, partial(self.fail, CORRECTNESS, "OLD")),
             *committers(self.workload, self._member, partial(self.fail, CORRECTNESS, "SQL")),
+            *self.consumers.clients,
         ]  # fmt: skip
 
     @property

@@ -1,6 +1,7 @@
 """Checkers: each one watches one promise in every simulated run. A mutant proves that it can fail.
 
 linearizable  each key behaves as one string that clients change one at a time
+changes       consumers of the feed get every change once, and in the order of its key
 collections   elements leave a queue once; no field and no page of a collection is lost
 durability    acknowledged writes are in every replica's data at the end
 election      each shard has at most one leader per term, and a new leader has all committed entries
