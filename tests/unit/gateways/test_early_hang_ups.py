@@ -3,6 +3,7 @@
 import pytest
 
 from quoit.node.dispatcher import UNKNOWN
+from tests.known_limits import limit
 from tests.unit.gateways.harness import encode
 from tests.unit.gateways.test_gone_while_blocked import Host
 from tests.unit.node.harness import Cluster
@@ -131,3 +132,14 @@ def test_a_message_before_a_wait_that_was_cut_short_is_published() -> None:
     subscriber.run("SUBSCRIBE", "news")
     hang_up(host, pipeline("SET a 1", "PUBLISH news ready", "BLPOP jobs 0"))
     assert subscriber.taken() == encode("message", "news", "ready")
+
+
+@limit("a lost connection publishes its waiting messages at once, unless the wait has begun")
+def test_nothing_is_published_behind_a_blocking_command_whose_connection_is_reset_early() -> None:
+    host = Host()
+    subscriber, worker = host.client(), host.client()
+    subscriber.run("SUBSCRIBE", "news")
+    worker.send(pipeline("BLPOP jobs 0", "PUBLISH news taken"))
+    worker.lost()
+    host.turn()
+    assert not subscriber.taken()
