@@ -19,6 +19,7 @@ import msgspec
 
 from quoit.base.errors import BadRequest, WorldFault
 from quoit.node.inventory import stored_states
+from quoit.runtime.former_peers import has_log
 from quoit.runtime.paths import matching, unused_path
 from quoit.storage.engine import RocksEngine
 
@@ -30,7 +31,6 @@ _LIKE_AN_ENGINE = (
 )  # fmt: skip
 _OF_A_DATABASE = ("data/CURRENT", "data/MANIFEST-*")
 _OF_A_NODE = ("node.json*", "nodes.json*")
-_LEFT_BY_A_NODE = ("log/[0-9]*.log", "data/spare/MANIFEST-*")
 _OF_AN_ENGINE = re.compile(
     r"(\d{6,}\.(sst|log|dbtmp)|(MANIFEST|OPTIONS)-\d+|CURRENT|IDENTITY|LOCK|LOG(\.old\.\d+)?"
     r"|rocksdict-config\.json|spare|older|beside|lost\.json(\.copy)?|unreadable-.+\.orig)(\.new|\.dbtmp)?"
@@ -46,7 +46,7 @@ def keep_foreign_data(directory: Path, warn: Callable[[str], object]) -> None:
         return
     if _has(directory, _OF_A_DATABASE):
         if matching(data, "CURRENT") and not (
-            _has(directory, _LEFT_BY_A_NODE) or _has_shards(data)
+            has_log(directory) or matching(data / "spare", "MANIFEST-*") or _has_shards(data)
         ):
             raise BadRequest(
                 f"{data} seems to be the database of another program, and was not changed; give the node "

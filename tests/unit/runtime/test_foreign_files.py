@@ -112,6 +112,14 @@ def test_the_database_of_another_program_is_refused_and_stays_as_it_is(tmp_path,
 
 
 @pytest.mark.slow
+def test_the_dated_log_of_another_program_does_not_make_its_database_ours(tmp_path):
+    Rdict(str(tmp_path / "data")).close()
+    create(tmp_path, ["log/2024-01-01.log"])
+    with pytest.raises(BadRequest, match="another program"):
+        keep_foreign_data(tmp_path, pytest.fail)
+
+
+@pytest.mark.slow
 @pytest.mark.parametrize("sign", ["node.json", "log", "spare", "state"])
 def test_the_engine_of_a_node_that_has_lost_other_files_is_not_refused(tmp_path, sign):
     kind = SparedEngine if sign == "spare" else RocksEngine
