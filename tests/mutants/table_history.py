@@ -296,6 +296,28 @@ HISTORY_MUTANTS = [
         "test_a_leader_that_was_deposed_before_the_copy_was_made_does_not_count",
     ),
     Mutant(
+        id="xRESCUEFORK4",
+        what="in a rescue, copies that have reached the same term displace an intact directory",
+        module="quoit.backup.survivors",
+        function="_forks",
+        old="one.contradicts(intact)",
+        new="False",
+        checks="test",
+        test="tests/unit/node/damage/test_rescue_with_older_copies.py::"
+        "test_copies_that_reach_the_same_term_do_not_displace_an_intact_directory",
+    ),
+    Mutant(
+        id="xRESCUEFORK5",
+        what="in a rescue, a deposed leader displaces a node that has lost only its log",
+        module="quoit.backup.survivors",
+        function="Replica.lacks",
+        old="if not entries:",
+        new="if False:",
+        checks="test",
+        test="tests/unit/node/damage/test_rescue_with_older_copies.py::"
+        "test_a_deposed_leader_does_not_displace_a_node_that_has_lost_only_its_log",
+    ),
+    Mutant(
         id="xRESCUE2",
         what="in a rescue, a replica that has missed a split keeps both halves",
         module="quoit.backup.survivors",

@@ -183,10 +183,20 @@ class Replica:
 
     def lacks(self, term: int, index: int) -> bool:
         """Whether the replica is known to lack this entry. Nothing is known of those before its log."""
+        entries, place = self._scan.entries, index - self._scan.base - 1
+        if not entries:
+            # Perhaps only its log was deleted or set back, and its engine has the newest data.
+            return False
         if index >= self.last[1]:
             return (term, index) != self.last
-        entries, place = self._scan.entries, index - self._scan.base - 1
         return 0 <= place < len(entries) and entries[place].term != term
+
+    def contradicts(self, other: "Replica") -> bool:
+        """Whether the two logs have different entries with the same index and term. Older copies can reach a
+        term that the cluster has had since. Only the entries whose data are in memory are compared."""
+        theirs = {(one.index, one.term): one for one in other._scan.entries[other._scan.unloaded :]}
+        ours = self._scan.entries[self._scan.unloaded :]
+        return any(theirs.get((one.index, one.term), one).data != one.data for one in ours)
 
     def check_gift(self, halves: list[Position]) -> None:
         """Count a gift that only the log has as outdated, if one of these shards has got its slots since."""
@@ -370,7 +380,7 @@ def _forks(
             one.node
             for one in replicas
             if one.shard == intact.shard and one.node not in trusted
-            if one.last > intact.last and one.lacks(*intact.last)
+            if one.last > intact.last and (one.lacks(*intact.last) or one.contradicts(intact))
         }
         # One refusal is enough, because the other copies may have stopped before they met a witness.
         if any(intact.node in witnesses.get(node, ()) for node in rivals):

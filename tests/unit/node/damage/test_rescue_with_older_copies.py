@@ -20,11 +20,19 @@ pytestmark = pytest.mark.slow
 RESTORED, INTACT = (1, 2), 3
 
 
-def restore_two_copies(cluster, *, is_flushed=True):
-    """The copies elect a leader before the third node refuses them. Returns what each node has noted."""
+def restore_two_copies(cluster, *, is_flushed=True, is_stopped=False):
+    """The copies elect a leader before the third node refuses them. Returns what each node has noted.
+    With `is_stopped`, the cluster stops while they are made."""
     write(cluster, "old")
     flush(cluster)
+    stopped = (*RESTORED, INTACT) if is_stopped else ()
+    for one in stopped:
+        cluster.power_off(one)
     copies = {one: (cluster.disks[one].image(), cluster.engines[one].crash(0)) for one in RESTORED}
+    for one in stopped:
+        cluster.start(one)
+    if is_stopped:
+        cluster.pass_ms(2_000)
     for _ in range(20):
         write(cluster, "new")
     if is_flushed:
@@ -94,6 +102,15 @@ def test_a_refused_copy_does_not_displace_the_writes_of_an_intact_directory(resc
         rescued(config, noted, accept_loss=False)
 
 
+def test_copies_that_reach_the_same_term_do_not_displace_an_intact_directory(rescued):
+    cluster = Cluster()
+    marks = restore_two_copies(cluster, is_stopped=True)
+    for _ in range(30):
+        write(cluster, "forked")
+    config, noted = stop_all(cluster, marks)
+    assert rescued(config, noted) == rescued(config, noted[::-1]) == {b"new"}
+
+
 def test_a_refused_node_that_is_ahead_of_its_witness_counts(rescued):
     cluster = Cluster()
     config = completed(cluster.nodes[1].config, None)
@@ -119,4 +136,31 @@ def test_a_leader_that_was_deposed_before_the_copy_was_made_does_not_count(rescu
     number = cluster.leader()
     knows = PeerMarks({number: PeerMark(1, 1, 100)})
     noted = [(deposed, knows), (survivor(cluster, number), refused(number, 100))]
+    assert rescued(config, noted) == {b"new"}
+
+
+@pytest.mark.parametrize("log", ["deleted", "set back"])
+def test_a_deposed_leader_does_not_displace_a_node_that_has_lost_only_its_log(rescued, log):
+    cluster = Cluster()
+    images = {one: disk.image() for one, disk in cluster.disks.items()}
+    config, old = completed(cluster.nodes[1].config, None), cluster.leader()
+    cluster.cut.update((old, other) for other in cluster.followers())
+    for _ in range(4):
+        Client(cluster, old).send(*mset("never committed"))
+        cluster.run()
+    deposed = survivor(cluster, old)
+    cluster.settle()
+    write(cluster, "new")
+    flush(cluster)
+    number = cluster.leader()
+    for one in sorted(images.keys() - {old}):
+        cluster.power_off(one)
+    cluster.disks[number].restore(images[number])
+    for name in cluster.disks[number].list() if log == "deleted" else ():
+        cluster.disks[number].remove(name)
+    cluster.start(number)
+    cluster.pass_ms(500)
+    last = cluster.members[number].links.guard.own.began
+    knows = PeerMarks({number: PeerMark(1, 1, last + 1)})
+    noted = [(deposed, knows), (survivor(cluster, number), refused(number, last))]
     assert rescued(config, noted) == {b"new"}
