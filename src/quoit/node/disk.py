@@ -140,12 +140,9 @@ class Disk:
         shard = replica.id
         if shard in self._replays and ready.committed:
             self._count_replayed(shard, ready.committed)
-        if (
-            ready.hard_state is not None
-            or ready.entries
-            or ready.snapshot is not None
-            or ready.chosen
-        ):
+        # Safety does not depend on a record of what is chosen, so a full disk spends no reserve on it.
+        records = ready.chosen and self.space.has_room
+        if ready.hard_state is not None or ready.entries or ready.snapshot is not None or records:
             entries = ready.entries
             self.updates.append(
                 ShardUpdate(

@@ -113,7 +113,7 @@ class Ready(msgspec.Struct, gc=False):
     snapshot_wanted: list[NodeId]
     """Leader: followers that need a snapshot, because the log no longer has the entries that they lack."""
     chosen: Index = 0
-    """Paxos: entries up to this index are chosen. Record this in the log, unless it is 0."""
+    """Paxos: entries up to this index are chosen. Record this in the log, unless it is 0 or room is short."""
 
 
 class Agreement(Protocol):

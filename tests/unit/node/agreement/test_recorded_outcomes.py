@@ -24,3 +24,16 @@ def test_only_the_last_of_many_writes_with_write_all_costs_another_log_write(quo
     assert log_writes(cluster) == [count + 5 for count in before]
     cluster.pass_s(2)
     assert log_writes(cluster) == [count + 5 + extra for count in before]
+
+
+def test_a_full_disk_keeps_its_reserve_for_deletions():
+    cluster = Cluster(quorum="all")
+    client = Client(cluster, cluster.leader())
+    client.ask("SET", "k", "0")
+    for disk in cluster.disks.values():
+        disk.full()
+    cluster.pass_s(3)
+    before = log_writes(cluster)
+    assert client.ask("DEL", "k") == b":1\r\n"
+    cluster.pass_s(2)
+    assert log_writes(cluster) == [count + 1 for count in before]
