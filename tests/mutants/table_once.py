@@ -1259,4 +1259,15 @@ ONCE_MUTANTS = [
         test="tests/unit/node/receipts/test_replies_of_earlier_copies.py::"
         "test_a_return_waits_for_the_reply_of_the_previous_leader_until_that_is_overdue",
     ),
+    Mutant(
+        id="xLargePop6",
+        what="a late return is given up for lack of room for a reply that its receipt has",
+        module="quoit.node.services.returning",
+        function="Return._try_later",
+        old="len(self.earlier.reply) > POPPED_BYTES_MAX",
+        new="True",
+        checks="test",
+        test="tests/unit/node/receipts/test_replies_of_earlier_copies.py::"
+        "test_a_late_return_needs_room_only_for_a_reply_that_no_receipt_keeps",
+    ),
 ]

@@ -42,8 +42,8 @@ from quoit.shard.receipt_format import (
 from quoit.storage.api import Engine
 
 __all__ = [
-    "BLOCKING_PLACES", "FIRST_PLACE", "LEVEL", "OVERTAKEN", "UNCHANGED", "Kept", "Once", "Receipts",
-    "receipts_range", "renewed",
+    "BLOCKING_PLACES", "FIRST_PLACE", "LEVEL", "OVERTAKEN", "POPPED_BYTES_MAX", "UNCHANGED", "Kept", "Once",
+    "Receipts", "receipts_range", "renewed",
 ]  # fmt: skip
 
 LEVEL = 8

@@ -48,7 +48,7 @@ from quoit.shard.forgetting import FORGET_MS
 from quoit.shard.holders import HOLDERS_LEVEL, attempt_number
 from quoit.shard.items import Item, Origin
 from quoit.shard.receipt_format import TOO_LARGE
-from quoit.shard.receipts import FIRST_PLACE, OVERTAKEN, UNCHANGED, Once
+from quoit.shard.receipts import FIRST_PLACE, OVERTAKEN, POPPED_BYTES_MAX, UNCHANGED, Once
 from quoit.wire import resp
 
 __all__ = ["RETURNABLE", "Return", "Returns", "finds_nothing"]
@@ -328,8 +328,11 @@ class Return(Origin):
             size = sum(
                 len(word) + _WORD_BYTES for args in (self.args, *self.later) for word in args
             )
-            if self.earlier is not None and self.earlier.reply != TOO_LARGE:
+            if self.earlier is not None and len(self.earlier.reply) > POPPED_BYTES_MAX:
                 size += len(self.earlier.reply)
+            else:
+                # A reply that the receipt can keep must not use up the room of late returns.
+                self.earlier = None
             is_over = now_us >= self.failed_us + limits.RETURN_US_MAX
             if is_over or not self.returns.admit_late(self, size):
                 reason = "it has failed for a day" if is_over else "too many are waiting"

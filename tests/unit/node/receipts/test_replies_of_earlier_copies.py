@@ -2,6 +2,8 @@
 
 import pytest
 
+from quoit.base import limits
+from quoit.node.services import returning
 from quoit.shard.receipt_format import TOO_LARGE
 from quoit.shard.receipts import POPPED_BYTES_MAX
 from tests.unit.node.harness import Client, Cluster
@@ -195,6 +197,32 @@ def test_a_return_waits_for_the_reply_of_the_previous_leader_until_that_is_overd
     assert jobs_left(cluster) == left
     cluster.pass_s(4)
     assert not worker.node.commands.forwarder.large_pops.failed
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "size, room, left", [(2000, 1000, 2), (len(JOB), 2 * len(JOB), 2), (len(JOB), 1000, 1)]
+)
+def test_a_late_return_needs_room_only_for_a_reply_that_no_receipt_keeps(
+    size, room, left, monkeypatch
+):
+    monkeypatch.setattr(limits, "LATE_RETURN_BYTES_MAX", room)
+    monkeypatch.setattr(returning, "_LATE_US", 1_000_000)
+    cluster, worker, ticket = pop_slowly("BLPOP jobs 0.1", job=JOB[:size])
+    others = [one for one in cluster.nodes if one != worker.number]
+    cluster.slow |= {(worker.number, other) for other in others}
+    cluster.pass_ms(700)
+    assert worker.replies[ticket].startswith(b"-UNKNOWN")
+    cluster.release((cluster.leader(), worker.number))
+    cluster.run()
+    for other in others:
+        cluster.disconnect(worker.number, other)
+    cluster.pass_s(12)
+    for other in others:
+        cluster.connect(worker.number, other)
+    cluster.release()
+    cluster.pass_s(2)
+    assert jobs_left(cluster) == left
 
 
 def test_a_pop_from_several_shards_gets_the_reply_of_a_late_leader():
