@@ -286,6 +286,13 @@ def test_pcall_returns_the_message_that_an_error_inherits(shard):
     assert shard.run("EVAL", script, 0) == b"$1\r\nx\r\n"
 
 
+@pytest.mark.parametrize("index", ["{err = 'x'}", "function() error('no such field') end"])
+def test_load_returns_the_table_that_its_reader_has_raised(index: str) -> None:
+    problem = f"local problem = setmetatable({{}}, {{__index = {index}}})"
+    returned = "select(2, load(function() error(problem) end))"
+    assert text_of(f"{problem} return {returned} == problem") == "true"
+
+
 @pytest.mark.xfail(strict=True, reason="The handler of `xpcall` runs only once.")
 def test_the_handler_of_xpcall_is_called_for_its_own_error(shard):
     script = "local n = 0 xpcall(error, function() n = n + 1 assert(n == 3) end) return n"

@@ -270,7 +270,9 @@ function base.load(reader, name)
     if coroutine.running() then
       ok, part = true, reader() -- It may yield, which pcall would prevent.
     else
-      ok, part = base.pcall(reader)
+      ok, part = base.xpcall(reader, function(problem)
+        return problem -- pcall would look into a table.
+      end)
     end
     if not ok then
       return nil, part
