@@ -12,17 +12,17 @@ from typing import Any
 
 import pytest
 import redis
-from redis.asyncio.retry import Retry
-from redis.backoff import NoBackoff
 
 import quoit
 from quoit.client.memory_async import AsyncMemoryConnection
 from quoit.client.nodes import AsyncNodeConnection
 from quoit.client.testing import MemoryStore
 from tests.client.fake import HANG_UP, FakeNode
+from tests.known_limits import limit
 from tests.real.nodes import PATIENCE_S
 
 _Start = Callable[[Coroutine[Any, Any, Any]], Future[Any]]
+_NO_LOCK = "a pool closes its connections without regard to other threads"
 _TRACED = ("quoit.client.pool", "quoit.client.careful_async", "redis.asyncio.connection")
 
 
@@ -56,6 +56,7 @@ def _close_with_pause(db: Any, line: int, pause: Callable[[], None]) -> bool:
 
 
 @pytest.mark.slow
+@limit(_NO_LOCK, RuntimeError)
 def test_closing_succeeds_whenever_another_thread_opens_a_connection(start: _Start) -> None:
     async def take(pool: Any) -> Any:
         return await pool.get_connection()
@@ -81,6 +82,7 @@ def test_closing_succeeds_whenever_another_thread_opens_a_connection(start: _Sta
         assert line > 5
 
 
+@limit(_NO_LOCK, redis.ConnectionError)
 def test_commands_in_memory_get_their_replies_although_another_thread_closes_the_client(
     quoit_memory: MemoryStore, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -116,41 +118,6 @@ def _before_reads(monkeypatch: pytest.MonkeyPatch, do: Callable[[Any], None]) ->
     monkeypatch.setattr(AsyncNodeConnection, "read_response", do_and_read)
 
 
-@pytest.mark.slow
-def test_a_write_keeps_its_number_whenever_it_begins_during_the_closing(
-    start: _Start, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """The closing ends while the write logs in for its repetition."""
-    logs_in, is_closed = threading.Event(), threading.Event()
-
-    def wait(connection: Any) -> None:
-        logs_in.set()
-        is_closed.wait(PATIENCE_S)
-
-    def pause() -> None:
-        node.answers.append(HANG_UP)
-        writes.append(start(db.set("k", 2)))
-        assert logs_in.wait(PATIENCE_S)
-
-    _before_reads(monkeypatch, wait)
-    with closing(FakeNode()) as node:
-        node.once = b":1\r\n"
-        for line in itertools.count():
-            db = quoit.connect_async(f"redis://{node.address}", retry=Retry(NoBackoff(), 3))
-            writes: list[Future[Any]] = []
-            start(db.set("k", 1)).result(PATIENCE_S)
-            logs_in.clear()
-            is_closed.clear()
-            has_paused = _close_with_pause(db, line, pause)
-            is_closed.set()
-            if not has_paused:
-                break
-            assert writes[0].result(PATIENCE_S) is True
-            assert b"AGAIN" in node.greetings[-1]
-            start(db.aclose()).result(PATIENCE_S)
-        assert line > 5
-
-
 def test_a_write_is_not_repeated_without_its_number_if_its_login_loses_count(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -179,3 +146,42 @@ def test_closing_ends_a_pop_that_waits_in_memory_in_another_thread(
     asyncio.run(db.aclose())
     with pytest.raises(redis.ConnectionError):
         pop.result(PATIENCE_S)
+
+
+@pytest.mark.parametrize("single", [False, True])
+def test_a_pop_in_memory_takes_nothing_after_the_closing_although_its_loop_is_busy(
+    start: _Start, quoit_memory: MemoryStore, single: bool
+) -> None:
+    is_busy, is_pushed = threading.Event(), threading.Event()
+
+    async def work() -> None:
+        is_busy.set()
+        is_pushed.wait(PATIENCE_S)
+
+    db, other = quoit_memory.async_client(single_connection_client=single), quoit_memory.client()
+    start(db.ping()).result(PATIENCE_S)
+    pop = start(db.blpop("q", 0))
+    start(work())
+    assert is_busy.wait(PATIENCE_S)
+    asyncio.run(db.aclose())
+    other.rpush("q", "job")
+    is_pushed.set()
+    error = pop.exception(PATIENCE_S)
+    assert other.lrange("q", 0, -1) == [b"job"]
+    assert type(error) is redis.ConnectionError
+
+
+def test_a_write_in_memory_stays_in_the_selected_database_whenever_it_begins_during_the_closing(
+    start: _Start, quoit_memory: MemoryStore
+) -> None:
+    def pause() -> None:
+        start(db.incr("k")).result(PATIENCE_S)
+
+    for line in itertools.count():
+        db = quoit_memory.async_client()
+        start(db.select(3)).result(PATIENCE_S)
+        if not _close_with_pause(db, line, pause):
+            break
+        start(db.aclose()).result(PATIENCE_S)
+    assert quoit_memory.client().get("k") is None
+    assert int(quoit_memory.client(db=3).get("k")) == line > 5

@@ -987,9 +987,9 @@ CLIENT_MUTANTS = [
         id="xCSINGLE2",
         what="a task loses its job because its client was closed",
         module="quoit.client.single",
-        function="AsyncSingleClient._give_up_connection",
-        old="if self._calls:",
-        new="if False:",
+        function="AsyncSingleClient._finish_closing",
+        old="if self._calls or ",
+        new="if ",
         checks="test",
         test="tests/client/test_closed_single_clients.py"
         "::test_waiting_tasks_keep_the_connection_and_then_return_it",
@@ -1047,28 +1047,6 @@ CLIENT_MUTANTS = [
         checks="test",
         test="tests/client/test_loops.py::"
         "test_a_write_goes_on_although_the_loop_of_another_thread_closes_its_connection",
-    ),
-    Mutant(
-        id="xCcloser",
-        what="a pool hands out a connection that another thread is closing",
-        module="quoit.client.pool",
-        function="AsyncPool._disconnect",
-        old="self._closers.setdefault(connection, loop)",
-        new="loop",
-        checks="test",
-        test="tests/client/test_closed_by_other_threads.py::"
-        "test_a_write_keeps_its_number_whenever_it_begins_during_the_closing",
-    ),
-    Mutant(
-        id="xCloan",
-        what="a pool closes a connection that another thread is using",
-        module="quoit.client.pool",
-        function="AsyncPool._disconnect",
-        old="not loan.is_of_another_thread()",
-        new="True",
-        checks="test",
-        test="tests/client/test_closed_by_other_threads.py::"
-        "test_commands_in_memory_get_their_replies_although_another_thread_closes_the_client",
     ),
     Mutant(
         id="xCuncounted",

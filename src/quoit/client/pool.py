@@ -58,28 +58,9 @@ class Pool(QuickPool):
                 connection.set_re_auth_token(token)
 
 
-class _Loan:
-    """One use of a connection, in the event loop that is running now."""
-
-    __slots__ = ("loop",)
-
-    def __init__(self) -> None:
-        self.loop: Any = asyncio._get_running_loop()
-
-    def is_of_another_thread(self) -> bool:
-        """Whether the user may be running at this very moment."""
-        return self.loop not in (None, asyncio._get_running_loop()) and self.loop.is_running()
-
-
 class AsyncPool(AsyncPoolBase):
     """Like Pool, for asyncio.
 
-    No lock guards a connection, so no thread may close one that another thread uses. A user first sets the
-    connection's `loan` and then looks at `_closers`, and a closer does the opposite. So at least one of them
-    notices the other, and keeps away.
-
-    _closers  connection -> the event loop that is closing it
-    _errands  the tasks that close connections for other threads. Their loops have only weak references
     _thread  for each thread, the event loop that has used the pool last, and the lock of that loop
     _kept    the connections that were handed out, except those that were found to be lost. `forget_lost`
              empties this set for a moment. In redis-py's own set, other threads would then miss the
@@ -88,8 +69,6 @@ class AsyncPool(AsyncPoolBase):
 
     def __init__(self, *args: Any, **options: Any) -> None:
         self._thread = threading.local()
-        self._closers: dict[Any, asyncio.AbstractEventLoop] = {}
-        self._errands: set[asyncio.Task[None]] = set()
         super().__init__(*args, **options)
         self._kept: set[Any] = set()
         self._in_use_connections: Any = weakref.WeakSet()
@@ -137,51 +116,8 @@ class AsyncPool(AsyncPoolBase):
         if len(self._in_use_connections) >= self.max_connections:
             forget_lost(self._kept)
         connection = super().get_available_connection()
-        loop = self.lend(connection)
-        if self._closers.get(connection, loop) is not loop:
-            connection = self._successor(connection)
-            self.lend(connection)
         self._kept.add(connection)
         return connection
-
-    @staticmethod
-    def lend(connection: Any) -> Any:
-        """Note that the running event loop uses `connection` from now on. Returns that loop."""
-        connection.loan = loan = _Loan()
-        return loan.loop
-
-    async def disconnect(self, inuse_connections: bool = True) -> None:
-        """Close the connections. Those that other threads are using are closed a moment later."""
-        # Other threads may change both collections, but not while one of them is copied.
-        found = [*self._available_connections, *(self._kept if inuse_connections else ())]
-        closings = [self._disconnect(connection) for connection in dict.fromkeys(found)]
-        for error in await asyncio.gather(*closings, return_exceptions=True):
-            if error is not None:
-                raise error
-
-    async def _disconnect(self, connection: Any, only: _Loan | None = None, **options: Any) -> None:
-        """Close `connection`, or ask the event loop that uses it to do so. With `only`, spare a connection
-        that was handed out again after that loan."""
-        loop = asyncio.get_running_loop()
-        if self._closers.setdefault(connection, loop) is not loop:
-            return
-        try:
-            is_free = connection in self._available_connections
-            loan: Any = getattr(connection, "loan", None)
-            if only not in (None, loan) and not getattr(connection, "is_spent", False):
-                return
-            if is_free or loan is None or not loan.is_of_another_thread():
-                await connection.disconnect(**options)
-                return
-        finally:
-            self._closers.pop(connection, None)
-        with contextlib.suppress(RuntimeError):  # The loop was closed meanwhile.
-            loan.loop.call_soon_threadsafe(self._begin_errand, connection, loan)
-
-    def _begin_errand(self, connection: Any, loan: _Loan) -> None:
-        task = loan.loop.create_task(self._disconnect(connection, loan, nowait=True))
-        self._errands.add(task)
-        task.add_done_callback(self._errands.discard)
 
     def _successor(self, spent: Any) -> Any:
         """A new connection that is in use instead of `spent`, or `spent` if that is not in use."""
@@ -216,7 +152,7 @@ class AsyncPool(AsyncPoolBase):
         """See Pool."""
         async with self._lock:
             for connection in list(self._available_connections):
-                await self._disconnect(connection, nowait=True)
+                await connection.disconnect(nowait=True)
             for connection in list(self._in_use_connections):
                 connection.set_re_auth_token(token)
 

@@ -119,28 +119,21 @@ class AsyncSingleClient(redis.asyncio.Redis):
     _calls       token of a command that is under way -> the event loop in which it runs
     _is_closing  whether the last of `_calls` has to release the connection. As in redis-py, a command that
                  begins after `aclose` opens the client again
-    _guard       keeps the commands of other threads from beginning while the client gives up its connection
     """
 
     def __init__(self, *args: Any, **options: Any) -> None:
         self._calls: dict[object, asyncio.AbstractEventLoop | None] = {}
         self._is_closing = False
-        self._guard = reentrant_lock()
         self._watch = _Watch()
         super().__init__(*args, **options)
         replace_locks(self)
 
     async def execute_command(self, *args: Any, **options: Any) -> Any:
+        self._watch.sends(args)
         call = object()
+        self._is_closing = False
         try:
-            with self._guard:
-                self._watch.sends(args)
-                self._is_closing = False
-                is_first = not self._calls
-                self._calls[call] = asyncio._get_running_loop()
-                if is_first and self.connection and hasattr(self.connection_pool, "lend"):
-                    # The client may have taken its connection in another event loop.
-                    self.connection_pool.lend(self.connection)
+            self._calls[call] = asyncio._get_running_loop()
             return await super().execute_command(*args, **options)
         finally:
             self._calls.pop(call, None)
@@ -150,22 +143,12 @@ class AsyncSingleClient(redis.asyncio.Redis):
     async def _finish_closing(self) -> None:
         """Release the connection unless a command needs it. This must not wait, or a cancellation could take
         the place of a reply."""
-        if (connection := self._give_up_connection()) is not None:
-            await self._release(connection, disconnects=True)
-
-    def _give_up_connection(self) -> Any:
-        """See SingleClient."""
-        with self._guard:
-            if self._calls:
-                return None
-            connection, self.connection = self.connection, None
-            self._watch.end()
-            return connection
-
-    async def _release(self, connection: Any, *, disconnects: bool) -> None:
+        if self._calls or (connection := self.connection) is None:
+            return
+        self.connection = None
+        self._watch.end()
         try:
-            if disconnects:
-                await connection.disconnect(nowait=True)
+            await connection.disconnect(nowait=True)
         finally:
             await self.connection_pool.release(connection)
 
@@ -174,19 +157,19 @@ class AsyncSingleClient(redis.asyncio.Redis):
         return all(loop is not None and loop.is_closed() for loop in list(self._calls.values()))
 
     async def aclose(self, close_connection_pool: bool | None = None) -> None:
-        # redis-py's own method would release a connection that another thread has taken meanwhile.
-        with self._guard:
-            self._is_closing = is_busy = bool(self._calls)
-            connection = self._give_up_connection()
-            abandoned = self.connection if is_busy and self._are_calls_abandoned() else None
-        if connection is not None:
-            await self._release(connection, disconnects=_is_in_transaction(connection))
-        elif abandoned is not None:
+        if not self._calls:
+            # A connection in memory that was closed earlier is in no transaction any more.
+            self._watch.end()
+            if _is_in_transaction(self.connection):
+                await self._finish_closing()
+            await super().aclose(close_connection_pool)
+            return
+        self._is_closing = True
+        if self.connection is not None and self._are_calls_abandoned():
             # A pop would take an element for nobody. The commands keep the connection, because redis-py
             # would release it again when Python collects their tasks.
-            await abandoned.disconnect(nowait=True)
+            await self.connection.disconnect(nowait=True)
         if close_connection_pool is None:
             close_connection_pool = self.auto_close_connection_pool
         if close_connection_pool:
-            pool = self.connection_pool
-            await (pool.disconnect() if is_busy else pool.aclose())
+            await self.connection_pool.disconnect()
