@@ -114,7 +114,7 @@ class _Live(msgspec.Struct, frozen=True):
     """What a search in the history must know about the replica.
 
     log        the stretch that its log has
-    first      the first moment in its log, or 0
+    first      the first moment in its log if that is later than the one asked for, or 0
     landmarks  see Compaction
     state      a copy of its state record
     """
@@ -189,7 +189,8 @@ class Past:
         is_behind = takes < 0 or len(state.taken) < takes or state.moment <= moment
         if self.leads or state.given is not None or not is_behind:
             log = replace(log, taken=state.taken)
-        _, first = first_moment(read, low, high) or (0, 0)
+        # If the log has the place, its oldest entries are not needed, and may be damaged.
+        _, first = (first_moment(read, low, high) if log.after < low else None) or (0, 0)
         landmarks = dict(self.disk.compaction.landmarks.get(self.shard, {}))
         return _Live(log, first, landmarks, replace(state))
 

@@ -684,6 +684,20 @@ def test_a_damaged_old_segment_is_gone_and_not_a_wait_for_ever():
     assert consumer.seen == written[: len(consumer.seen)]
 
 
+def test_damage_to_the_oldest_entry_of_the_log_stops_no_consumer_with_a_later_id():
+    cluster = Cluster(1)
+    cluster.pass_ms(100)
+    write(cluster, "oldest")
+    cluster.nodes[1].replicas[0].core.log.cache_bytes_max = 100
+    write(cluster, "later")
+    consumer = Consumer(cluster, after="+")
+    consumer.read()
+    written, disk = write(cluster, "newest"), cluster.disks[1]
+    name = [one for one in disk.list() if one.endswith(".log")][-1]
+    disk.flip_at(name, disk.open(name).pread(0, 1 << 16).index(b"oldest"))
+    assert consumer.read_all() == written
+
+
 def test_short_waits_from_0_do_not_learn_of_damage_before_the_first_change():
     """This limit is documented. A node keeps no reader for a client without an ID."""
     cluster = small(1)
