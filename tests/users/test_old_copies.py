@@ -97,3 +97,23 @@ def test_the_first_record_locks_out_a_client_that_has_left(cluster, command, han
     cluster.run(6)
     assert admin("ACL USERS") == [b"default", b"other"]
     assert admin("GET late") is None
+
+
+def test_a_change_that_is_refused_at_once_ends_and_holds_up_no_later_one(cluster, monkeypatch):
+    cluster.add("shop", "")
+    node = next(one for one in cluster.served if cluster.member(one).cluster.leads)
+    member = cluster.member(node)
+    caught_up = member.users._caught_up
+
+    def with_a_full_disk(*args):
+        with monkeypatch.context() as patch:
+            patch.setattr(member.commands, "has_room", False)
+            patch.setattr(member.commands, "can_delete", False)
+            caught_up(*args)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(member.users, "_caught_up", with_a_full_disk)
+        assert str(cluster.line(node)("ACL DELUSER shop")).startswith("DISKFULL")
+    began = cluster.now
+    assert cluster.line(node)("ACL DELUSER shop") == 1
+    assert cluster.now - began < 1

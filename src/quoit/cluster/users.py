@@ -195,6 +195,7 @@ class Users(Service):
         elif refusal := one.refusal():
             self._end(one, refusal)
         else:
+            one.proposal = None  # A full disk refuses the change before `propose` returns.
             one.proposal = self.cluster.propose(one.change, partial(self._proposed, one))
             # It must neither wait for a leader nor go on to the next one, because the rules may change.
             one.proposal.give_up()
