@@ -199,7 +199,8 @@ def sentence(status: dict[str, Any]) -> tuple[bool, str]:
     for peer in dead:
         back = ", although it has returned" if peer.get("returned") else ""
         text += f" This node considers {peer['name']} dead{back}."
-    if status.get("isolated"):
+    # A node that hears the others is not isolated, even if it cannot connect to them.
+    if status.get("isolated") or (spare < 0 and 2 * sum(map(answers, peers)) <= len(peers)):
         text += (
             " This node cannot reach a majority of the nodes. If they run, ask one of them (--admin): "
             "they may work without this node, and its log may say why."

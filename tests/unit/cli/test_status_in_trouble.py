@@ -104,6 +104,15 @@ def test_the_advice_names_the_log_where_a_rejected_peer_shows() -> None:
     assert "log and network" in status._silent_nodes(_status("live", "down", "live"))[0]
 
 
+def test_a_node_that_hears_the_others_but_cannot_connect_says_to_ask_them() -> None:
+    """It is not isolated, and its advice to rescue the data would concern a cluster that works."""
+    found = _status("live", "live", "live", leader=0) | {"isolated": False}
+    found["peers"][1]["connected"] = False
+    assert "ask one of them" not in status.sentence(found)[1]
+    found["peers"][2]["connected"] = False
+    assert "ask one of them (--admin): they may work without" in status.sentence(found)[1]
+
+
 def test_a_backup_is_named_only_if_the_nodes_that_answer_are_no_majority() -> None:
     assert "restore a backup" in status.sentence(_status("live", "down", "down", leader=0))[1]
     found = _status("live", "live", "down")
