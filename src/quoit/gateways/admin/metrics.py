@@ -315,7 +315,7 @@ def _liveness(status: NodeStatus) -> Iterator[Metric]:
     health.add_metric([], status.local_health)
     yield health
     isolated = GaugeMetricFamily(
-        "quoit_isolated", "1 if this node cannot reach a majority of the nodes"
+        "quoit_isolated", "1 if this node does not hear from a majority of the nodes"
     )
     isolated.add_metric([], int(status.isolated))
     yield isolated
