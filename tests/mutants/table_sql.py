@@ -483,4 +483,15 @@ SQL_MUTANTS = [
         test="tests/sql/test_recreated_databases.py"
         "::test_a_late_reply_to_the_first_commit_revives_no_rows",
     ),
+    Mutant(
+        id="xSQLNEW3",
+        what="a writer begins on a deleted database of which another thread has just learned",
+        module="quoit.client.sql.shared",
+        function="Shared.begin",
+        old="snapshot, snapshot.length",
+        new="(late := self.cache.snapshot()), late.length",
+        checks="test",
+        test="tests/sql/test_recreated_databases.py"
+        "::test_a_late_reply_to_another_thread_revives_no_table_of_a_deleted_database",
+    ),
 ]

@@ -52,3 +52,27 @@ def test_a_late_first_pull_revives_no_rows(
     assert column(reader) == ["kept"]
     writer.execute("insert into t values ('later')")
     assert column(process()) == ["kept", "later"]
+
+
+@pytest.mark.parametrize("sql", ["select x from t", "update t set x = 1 where 0"])
+def test_a_late_reply_to_another_thread_revives_no_table_of_a_deleted_database(
+    db: redis.Redis, process: Connect, monkeypatch: pytest.MonkeyPatch, sql: str
+) -> None:
+    """A reply that says "no database" does not move a cache at version 0, so it overtakes nothing."""
+    con = quoit.sql.connect(db, "shop", isolation_level=None)
+    remote, cache = remote_of(con), con._open().shared.cache
+    create(process(), "deleted")
+    late = remote.pull(0)
+    db.delete("shop")
+
+    def refresh(*args: Any) -> Any:
+        monkeypatch.undo()
+        found = cache.refresh(*args)
+        with monkeypatch.context() as other_thread:
+            other_thread.setattr(remote, "pull", lambda since: late)
+            cache.refresh()
+        return found
+
+    monkeypatch.setattr(cache, "refresh", refresh)
+    with pytest.raises(quoit.sql.OperationalError, match="no such table"):
+        con.execute(sql)

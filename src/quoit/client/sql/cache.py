@@ -61,9 +61,11 @@ class Cache:
     def __len__(self) -> int:
         return len(self._pages)
 
-    def refresh(self, lock_wait_s: float | None = None) -> bool:
-        """Learn what others have committed. With `lock_wait_s`, also ask for the writer's lock, and return
-        whether the process has it."""
+    def refresh(self, lock_wait_s: float | None = None) -> Snapshot | None:
+        """Learn what others have committed, and return a snapshot of it. A later snapshot could show a
+        database that was deleted before this call, if another thread gets a late reply about it.
+
+        With `lock_wait_s`, also ask for the writer's lock, and return None unless the process has it."""
         needed = 0
         while True:
             with self._lock:
@@ -73,18 +75,18 @@ class Cache:
             else:
                 news = self._remote.begin(since, lock_wait_s)
             if news is None:
-                return False
+                return None
             with self._lock:
                 if moves != self._moves:
                     # Another thread has learned something, too, perhaps from another store. So the changes
                     # do not fit the cache any more. A deletion has no place in the order of versions.
                     needed = needed or news.version
                     if 0 < needed <= self.version:
-                        return True
+                        return self.snapshot()
                     continue
                 if news.version != self.version:
                     uninterrupted(self._advance, moves, news.version, news.length, _changes(news))
-                return True
+                return self.snapshot()
 
     def committed(self, base: int, version: int, length: int, pages: Mapping[int, bytes]) -> None:
         """This process has made `version` out of `base`."""

@@ -290,8 +290,7 @@ class Session:
                     if self._writer is None:
                         self._begin_writing(until_s, alone=alone)
                 elif file.denied:
-                    self.shared.cache.refresh()
-                    self._show(self.shared.cache.snapshot())
+                    self._show(cast(Snapshot, self.shared.cache.refresh()))
                 file.denied = apsw.SQLITE_LOCK_NONE
                 return self._run(sql, word, bindings)
             except _Locked:

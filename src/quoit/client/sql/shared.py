@@ -124,13 +124,12 @@ class Shared:
                 writer.parent, writer.old_length = pending[-1], pending[-1].length
                 writer.below = _merged(pending)
                 return True
-        while not self._ask(min(_ASK_S, until_s - real_s())):
+        while (snapshot := self._ask(min(_ASK_S, until_s - real_s()))) is None:
             if real_s() >= until_s:
                 # The next thread takes over the process's place. It may have too little time for a new one.
                 self._pass_turn(writer)
                 return False
-        writer.snapshot = self.cache.snapshot()
-        writer.old_length = writer.snapshot.length
+        writer.snapshot, writer.old_length = snapshot, snapshot.length
         return True
 
     def prolong(self) -> None:
@@ -194,7 +193,7 @@ class Shared:
         with contextlib.suppress(redis.RedisError):
             self.remote.end()
 
-    def _ask(self, wait_s: float) -> bool:
+    def _ask(self, wait_s: float) -> Snapshot | None:
         self._asked_s = real_s()
         return self.cache.refresh(wait_s)
 
