@@ -11,6 +11,7 @@ from quoit.runtime.disk import RealDisk
 from quoit.runtime.nodes_file import completed, view_of, write_view
 from quoit.storage.memory import MemoryEngine
 from quoit.storage.peer_marks import PeerMark, PeerMarks, write_peer_marks
+from tests.known_limits import beyond
 from tests.unit.node.damage.test_survivors import KEYS, flush, mset, survivor, write
 from tests.unit.node.harness import Client, Cluster
 from tests.unit.node.splits.test_splitting import split
@@ -164,3 +165,71 @@ def test_a_deposed_leader_does_not_displace_a_node_that_has_lost_only_its_log(re
     knows = PeerMarks({number: PeerMark(1, 1, last + 1)})
     noted = [(deposed, knows), (survivor(cluster, number), refused(number, last))]
     assert rescued(config, noted) == {b"new"}
+
+
+@pytest.mark.parametrize(
+    "has_tail", [False, beyond("an uncommitted write looks like a later one", True)]
+)
+def test_a_deposed_leader_does_not_displace_a_copy_that_was_refused_at_once(rescued, has_tail):
+    """The deposed leader still hears the copied node, but not the new leader, whose disk is then lost."""
+    cluster = Cluster()
+    write(cluster, "old")
+    config, old = completed(cluster.nodes[1].config, None), cluster.leader()
+    for other in cluster.followers():
+        cluster.disconnect(old, other)
+    if has_tail:
+        Client(cluster, old).send(*mset("never committed"))
+    cluster.pass_ms(2_000)
+    number = next(one for one in cluster.followers() if one != old)
+    write(cluster, "new")
+    image, engine = cluster.disks[number].image(), cluster.engines[number].crash(0)
+    assert Client(cluster, cluster.leader()).ask("SET", "later", "v") == b"+OK\r\n"
+    guard = cluster.members[old].links.guard
+    guard.met(number, cluster.members[number].links.guard.own)
+    cluster.connect(old, number)
+    cluster.pass_ms(2_000)
+    cluster.power_off(cluster.leader())
+    deposed = survivor(cluster, old)
+    cluster.power_off(number)
+    cluster.disks[number].restore(image)
+    cluster.engines[number] = engine
+    cluster.start(number)
+    refusal = guard.refusal(number, cluster.members[number].links.guard.own)
+    assert "older copy" in refusal
+    noted = [
+        (deposed, guard.marks_to_save()),
+        (survivor(cluster, number), PeerMarks(refused=refusal)),
+    ]
+    assert rescued(config, noted) == {b"new"}
+
+
+@pytest.mark.parametrize("is_named", [False, beyond("a copy counts last for all its slots", True)])
+def test_an_outdated_survivor_does_not_displace_a_copy_where_the_witness_has_no_data(
+    rescued, is_named
+):
+    cluster = Cluster(size=5, replication_factor=5)
+    config = completed(cluster.nodes[1].config, None)
+    write(cluster, "outdated")
+    outdated = survivor(cluster, cluster.follower())
+    write(cluster, "old")
+    *restored, witness = cluster.nodes
+    copies = {one: (cluster.disks[one].image(), cluster.engines[one].crash(0)) for one in restored}
+    split(cluster)
+    for key in KEYS:
+        assert Client(cluster, cluster.leader()).ask("SET", key, "new") == b"+OK\r\n"
+    flush(cluster)
+    intact = survivor(cluster, witness)
+    intact.states[1].removed = True  # The new half has moved to other nodes.
+    for one in restored:
+        cluster.power_off(one)
+    for one, (image, engine) in copies.items():
+        cluster.disks[one].restore(image)
+        cluster.engines[one] = engine
+        cluster.start(one)
+    cluster.pass_ms(2_000)
+    number = restored[0]
+    knows = PeerMarks({number: PeerMark(1, 1, 101)})
+    noted = [(intact, knows), (survivor(cluster, number), refused(number, 100))]
+    if is_named:
+        noted.append((outdated, PeerMarks()))
+    assert b"old" in rescued(config, noted)
