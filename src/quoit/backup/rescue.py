@@ -192,7 +192,10 @@ def _losses(remains: Remains, *, has_record: bool) -> Iterator[str]:
     for node in remains.damaged:
         yield f"the log of {node.name} is damaged or incomplete"
     for node, witness in remains.forked.items():
-        yield f"{node.name} went on from an older copy, so {witness.name} replaces its later writes"
+        yield (
+            f"{node.name} may have gone on from an older copy, so {witness.name} counts, and the writes that "
+            f"only {node.name} has are missing (to keep those instead, leave out {witness.name})"
+        )
     for node in remains.ahead:
         yield f"the log of {node.name} goes further than the rescued data, but its own data cannot be used"
     for replica in (claim.replica for claim in remains.claims):

@@ -99,7 +99,9 @@ def test_a_refused_copy_does_not_displace_the_writes_of_an_intact_directory(resc
         marks[2] = PeerMarks()
     config, noted = stop_all(cluster, marks)
     assert rescued(config, noted) == rescued(config, noted[::-1]) == {b"new"}
-    with pytest.raises(Incomplete, match="n1 went on from an older copy"):
+    with pytest.raises(
+        Incomplete, match=r"n1 may have gone on from an older copy.*leave out \S*n3"
+    ):
         rescued(config, noted, accept_loss=False)
 
 
