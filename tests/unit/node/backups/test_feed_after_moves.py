@@ -161,3 +161,25 @@ def test_a_former_node_gives_its_changes_while_the_shard_moves_back():
     assert cluster.nodes[target].replicas[0].state.applied_index == 0
     cluster.members[1].feed.kept.clear()
     assert consumer.read_all() == written
+
+
+@pytest.mark.parametrize(
+    "moves", [False, beyond("a new copy does not show when the store's history began", True)]
+)
+def test_the_first_id_of_a_store_outlasts_the_end_of_its_shard(moves, monkeypatch):
+    cluster = small(2, wanted=False, replication_factor=1)
+    split(cluster)
+    assert Client(cluster, 1).ask("SET", "a", "in the upper half") == b"+OK\r\n"
+    cluster.pass_ms(10)
+    consumer = Consumer(cluster)
+    first = list(consumer.read_all())
+    assert state(cluster, 1).origin < state(cluster).origin
+    cluster.members[cluster.leader(1)].splitting.give(1, 0, state(cluster, 1).epoch)
+    cluster.pass_ms(500)
+    monkeypatch.setattr(ClusterState, "has_ended", lambda _, shard: shard == 1)
+    end(cluster, 1)
+    written = write(cluster, "last")
+    if moves:
+        move(cluster)
+    cluster.members[1].feed.kept.clear()
+    assert consumer.read_all() == first + written
