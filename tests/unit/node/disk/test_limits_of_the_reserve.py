@@ -10,6 +10,7 @@ from quoit.storage.log import Log
 from quoit.storage.segments import size_of
 from quoit.storage.tight import give_room
 from tests.known_limits import beyond
+from tests.unit.node.damage.test_forgotten_halves import ruin
 from tests.unit.node.disk.test_full_disk import fill
 from tests.unit.node.harness import Client, Cluster
 from tests.unit.node.held_letters import key_in
@@ -190,3 +191,19 @@ def test_renewals_on_several_shards_leave_room_for_deletions(monkeypatch, full):
         client.transact(*[f"EXPIRE {key} 1000" for key in keys])
         cluster.pass_ms(10)
     assert client.ask("DEL", keys[full]) == b":1\r\n"
+
+
+@pytest.mark.parametrize("lost", [0, beyond("the entries that heal a replica use the reserve", 8)])
+def test_the_repair_of_a_damaged_log_leaves_room_for_deletions(lost):
+    """The node assumes that the `lost` pages at the end of its log were full of entries of each shard."""
+    cluster = Cluster(shards=4, segment_bytes=1 << 16)
+    keys = [key_in(cluster, shard) for shard in range(4)]
+    for key in keys:
+        Client(cluster, 1).ask("SET", key, "v" * 10_000)
+    fill(cluster, 1, 2)
+    cluster.pass_s(1)
+    pages = cluster.disks[3].written_pages("log")
+    kept = pages[: len(pages) - lost] + cluster.disks[3].written_pages("mark")
+    ruin(cluster, 3, cluster.engines[3].crash(0), kept)
+    cluster.pass_s(3)
+    assert [Client(cluster, 1).ask("DEL", key) for key in keys] == [b":1\r\n"] * 4
