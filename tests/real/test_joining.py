@@ -1,5 +1,6 @@
 """Three nodes on one machine by the plain commands: only the first one is told its ports."""
 
+import contextlib
 import os
 import shutil
 import subprocess
@@ -12,7 +13,9 @@ from typing import Any
 import pytest
 
 from quoit.cli.cluster_client import ask_cluster
+from quoit.cli.main import dispatch
 from quoit.cli.ports import choose
+from tests.known_limits import limit
 from tests.real.nodes import PATIENCE_S, client_at, sure, until
 
 pytestmark = [pytest.mark.real, pytest.mark.long]
@@ -176,6 +179,28 @@ def test_a_node_without_a_number_warns_that_it_takes_the_zone_of_entry_one(nodes
         assert ("from entry 1" in (nodes.place / f"{name}.out").read_text()) == (name == "b")
     zones = [one["record"]["zone"] for one in ask_cluster(first, "/v1/nodes")]
     assert zones == ["rack1", "rack1", "rack3"]
+
+
+@limit(
+    "the old observer takes the restored node for its emptied voter; see docs/how-to/far-sites.md"
+)
+def test_a_restored_store_goes_on_beside_an_observer_of_the_old_one(nodes: Nodes) -> None:
+    near, far = choose(2, 0)
+    data, backups = str(nodes.place / "near"), str(nodes.place / "backups")
+    nodes.launch("near", *port_flags(near))
+    nodes.wait_ready("near")
+    nodes.launch("far", "--observer", "--join", f"127.0.0.1:{near[1]}", *port_flags(far))
+    nodes.wait_ready("far")
+    dispatch(["backup", "create", backups, "--url", f"redis://127.0.0.1:{near[0]}"])
+    nodes.running["near"].kill()
+    nodes.running["near"].wait()
+    shutil.rmtree(data)
+    dispatch(["backup", "restore", backups, data])
+    nodes.launch("near", *port_flags(near))
+    until(lambda: "peer_rejected" in (nodes.place / "far.out").read_text())
+    with contextlib.suppress(subprocess.TimeoutExpired):
+        nodes.running["near"].wait(5)
+    assert "But this node has never heard of node 2" not in (nodes.place / "near.out").read_text()
 
 
 def test_a_name_is_free_only_after_a_removal_and_a_returning_node_needs_its_new_one(
