@@ -82,9 +82,10 @@ class _View:
     def get(self, key: Any) -> Any:
         try:
             entry = self.cache.get(key)
-        except KeyError as error:
+        except (KeyError, ValueError) as error:
             raise_own(error)
             # An exception of the program has removed the entry from the cache's order, but not from its map.
+            # Or a signal handler has just emptied the cache.
             self.cache.flush()
             return None
         if self.is_reading and entry is not None and entry.connection_ref is not self.connection:
@@ -101,7 +102,13 @@ class _View:
             # The program gets the same object, and may change it.
             entry.cache_value = _copied(entry.cache_value)
         lock = getattr(locking_entries(self.cache), "_lock", None)
-        return call_releasing(lock, self.cache.set, entry)
+        try:
+            return call_releasing(lock, self.cache.set, entry)
+        except (KeyError, ValueError) as error:
+            raise_own(error)
+            # A signal handler has just emptied the cache.
+            self.cache.flush()
+            return False
 
 
 class _NewsHandler:
