@@ -919,10 +919,10 @@ def test_a_key_can_be_read_after_the_removal_of_its_entry_was_interrupted() -> N
     entry in this way if a read finds no value after an earlier one was interrupted."""
     db = SimulatedCluster().client(protocol=3, cache_config=cache.CacheConfig())
     db.set("a", 1)
-    entries = db.get_cache().collection
 
     def removal() -> Any:
         assert db.get("a") == b"1"
+        entries = db.get_cache().collection
         (key,) = entries
         return partial(entries.pop, copy.copy(key))
 

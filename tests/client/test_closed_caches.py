@@ -11,7 +11,7 @@ import redis
 from quoit.client.memory import MemoryConnection
 from quoit.client.testing import MemoryStore
 from tests.client.interruptions import interrupted
-from tests.known_limits import beyond, limit
+from tests.known_limits import beyond
 
 cache = pytest.importorskip("redis.cache", reason="this redis-py has no cache")
 pytestmark = pytest.mark.skipif(redis.VERSION < (8, 2), reason="older caches log in at other times")
@@ -51,9 +51,7 @@ def test_a_handler_may_close_the_pool_while_a_read_fills_the_cache(
     def close() -> None:
         nonlocal is_reached
         is_reached = True
-        # The next test is about these places.
-        if sys._getframe(2).f_code.co_name not in ("__eq__", "__hash__"):
-            db.connection_pool.disconnect()
+        db.connection_pool.disconnect()
 
     config = cache.CacheConfig(max_size=1)
     with quoit_memory.client(protocol=3, cache_config=config) as db:
@@ -70,10 +68,10 @@ def test_a_handler_may_close_the_pool_while_a_read_fills_the_cache(
                 break
 
 
-@limit("Python's OrderedDict can crash if it is cleared while it looks for a key")
 def test_a_handler_does_not_clear_the_entries_among_which_a_read_searches(
     quoit_memory: MemoryStore, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    """Python's OrderedDict can crash if it is cleared while it looks for a key."""
     compare = cache.CacheKey.__eq__
     sizes = []
 

@@ -10,7 +10,7 @@ from typing import Any
 from weakref import ref
 
 import redis.connection
-from redis.cache import CacheEntryStatus, CacheKey
+from redis.cache import CacheEntryStatus, CacheKey, DefaultCache
 from redis.connection import CacheProxyConnection
 
 from quoit.client.interrupts import raise_own
@@ -74,6 +74,20 @@ class _View:
 
     def __getattr__(self, name: str) -> Any:
         return getattr(self.cache, name)
+
+    def flush(self) -> Any:
+        """Give redis-py's own cache a new map instead of clearing the old one. A signal handler that closes
+        the client may have interrupted a search in that OrderedDict, and Python would then crash."""
+        # The pool may have wrapped the cache in a proxy.
+        for cache in (self.cache, getattr(self.cache, "_cache", None)):
+            if type(cache) is DefaultCache:
+                old: Any = cache._cache
+                new = type(old)()
+                if hasattr(old, "_lock"):
+                    new._lock = old._lock
+                cache._cache = new
+                return len(old)
+        return self.cache.flush()
 
     def is_cachable(self, key: Any) -> bool:
         # Before 8.2, redis-py raises ValueError for a read whose keys it does not name, such as ZRANK.
