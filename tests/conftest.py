@@ -64,3 +64,17 @@ def _forget_settings():
     for name in set(os.environ) - before:
         if name.startswith("QUOIT_"):
             del os.environ[name]
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_makereport(call):
+    """Collect no garbage while pytest parses the source of a failure, even of an expected one. If a finalizer
+    formats a traceback meanwhile, Python 3.11 raises SystemError, and that ends the whole run."""
+    pauses = call.excinfo is not None and gc.isenabled()
+    if pauses:
+        gc.disable()
+    try:
+        return (yield)
+    finally:
+        if pauses:
+            gc.enable()

@@ -36,11 +36,11 @@ def test_a_change_of_users_waits_for_a_request_that_it_makes_start_again(
         server = await serve_admin(host, "127.0.0.1", port, audit=Mock(), logins=logins)
         async with aiohttp.ClientSession(headers={"Authorization": "Basic b3BzOg=="}) as ops:
             admin.send(revocation)
-            while proposals.call_count < 2:  # The first one only brings the copy up to date.
+            while proposals.call_count < 3:  # The first two only bring the copy up to date.
                 assert cluster.step(cluster.end_us(1))
             url = f"http://127.0.0.1:{port}/v1/settings"
             request = asyncio.ensure_future(ops.post(url, json={"dead_after_s": 123}))
-            await until(lambda: proposals.call_count > 2)
+            await until(lambda: proposals.call_count > 3)
             assert (admin.take(1) is ...) == waits
             assert record.state.settings.dead_after_s != 123
             while not (await asyncio.wait([request], timeout=0.02))[0]:
