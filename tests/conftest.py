@@ -4,6 +4,7 @@ again; EXPLORE=1 draws new ones."""
 import gc
 import os
 import signal
+import socket
 import sys
 
 import pytest
@@ -16,10 +17,21 @@ from quoit.cli import ports
 # quoit is not installed here, so pytest does not find its plugins.
 pytest_plugins = ["quoit.client.testing", "quoit.cli.testing", "pytester", "tests.leftovers"]
 _FIRST_PORT, _PORTS = 10_000, 20_000
+_DEFAULT_PORTS = (7379, 7400, 7401)
 
 # A shell lets its background jobs ignore SIGINT, and the programs that tests interrupt would inherit that.
 if signal.getsignal(signal.SIGINT) == signal.SIG_IGN:
     signal.signal(signal.SIGINT, signal.default_int_handler)
+
+
+def _bind_unless_default(self, address, bind=socket.socket.bind) -> None:
+    """Two tests that take a default port would fail whenever they happen to run side by side."""
+    if isinstance(address, tuple) and address[1] in _DEFAULT_PORTS:
+        pytest.fail(f"a test must not take the default port {address[1]}")
+    bind(self, address)
+
+
+socket.socket.bind = _bind_unless_default
 
 
 def _own_ports() -> None:

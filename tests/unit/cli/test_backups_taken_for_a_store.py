@@ -32,5 +32,5 @@ def test_a_node_says_that_it_does_not_use_the_backups_in_its_directory(
 ):
     monkeypatch.setattr(serve, "open_ports", lambda settings, values: (settings, {}))
     monkeypatch.setattr(process, "run_node", lambda *_: 0)
-    assert dispatch(["serve", "--data-dir", str(backups)]) == 0
+    assert dispatch(["serve", "--data-dir", str(backups), "--if-empty", "create"]) == 0
     assert "has backups, but this node begins empty" in capsys.readouterr().err

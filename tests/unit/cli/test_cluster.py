@@ -521,8 +521,9 @@ def test_a_setting_that_no_node_takes_creates_no_cluster(tmp_path: Path) -> None
 def test_a_directory_that_cannot_be_made_is_an_error_and_no_traceback(
     capsys: pytest.CaptureFixture[str],
 ) -> None:
+    port = str(choose(3, 0)[0][0])
     # Nobody can make a directory there, not even root.
-    assert dispatch(["local", "start", "--dir", "/proc/quoit"]) == 2
+    assert dispatch(["local", "start", "--dir", "/proc/quoit", "--base-port", port]) == 2
     assert "cannot create a cluster in" in capsys.readouterr().err
 
 

@@ -318,6 +318,7 @@ def test_an_empty_password_file_opens_the_node_only_with_a_warning(
     """`command > FILE` leaves one if the command fails."""
     monkeypatch.setattr(serve, "open_ports", lambda settings, values: (settings, {}))
     monkeypatch.setattr("quoit.cli.process.run_node", lambda *_: 0)
+    monkeypatch.setenv("QUOIT_IF_EMPTY", "create")
     file = _file(tmp_path, "\n")
     assert serve.main(["--data-dir", str(tmp_path / "data"), "--password-file", file]) == 0
     assert f"warning: {file} is empty" in capsys.readouterr().err
@@ -390,6 +391,7 @@ def test_an_empty_key_leaves_the_data_unencrypted_only_with_a_warning(
     monkeypatch.setattr(serve, "open_ports", lambda settings, values: (settings, {}))
     monkeypatch.setattr("quoit.cli.process.run_node", lambda *_: 0)
     monkeypatch.setattr("quoit.runtime.sealed_directory.unseal", lambda path, key: path)
+    monkeypatch.setenv("QUOIT_IF_EMPTY", "create")
     for name, value in variables.items():
         monkeypatch.setenv(name, value)
     assert serve.main(["--data-dir", str(tmp_path / "data"), *flags]) == 0

@@ -15,7 +15,7 @@ def start(directory: Path, names: list[str], monkeypatch: pytest.MonkeyPatch) ->
         (directory / name).touch()
     monkeypatch.setattr(serve, "open_ports", lambda settings, values: (settings, {}))
     monkeypatch.setattr(process, "run_node", lambda *_: 0)
-    assert dispatch(["serve", "--data-dir", str(directory)]) == 0
+    assert dispatch(["serve", "--data-dir", str(directory), "--if-empty", "create"]) == 0
     return sorted(str(one.relative_to(directory)) for one in directory.rglob("*") if one.is_file())
 
 
