@@ -2,6 +2,7 @@
 
 import pytest
 
+from tests.known_limits import beyond
 from tests.unit.node.damage.test_forgotten_halves import NEW, OK, ruin
 from tests.unit.node.harness import Client, Cluster
 from tests.unit.node.members.test_membership import begin, finish
@@ -115,3 +116,50 @@ def test_a_replaced_leader_does_not_heal_it_by_proposing_to_remove_its_successor
     core(cluster, old).change(core(cluster, old).members.without(new), cluster.clock.us)
     replace_leader(cluster, old, new)
     check_that_it_cannot_heal(cluster, old, ruined, [new])
+
+
+@pytest.mark.only("raft")
+@pytest.mark.parametrize(
+    "arrives", [False, beyond("a late acknowledgement hides an election", True)]
+)
+def test_a_leader_of_five_does_not_heal_it_while_a_candidate_counts_its_vote(arrives):
+    cluster = Cluster(5, replication_factor=5)
+    old, (beside, candidate, ruined, last) = cluster.leader(), cluster.followers()
+    assert Client(cluster, old).ask("SET", "a", "old") == OK
+    separate(cluster, [old, beside], [ruined])
+    separate(cluster, [old], [last])
+    separate(cluster, [beside], [candidate])
+    cluster.slow = {(candidate, old)}
+    Client(cluster, old).ask("SET", "b", "1")
+    late = list(cluster.waiting)
+    cluster.disconnect(old, candidate)
+
+    core(cluster, old).patient_us = cluster.clock.us + 2_000_000
+    for node in (ruined, last):
+        core(cluster, node).leave_beat()
+        core(cluster, node).election_us = cluster.clock.us + 2_000_000
+    cluster.pass_ms(250)
+    core(cluster, candidate).leave_beat()
+    cluster.clock.us += 70_000
+    core(cluster, candidate).election_us = cluster.clock.us
+    cluster.nodes[candidate].replicas[0].wake()
+    cluster.nodes[candidate].tick()
+    for _ in range(2):  # The pre-vote and its replies.
+        cluster.step()
+    cluster.slow = {(candidate, last)}
+    cluster.run()
+    assert core(cluster, ruined).vote == candidate
+
+    ruin(cluster, ruined, cluster.engines[ruined].crash(0))
+    cluster.disconnect(candidate, ruined)
+    cluster.pass_ms(100)
+    for _, _, payload in late if arrives else ():
+        cluster.nodes[old].on_frame(candidate, payload)
+    cluster.pass_ms(100)
+    is_acknowledged = Client(cluster, old).ask("SET", "a", "new") == OK
+
+    cluster.stop(old)
+    cluster.release()
+    cluster.connect(beside, candidate)
+    cluster.pass_s(2)
+    assert Client(cluster, last).ask("GET", "a") == NEW or not is_acknowledged
