@@ -11,6 +11,7 @@ from typing import Any
 import pytest
 
 import quoit.sql
+from tests.known_limits import limit
 
 _SCRIPT = """
     create table t(id integer primary key, x unique, note text check(note != 'no'));
@@ -121,6 +122,25 @@ def test_parameters(url: str) -> None:
         yield run(con, "insert into t(x) values(:x)", [{"x": 5}, {"x": 1}], many=True)
         yield run(con, "select ?", [(1,)], many=True)
         yield run(con, "select x from t")
+
+    both(url, play)
+
+
+@limit("the driver iterates over parameters that are no Mapping, where sqlite3 indexes them")
+def test_the_keys_of_a_record_are_not_stored_as_its_values(url: str) -> None:
+    class Record:
+        def __getitem__(self, name: str) -> str:
+            return {"who": "Ada"}[name]
+
+        def __iter__(self) -> Any:
+            return iter(["who"])
+
+        def __len__(self) -> int:
+            return 1
+
+    def play(con: Any) -> Any:
+        run(con, "insert into t(x) values(:who)", Record())
+        yield con.execute("select x from t where x = 'who'").fetchall()
 
     both(url, play)
 
