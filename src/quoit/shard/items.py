@@ -62,11 +62,13 @@ class Item(msgspec.Struct, eq=False):
 class OldRead(Item, eq=False):
     """A read that accepts old data, but could not be answered at once (node/services/old_reads.py).
 
+    age_us      the client's limit, on this node's clock
     oldest_us   the data must be newer than this time
     arrived_us  when the client sent it
     is_local    whether this node has answered it from its own replica
     """
 
+    age_us: int = 0
     oldest_us: int = 0
     arrived_us: int = 0
     is_local: bool = False

@@ -122,7 +122,7 @@ class OldReads:
                 if reply is not None:
                     return reply
         old = OldRead(session, ticket, spec, args, db, proto)
-        old.oldest_us, old.arrived_us = oldest_us, freshness.stamp()
+        old.age_us, old.oldest_us, old.arrived_us = age_us, oldest_us, freshness.stamp()
         return old
 
     def _want(self, age_us: int, now_us: int) -> None:
@@ -144,7 +144,9 @@ class OldReads:
         written_us, shown_us = _latest(self.written, slots), _latest(self.shown, slots)
         # The read need not see what other clients were told after it had arrived.
         begun_us = max(item.arrived_us, item.origin.answered_us)
-        needed_us = max(item.oldest_us, written_us, min(shown_us, begun_us))
+        # Its limit counts from the reply to the command before it, which may have blocked for hours.
+        oldest_us = max(item.oldest_us, item.origin.answered_us - item.age_us)
+        needed_us = max(oldest_us, written_us, min(shown_us, begun_us))
         if age.current_us > needed_us:
             reply = self._read(age, item.spec, item.args, item.db, item.proto, slots)
             if reply is not None:

@@ -220,6 +220,29 @@ def test_a_pipeline_keeps_its_order(cluster):
     assert [client.replies[ticket] for ticket in tickets[::2]] == [ONE, TWO, NIL]
 
 
+def test_the_limit_of_a_read_behind_a_blocking_command_counts_from_the_end_of_the_wait(cluster):
+    worker, writer = reader(cluster), Client(cluster, cluster.leader())
+    pop, read = worker.send("BLPOP", "jobs", "0"), worker.send("GET", "a")
+    cluster.run()
+    cluster.edit = without_entries_for(worker.number)
+    writer.ask("SET", "a", "2")
+    cluster.pass_ms(1100, tick_ms=50)
+    writer.ask("RPUSH", "jobs", "job")
+    assert worker.replies[pop].endswith(b"job\r\n")
+    assert worker.replies[read] == TWO
+
+
+@pytest.mark.parametrize(("age_ms", "reply"), [(1000, b"-CLUSTERDOWN"), (60_000, ONE)])
+def test_a_node_that_is_cut_off_keeps_the_limit_of_a_read_behind_a_wait(cluster, age_ms, reply):
+    worker = reader(cluster, age_ms=age_ms)
+    worker.send("BLPOP", "jobs", "1.5")
+    read = worker.send("GET", "a")
+    cluster.run()
+    isolate(cluster, worker.number)
+    cluster.pass_s(2)
+    assert worker.replies[read].startswith(reply)
+
+
 def test_reads_go_to_a_leader_that_never_answers_questions(cluster):
     def without_questions(source, target, frame):
         frame.services = [one for one in frame.services if one[0] != Freshness.number]
