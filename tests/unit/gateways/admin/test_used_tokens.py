@@ -72,3 +72,17 @@ def test_a_token_that_is_printed_alone_serves_several_machines(cluster, tls):
     if made["join"]:
         pytest.fail("the token is printed within a command")
     assert [join(cluster, made["token"], host) for host in ("db4", "db5")] == [201, 201]
+
+
+@pytest.mark.parametrize(
+    "is_cut_off", [False, beyond("a node judges a token by its own copy of the record", True)]
+)
+def test_no_node_gives_the_secret_for_a_used_token(cluster, is_cut_off):
+    token = post(cluster, routes_of(cluster, 1).token, {})[1]["token"]
+    for other in (1, 2) if is_cut_off else ():
+        cluster.disconnect(3, other)
+    cluster.pass_s(3)
+    if join(cluster, token, "db4") != 201:
+        pytest.fail("the token was not used")
+    cluster.pass_s(3)
+    assert "secret" not in post(cluster, routes_of(cluster, 3).trust.secrets, {}, token)[1]
