@@ -53,8 +53,8 @@ __all__ = [
 ]
 
 _NAMES = ("secret", "password")
-_SPREAD_S = 3.0
-"""How long a new token may take to reach the node that is asked."""
+_PATIENCE_S = {"TOKEN_NEEDED": 3.0, "NOT_YET": 15.0}
+"""How long to ask again after these errors: a new token has to reach the node, or that waits for a leader."""
 
 
 class Protection(msgspec.Struct, kw_only=True):
@@ -302,12 +302,12 @@ def _from_cluster(
 
 
 def _ask_for_secrets(join: str) -> dict[str, str]:
-    deadline = time.monotonic() + _SPREAD_S
+    began = time.monotonic()
     while True:
         try:
             given: dict[str, str] = ask(join, "/v1/secrets", {}, 10.0)
             return given
         except AdminError as error:
-            if error.code != "TOKEN_NEEDED" or time.monotonic() > deadline:
+            if time.monotonic() - began >= _PATIENCE_S.get(error.code, 0.0):
                 raise
             time.sleep(0.3)

@@ -38,6 +38,10 @@ TOKEN_HEADER = "Quoit-Join-Token"
 _FOR_NODES = re.compile(r"/v1/(cluster|status|nodes/[0-9]+)")
 """What a node reads to find its place in the cluster."""
 _USER_CHARACTERS_MAX = 256
+_MAY_BE_USED = (
+    "this node cannot check the token, because it hears no leader of the cluster's record; "
+    "try again, or ask another node"
+)
 
 
 class Host(Protocol):
@@ -110,7 +114,9 @@ class Trust:
                   answer=Authorities, errors=no_tls),
             Route("POST", "/v1/secrets", self.secrets,
                   f"The secret and the password, for a node with a token in the header {TOKEN_HEADER}",
-                  answer=Secrets, errors={403: "the token is unknown, was used, or has expired"}),
+                  answer=Secrets,
+                  errors={403: "the token is unknown, was used, or has expired",
+                          503: "the node hears no leader of the cluster's record"}),
             Route("POST", "/v1/certificates", self.certificate,
                   "Create a certificate with which a program logs in as a user",
                   body=CertificateWanted, answer=Certificate, status=201,
@@ -194,6 +200,9 @@ class Trust:
             return error(403, "TOKEN_NEEDED", text)
         if self._is_used(token):
             return error(403, "TOKEN_USED", USED_TOKEN)
+        member = self.host.member
+        if not member.cluster.is_current(member.clock.now_us()):
+            return error(503, "NOT_YET", _MAY_BE_USED)
         # A new node accepts this password until it has the record. So it must not get one that was removed.
         logins = self._logins
         password = b"" if logins is None or await setting_is_ignored(logins) else logins.password

@@ -9,11 +9,12 @@ import pytest
 from aiohttp.streams import StreamReader
 from aiohttp.test_utils import make_mocked_request
 
+from quoit.cli import securing
+from quoit.cli.admin_client import AdminError
 from quoit.gateways.admin.nodes import NodeRoutes
 from quoit.gateways.admin.trust import TOKEN_HEADER, Trust
 from quoit.runtime.options import NodeOptions
 from quoit.wire.handshake import PROTOCOL
-from tests.known_limits import beyond
 from tests.unit.cli.test_shard import join_request
 from tests.unit.node.harness import Cluster
 
@@ -64,25 +65,32 @@ def join(cluster, token, host):
     return post(cluster, routes_of(cluster, 1).join, body)[0]
 
 
-@pytest.mark.parametrize(
-    "tls", [False, beyond("a token that was asked for with TLS serves one machine", True)]
-)
-def test_a_token_that_is_printed_alone_serves_several_machines(cluster, tls):
+@pytest.mark.parametrize(("tls", "second"), [(False, 201), (True, 409)])
+def test_only_a_token_without_a_dot_serves_several_machines(cluster, tls, second):
     _, made = post(cluster, routes_of(cluster, 1).token, {}, tls=tls)
-    if made["join"]:
-        pytest.fail("the token is printed within a command")
-    assert [join(cluster, made["token"], host) for host in ("db4", "db5")] == [201, 201]
+    assert (made["join"], "." in made["token"]) == ("", tls)
+    assert [join(cluster, made["token"], host) for host in ("db4", "db5")] == [201, second]
 
 
-@pytest.mark.parametrize(
-    "is_cut_off", [False, beyond("a node judges a token by its own copy of the record", True)]
-)
+@pytest.mark.parametrize("is_cut_off", [False, True])
 def test_no_node_gives_the_secret_for_a_used_token(cluster, is_cut_off):
     token = post(cluster, routes_of(cluster, 1).token, {})[1]["token"]
     for other in (1, 2) if is_cut_off else ():
         cluster.disconnect(3, other)
     cluster.pass_s(3)
-    if join(cluster, token, "db4") != 201:
-        pytest.fail("the token was not used")
+    assert join(cluster, token, "db4") == 201
     cluster.pass_s(3)
     assert "secret" not in post(cluster, routes_of(cluster, 3).trust.secrets, {}, token)[1]
+
+
+@pytest.mark.parametrize("number", [1, 2, 3])
+def test_each_connected_node_gives_the_secret_for_a_new_token(cluster, number):
+    token = post(cluster, routes_of(cluster, 1).token, {})[1]["token"]
+    cluster.pass_s(10)
+    assert post(cluster, routes_of(cluster, number).trust.secrets, {}, token)[1]["secret"] == "test"
+
+
+def test_a_joining_node_asks_again_while_the_other_waits_for_a_leader(monkeypatch):
+    ask = Mock(side_effect=[AdminError(503, {"code": "NOT_YET"}), {"secret": "s"}])
+    monkeypatch.setattr(securing, "ask", ask)
+    assert securing._ask_for_secrets("n1") == {"secret": "s"}
