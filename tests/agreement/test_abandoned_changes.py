@@ -4,18 +4,15 @@ import pytest
 
 from tests.agreement.cluster import Cluster, T
 from tests.agreement.test_forgotten_promises import exchange
-from tests.known_limits import beyond
-
-_ONLY_THE_LEARNER = "the former leader needs the learner's vote, but the learner has a newer log"
 
 
 @pytest.mark.parametrize("fault", ["death", "damage"])
 @pytest.mark.parametrize(
     ("protocol", "reached"),
-    [("paxos", (4,)), ("raft", ()), ("raft", (2, 4)), beyond(_ONLY_THE_LEARNER, "raft", (4,))],
+    [("paxos", (4,)), ("raft", ()), ("raft", (2, 4)), ("raft", (4,))],
 )
 def test_two_of_three_voters_elect_a_leader_after_an_abandoned_promotion(protocol, reached, fault):
-    """The successor's first entry gets only to the replicas in `reached`."""
+    """The successor's messages get only to the replicas in `reached`."""
     cluster = Cluster(4, protocol=protocol, voters=3)
     leader = cluster.elect(1)
     cluster.start(4)
@@ -35,3 +32,23 @@ def test_two_of_three_voters_elect_a_leader_after_an_abandoned_promotion(protoco
         cluster.start(3)
     cluster.run(10 * T)
     assert cluster.leader().term > min(cluster.leaders)
+
+
+def test_a_learner_gets_the_first_entry_of_a_raft_leader_only_after_its_commit():
+    cluster = Cluster(4, voters=3)
+    leader = cluster.elect(1)
+    cluster.start(4)
+    cluster.change(1, leader.members.with_learner(4))
+    cluster.run(T)
+    cluster.crash(1)
+    cluster.now_us += 2 * T
+    cluster.campaign(3)
+    while not cluster.core(3).is_leader:
+        exchange(cluster, 2, 3)
+    cluster.lost = lambda message: 2 in message[:2]
+    cluster.run(T // 2)
+    leader, learner = cluster.core(3), cluster.core(4)
+    assert learner.leader == 3 and learner.log.last_index == leader.term_start - 1
+    cluster.lost = lambda message: False
+    cluster.run(2 * T)
+    assert learner.commit_index == leader.term_start
