@@ -248,14 +248,18 @@ class FeedReader:
 
     def _check_ended_shards(self, live: dict[int, Position], moment: int) -> Asking[None]:
         """Raise Gone unless a shard that has ended shows that the store's history had begun at `moment`.
-        A taker does not inherit the origin of its giver."""
+        A taker does not inherit the origin of its giver.
+
+        The oldest start of a taker that has moved may lie after the merge. A search for the moment itself
+        also asks its former nodes, and finds the entry from which an ID has that moment."""
         if any(at.taken for at in live.values()):
-            starts = yield from self._seek(live, 0)
-            for shard in starts:
-                if shard not in live:
-                    first = yield from _first_moment(shard, starts[shard].after)
-                    if 0 < first <= moment:
-                        return
+            for since in (0, moment - 1):
+                starts = yield from self._seek(live, since)
+                for shard in starts:
+                    if shard not in live:
+                        first = yield from _first_moment(shard, starts[shard].after)
+                        if 0 < first <= moment:
+                            return
         raise Gone
 
     def _seek(self, live: dict[int, Position], moment: int) -> Asking[dict[int, Start]]:

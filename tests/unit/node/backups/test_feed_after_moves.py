@@ -4,7 +4,7 @@ import pytest
 
 from quoit.cluster.membership import Request
 from quoit.cluster.state import ClusterState
-from quoit.node.services.history import SEEK
+from quoit.node.services.history import PASS, SEEK
 from tests.known_limits import beyond
 from tests.unit.node.backups.test_feed import Consumer, write
 from tests.unit.node.backups.test_history import end, lose_history, state
@@ -163,23 +163,67 @@ def test_a_former_node_gives_its_changes_while_the_shard_moves_back():
     assert consumer.read_all() == written
 
 
-@pytest.mark.parametrize(
-    "moves", [False, beyond("a new copy does not show when the store's history began", True)]
-)
-def test_the_first_id_of_a_store_outlasts_the_end_of_its_shard(moves, monkeypatch):
+def write_first_to_the_upper_half():
+    """A store in which only shard 1 has a change from a client, and a consumer that has read all."""
     cluster = small(2, wanted=False, replication_factor=1)
     split(cluster)
     assert Client(cluster, 1).ask("SET", "a", "in the upper half") == b"+OK\r\n"
     cluster.pass_ms(10)
     consumer = Consumer(cluster)
-    first = list(consumer.read_all())
+    consumer.read_all()
     assert state(cluster, 1).origin < state(cluster).origin
+    return cluster, consumer
+
+
+def end_the_upper_half(cluster, monkeypatch, moves=True):
+    """Returns the changes that it makes before and after the merge."""
+    written = write(cluster, "in two shards")
     cluster.members[cluster.leader(1)].splitting.give(1, 0, state(cluster, 1).epoch)
     cluster.pass_ms(500)
     monkeypatch.setattr(ClusterState, "has_ended", lambda _, shard: shard == 1)
     end(cluster, 1)
-    written = write(cluster, "last")
+    written += write(cluster, "last")
     if moves:
         move(cluster)
     cluster.members[1].feed.kept.clear()
-    assert consumer.read_all() == first + written
+    return written
+
+
+@pytest.mark.parametrize("moves", [False, True])
+def test_the_first_id_of_a_store_outlasts_the_end_of_its_shard(moves, monkeypatch):
+    cluster, consumer = write_first_to_the_upper_half()
+    written = consumer.seen + end_the_upper_half(cluster, monkeypatch, moves)
+    assert consumer.read_all() == written
+
+
+def test_the_first_id_from_plus_outlasts_a_merge_and_a_move(monkeypatch):
+    cluster = small(2, wanted=False, replication_factor=1)
+    split(cluster)
+    ask(cluster, PASS, shard=1)
+    cluster.pass_ms(10)
+    consumer = Consumer(cluster, after="+")
+    consumer.read()
+    written = end_the_upper_half(cluster, monkeypatch)
+    assert consumer.read_all() == written
+
+
+@pytest.mark.parametrize("reason", ["foreign", "lost"])
+def test_an_early_id_is_gone_after_a_merge_and_a_move_unless_a_log_shows_it(reason, monkeypatch):
+    cluster, consumer = write_first_to_the_upper_half()
+    former = cluster.leader()
+    if reason == "foreign":
+        consumer.after = f"{state(cluster, 1).origin // 1000 - 1}-0"
+    end_the_upper_half(cluster, monkeypatch)
+    if reason == "lost":
+        lose_history(cluster, former)
+    assert consumer.read().startswith("GONE")
+
+
+@pytest.mark.parametrize(
+    "moves", [False, beyond("a new copy does not show when the store's history began", True)]
+)
+def test_an_early_time_outlasts_the_end_of_its_shard(moves, monkeypatch):
+    cluster, consumer = write_first_to_the_upper_half()
+    consumer.after = str(state(cluster, 1).origin // 1000 + 1)
+    written = consumer.seen + end_the_upper_half(cluster, monkeypatch, moves)
+    assert consumer.read_all() == written

@@ -7,10 +7,11 @@ from quoit.backup.archive import Archive
 from quoit.backup.errors import Conflict
 from quoit.backup.place import open_place
 from quoit.base.errors import DiskFault
+from quoit.cluster.state import ClusterState
 from quoit.runtime.alone import open_log
 from quoit.storage.log import Log
 from tests.unit.node.backups.test_feed import Consumer
-from tests.unit.node.backups.test_history import back_up, restorable, state, values, write
+from tests.unit.node.backups.test_history import back_up, end, restorable, state, values, write
 from tests.unit.node.backups.test_old_segments import restart
 from tests.unit.node.backups.test_restored_feed import compact
 from tests.unit.node.damage.test_later_writes import Store
@@ -42,6 +43,30 @@ def test_an_id_from_before_the_repair_is_gone(is_flushed: bool, stop_at_gap: boo
         assert all(map(is_gone, consumers))
     restart(store.cluster)
     assert all(map(is_gone, consumers))
+
+
+@pytest.mark.parametrize("is_compacted", [False, True])
+def test_an_id_of_a_shard_that_ended_before_the_repair_is_gone(
+    is_compacted: bool, monkeypatch
+) -> None:
+    store = Store(shards=2)
+    store.ask("SET", UPPER, "early")
+    consumer = Consumer(store.cluster)
+    consumer.read_all()
+    store.ask("MSET", LOWER, "unread", UPPER, "unread")
+    merge(store.cluster)
+    monkeypatch.setattr(ClusterState, "has_ended", lambda _, shard: shard == 1)
+    end(store.cluster, 1)
+    store.cluster.pass_ms(100)
+    store.engine.flush()
+    if is_compacted:
+        compact(store.cluster)
+    lost = store.lose("SET", UPPER, "undone")
+    store.ask("SET", UPPER, "later")
+    store.repair(lost)
+    assert is_gone(consumer)
+    store.ask("SET", UPPER, "new")
+    assert is_gone(consumer)
 
 
 def test_the_id_of_a_lost_tail_is_gone_although_the_clock_is_behind() -> None:
