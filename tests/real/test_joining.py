@@ -1,10 +1,11 @@
 """Three nodes on one machine by the plain commands: only the first one is told its ports."""
 
-import contextlib
 import os
+import re
 import shutil
 import subprocess
 import sys
+import tempfile
 import time
 from collections.abc import Iterator
 from pathlib import Path
@@ -15,7 +16,8 @@ import pytest
 from quoit.cli.cluster_client import ask_cluster
 from quoit.cli.main import dispatch
 from quoit.cli.ports import choose
-from tests.known_limits import limit
+from quoit.runtime.disk import RealDisk
+from quoit.storage.peer_marks import PeerMarks, read_peer_marks
 from tests.real.nodes import PATIENCE_S, client_at, sure, until
 
 pytestmark = [pytest.mark.real, pytest.mark.long]
@@ -181,26 +183,74 @@ def test_a_node_without_a_number_warns_that_it_takes_the_zone_of_entry_one(nodes
     assert zones == ["rack1", "rack1", "rack3"]
 
 
-@limit(
-    "the old observer takes the restored node for its emptied voter; see docs/how-to/far-sites.md"
-)
-def test_a_restored_store_goes_on_beside_an_observer_of_the_old_one(nodes: Nodes) -> None:
+def _kill(nodes: Nodes, name: str) -> None:
+    nodes.running[name].kill()
+    nodes.running[name].wait()
+
+
+def _restore_in_place(nodes: Nodes, name: str, resp_port: int) -> None:
+    data, backups = nodes.place / name, tempfile.mkdtemp(dir=nodes.place)
+    dispatch(["backup", "create", backups, "--url", f"redis://127.0.0.1:{resp_port}"])
+    _kill(nodes, name)
+    shutil.rmtree(data)
+    dispatch(["backup", "restore", backups, str(data)])
+
+
+def _wait_for_far_log(nodes: Nodes) -> None:
+    """A dialer whose log is empty cannot tell the acceptor that it refuses it (`Welcome.reads_synced`)."""
+    nodes.wait_ready("far")
+    disk = RealDisk(str(nodes.place / "near"))
+    until(lambda: any(one.synced for one in (read_peer_marks(disk) or PeerMarks()).marks.values()))
+
+
+def _restore_beside(nodes: Nodes, *role: str) -> int:
+    """Restores the store of `near` while `far` goes on. Returns the Redis port of the restored store."""
     near, far = choose(2, 0)
-    data, backups = str(nodes.place / "near"), str(nodes.place / "backups")
+    nodes.launch("near", *port_flags(near))
+    nodes.wait_ready("near")
+    nodes.launch("far", *role, "--join", f"127.0.0.1:{near[1]}", *port_flags(far))
+    _wait_for_far_log(nodes)
+    _restore_in_place(nodes, "near", near[0])
+    nodes.launch("near", *port_flags(near))
+    return near[0]
+
+
+def test_a_restored_store_goes_on_beside_an_observer_of_the_old_one(nodes: Nodes) -> None:
+    port = _restore_beside(nodes, "--observer")
+    until(lambda: "this observer cannot follow" in (nodes.place / "far.out").read_text())
+    nodes.wait_ready("near")
+    assert sure(lambda: client_at(port).set("k", "v"))
+    assert "refused by node" not in (nodes.place / "near.out").read_text()
+
+
+def test_another_node_of_the_old_store_stops_a_restored_one(nodes: Nodes) -> None:
+    _restore_beside(nodes)
+    assert nodes.running["near"].wait(PATIENCE_S)
+    assert "refused by node 2" in (nodes.place / "near.out").read_text()
+
+
+@pytest.mark.parametrize("fault", ["emptied", "restored from an older copy"])
+def test_the_first_node_of_a_restored_store_stops_if_it_loses_its_data(
+    nodes: Nodes, fault: str
+) -> None:
+    near, far = choose(2, 0)
+    data, copy = nodes.place / "near", nodes.place / "copy"
+    nodes.launch("near", *port_flags(near))
+    nodes.wait_ready("near")
+    _restore_in_place(nodes, "near", near[0])
+    shutil.copytree(data, copy)
     nodes.launch("near", *port_flags(near))
     nodes.wait_ready("near")
     nodes.launch("far", "--observer", "--join", f"127.0.0.1:{near[1]}", *port_flags(far))
-    nodes.wait_ready("far")
-    dispatch(["backup", "create", backups, "--url", f"redis://127.0.0.1:{near[0]}"])
-    nodes.running["near"].kill()
-    nodes.running["near"].wait()
+    _wait_for_far_log(nodes)
+    _kill(nodes, "near")
     shutil.rmtree(data)
-    dispatch(["backup", "restore", backups, data])
-    nodes.launch("near", *port_flags(near))
-    until(lambda: "peer_rejected" in (nodes.place / "far.out").read_text())
-    with contextlib.suppress(subprocess.TimeoutExpired):
-        nodes.running["near"].wait(5)
-    assert "But this node has never heard of node 2" not in (nodes.place / "near.out").read_text()
+    if fault != "emptied":
+        copy.rename(data)
+    nodes.launch("near", *port_flags(near), "--if-empty", "create")
+    assert nodes.running["near"].wait(PATIENCE_S)
+    said = (nodes.place / "near.out").read_text()
+    assert re.search(f"refused by node 2: node 1's data directory .*was {fault}", said)
 
 
 def test_a_name_is_free_only_after_a_removal_and_a_returning_node_needs_its_new_one(

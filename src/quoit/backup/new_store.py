@@ -144,7 +144,9 @@ def _run_node(directory: Path) -> int:
 
 async def _start_and_stop(directory: Path, given_up: threading.Event) -> int:
     config = NodeConfig(node_id=1, cluster_id="local", nodes=(PeerAddress(1, "n1"),))
-    driver = Driver(NodeOptions(node=config, secret=b"", data_dir=str(directory), peer_port=0))
+    driver = Driver(
+        NodeOptions(node=config, secret=b"", data_dir=str(directory), peer_port=0, restores=True)
+    )
     await driver.start()
     try:
         member, end_s = driver.member, time.monotonic() + _START_S

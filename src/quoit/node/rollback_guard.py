@@ -17,7 +17,7 @@ import msgspec
 
 from quoit.storage.peer_marks import PeerMark, PeerMarks
 
-__all__ = ["BEFORE_JOINING", "HAD_REACHED", "RollbackGuard", "Standing", "set_back_to"]
+__all__ = ["BEFORE_JOINING", "HAD_REACHED", "RESTORED", "RollbackGuard", "Standing", "set_back_to"]
 
 BEFORE_JOINING = (
     "Without auto_join, first remove node_id and peers from its settings. "
@@ -26,6 +26,8 @@ BEFORE_JOINING = (
 """Part of each refusal of a node. The longest one only just fits into the handshake."""
 HAD_REACHED = "but had reached record"
 """Part of the refusal of a node whose log has become shorter. The node keeps that refusal on its disk."""
+RESTORED = 1 << 48
+"""The first directory of a restored or rescued store has a number above this, and every other one below."""
 
 
 class Standing(msgspec.Struct, array_like=True):
@@ -71,6 +73,15 @@ class RollbackGuard:
                 other_cause = "" if standing.began else "has lost its log, or "
                 return _refusal(peer, f"{other_cause}was restored from an older copy: {lost}")
         return ""
+
+    def is_restored(self, peer: int, standing: Standing) -> bool:
+        """Whether a restored or rescued store has taken the place of the directory that `peer` had."""
+        known = self.known.get(peer)
+        return (
+            standing.directory > RESTORED
+            and known is not None
+            and known.directory != standing.directory
+        )
 
     def met(self, peer: int, standing: Standing) -> None:
         """`peer` has proved its identity and was not refused."""

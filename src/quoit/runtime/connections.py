@@ -303,15 +303,22 @@ class PeerConnections:
 
     def peer_refusal(self, peer: int, standing: tuple[int, int, int], synced: int = 0) -> str:
         """Why this node refuses a connection with `peer`, which reports this standing; "" if it does not.
-        Raises PeerFault if it cannot know that yet."""
-        cluster = self._member.cluster
+        Raises PeerFault if it must not connect, but must not stop the peer either."""
+        cluster, met = self._member.cluster, Standing(*standing, synced)
+        is_observer = self.options.node.node_id in self._member.links.observers
+        if is_observer and self._guard.is_restored(peer, met):
+            # A voter does stop such a store, because both could accept writes.
+            raise PeerFault(
+                f"node {peer} now has a restored or rescued store, which this observer cannot follow; "
+                "stop the observer, and let it join with an empty directory"
+            )
         gone = cluster.refuses(peer)
         if gone and not cluster.is_current(self._member.clock.now_us()):
             # A refusal stops the peer for good, but the cluster may have taken it back since.
             raise PeerFault(
                 f"node {peer} was removed, but this node's copy of the record may be old"
             )
-        return gone or self._guard.refusal(peer, Standing(*standing, synced))
+        return gone or self._guard.refusal(peer, met)
 
     def peer_met(self, peer: int, standing: tuple[int, int, int]) -> None:
         """Record the standing of `peer`, which has proved its identity and was not refused."""

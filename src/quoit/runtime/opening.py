@@ -20,6 +20,7 @@ from quoit.base.seams import Clock
 from quoit.base.version import VERSION
 from quoit.cluster.state import ClusterState
 from quoit.node.first_placement import first_shards
+from quoit.node.rollback_guard import RESTORED
 from quoit.runtime.alone import open_log
 from quoit.runtime.directory import DirectoryLock
 from quoit.runtime.disk import PatientDisk, RealDisk, survived, sync_parents
@@ -120,7 +121,9 @@ class DataDirectory:
         if IDENTITY_FILE.name not in self.files.list():
             # Otherwise a power cut could remove a new directory, together with the synced files in it.
             sync_parents(self.lock.place)
-        fresh = random.SystemRandom().randrange(1, 1 << 48)
+        fresh = random.SystemRandom().randrange(1, RESTORED)
+        if self._options.restores:
+            fresh += RESTORED
         number = claim(self.files, identity, fresh)
         is_new = number == fresh
         self._options.node = node = msgspec.structs.replace(

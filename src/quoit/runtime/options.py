@@ -43,6 +43,8 @@ class NodeOptions(msgspec.Struct, kw_only=True):
     """The size of the cache for records that are used often."""
     engine: str = "rocks"
     """`rocks`, or `memory` for tests."""
+    restores: bool = False
+    """Whether a new directory is for a restored or rescued store (node/rollback_guard.py)."""
     tls: TlsOptions | None = None
     """None if the node has no TLS."""
     why_no_tls: str = ""
