@@ -21,6 +21,33 @@ pytestmark = pytest.mark.slow
 RESTORED, INTACT = (1, 2), 3
 
 
+def copy_disks(cluster, numbers):
+    return {one: (cluster.disks[one].image(), cluster.engines[one].crash(0)) for one in numbers}
+
+
+def put_back(cluster, copies):
+    """Stop these nodes, and start them from their copies."""
+    for one in copies:
+        cluster.power_off(one)
+    for one, (image, engine) in copies.items():
+        cluster.disks[one].restore(image)
+        cluster.engines[one] = engine
+        cluster.start(one)
+
+
+def depose(cluster):
+    """Returns the leader as a survivor whose log ends with uncommitted writes. Its successor writes, too."""
+    old = cluster.leader()
+    cluster.cut.update((old, other) for other in cluster.followers())
+    for _ in range(4):
+        Client(cluster, old).send(*mset("never committed"))
+        cluster.run()
+    deposed = survivor(cluster, old)
+    cluster.settle()
+    write(cluster, "new")
+    return deposed
+
+
 def restore_two_copies(cluster, *, is_flushed=True, is_stopped=False):
     """The copies elect a leader before the third node refuses them. Returns what each node has noted.
     With `is_stopped`, the cluster stops while they are made."""
@@ -29,7 +56,7 @@ def restore_two_copies(cluster, *, is_flushed=True, is_stopped=False):
     stopped = (*RESTORED, INTACT) if is_stopped else ()
     for one in stopped:
         cluster.power_off(one)
-    copies = {one: (cluster.disks[one].image(), cluster.engines[one].crash(0)) for one in RESTORED}
+    copies = copy_disks(cluster, RESTORED)
     for one in stopped:
         cluster.start(one)
     if is_stopped:
@@ -40,12 +67,8 @@ def restore_two_copies(cluster, *, is_flushed=True, is_stopped=False):
         flush(cluster)
     owns = {one: cluster.members[one].links.guard.own for one in RESTORED}
     known = {one: PeerMark(own.directory, own.life, own.synced) for one, own in owns.items()}
-    for one in (*RESTORED, INTACT):
-        cluster.power_off(one)
-    for one, (image, engine) in copies.items():
-        cluster.disks[one].restore(image)
-        cluster.engines[one] = engine
-        cluster.start(one)
+    cluster.power_off(INTACT)
+    put_back(cluster, copies)
     cluster.pass_ms(2_000)
     guard = RollbackGuard(Standing(0, 0, 0), known)
     refusals = {one: guard.refusal(one, cluster.members[one].links.guard.own) for one in RESTORED}
@@ -53,10 +76,17 @@ def restore_two_copies(cluster, *, is_flushed=True, is_stopped=False):
 
 
 @pytest.fixture
-def rescued(tmp_path, monkeypatch):
-    """Rescues survivors with their notes, and returns the values of all keys."""
+def cluster(request):
+    size = getattr(request, "param", 3)
+    return Cluster(size=size, replication_factor=size)
 
-    def run(config, noted, *, accept_loss=True):
+
+@pytest.fixture
+def rescued(cluster, tmp_path, monkeypatch):
+    """Rescues survivors with their notes, and returns the values of all keys."""
+    config = completed(cluster.nodes[1].config, None)
+
+    def run(noted, *, accept_loss=True):
         nodes, engine = {}, MemoryEngine()
         for node, marks in noted:
             node.name = str(tmp_path / node.name)
@@ -72,22 +102,23 @@ def rescued(tmp_path, monkeypatch):
 
 
 def stop_all(cluster, marks):
-    """Returns the cluster's settings, and each survivor with its notes."""
-    config = completed(cluster.nodes[1].config, None)
+    """Returns each survivor with its notes."""
     noted = [(survivor(cluster, one), marks[one]) for one in RESTORED]
     cluster.start(INTACT)
-    return config, [*noted, (survivor(cluster, INTACT), marks[INTACT])]
+    return [*noted, (survivor(cluster, INTACT), marks[INTACT])]
 
 
-def refused(number, last):
-    """The notes of a node whose log was set back to this record."""
+def refused_by(witness, cluster, number, *, last=100, heard=101):
+    """A witness that has `heard` of a record of this node, and the node, whose log was set back to `last`."""
     guard = RollbackGuard(Standing(0, 0, 0), {number: PeerMark(1, 1, last + 1)})
-    return PeerMarks(refused=guard.refusal(number, Standing(1, 2, last)))
+    return [
+        (witness, PeerMarks({number: PeerMark(1, 1, heard)})),
+        (survivor(cluster, number), PeerMarks(refused=guard.refusal(number, Standing(1, 2, last)))),
+    ]
 
 
 @pytest.mark.parametrize("then", ["nothing", "no flush", "writes", "a split", "one refusal"])
-def test_a_refused_copy_does_not_displace_the_writes_of_an_intact_directory(rescued, then):
-    cluster = Cluster()
+def test_a_refused_copy_does_not_displace_the_writes_of_an_intact_directory(cluster, rescued, then):
     marks = restore_two_copies(cluster, is_flushed=then != "no flush")
     assert all("older copy" in marks[one].refused for one in RESTORED)
     if then == "writes":
@@ -97,66 +128,43 @@ def test_a_refused_copy_does_not_displace_the_writes_of_an_intact_directory(resc
         split(cluster)
     elif then == "one refusal":
         marks[2] = PeerMarks()
-    config, noted = stop_all(cluster, marks)
-    assert rescued(config, noted) == rescued(config, noted[::-1]) == {b"new"}
+    noted = stop_all(cluster, marks)
+    assert rescued(noted) == rescued(noted[::-1]) == {b"new"}
     with pytest.raises(
         Incomplete, match=r"n1 may have gone on from an older copy.*leave out \S*n3"
     ):
-        rescued(config, noted, accept_loss=False)
+        rescued(noted, accept_loss=False)
 
 
-def test_copies_that_reach_the_same_term_do_not_displace_an_intact_directory(rescued):
-    cluster = Cluster()
+def test_copies_that_reach_the_same_term_do_not_displace_an_intact_directory(cluster, rescued):
     marks = restore_two_copies(cluster, is_stopped=True)
     for _ in range(30):
         write(cluster, "forked")
-    config, noted = stop_all(cluster, marks)
-    assert rescued(config, noted) == rescued(config, noted[::-1]) == {b"new"}
+    noted = stop_all(cluster, marks)
+    assert rescued(noted) == rescued(noted[::-1]) == {b"new"}
 
 
-def test_a_refused_node_that_is_ahead_of_its_witness_counts(rescued):
-    cluster = Cluster()
-    config = completed(cluster.nodes[1].config, None)
+def test_a_refused_node_that_is_ahead_of_its_witness_counts(cluster, rescued):
     write(cluster, "old")
     behind = survivor(cluster, cluster.follower())
     write(cluster, "new")
-    number = cluster.leader()
-    knows = PeerMarks({number: PeerMark(1, 1, 101)})
-    noted = [(behind, knows), (survivor(cluster, number), refused(number, 100))]
-    assert rescued(config, noted) == {b"new"}
+    assert rescued(refused_by(behind, cluster, cluster.leader())) == {b"new"}
 
 
-def test_a_leader_that_was_deposed_before_the_copy_was_made_does_not_count(rescued):
-    cluster = Cluster()
-    config, old = completed(cluster.nodes[1].config, None), cluster.leader()
-    cluster.cut.update((old, other) for other in cluster.followers())
-    for _ in range(4):
-        Client(cluster, old).send(*mset("never committed"))
-        cluster.run()
-    deposed = survivor(cluster, old)
-    cluster.settle()
-    write(cluster, "new")
-    number = cluster.leader()
-    knows = PeerMarks({number: PeerMark(1, 1, 100)})
-    noted = [(deposed, knows), (survivor(cluster, number), refused(number, 100))]
-    assert rescued(config, noted) == {b"new"}
+def test_a_leader_that_was_deposed_before_the_copy_was_made_does_not_count(cluster, rescued):
+    deposed = depose(cluster)
+    assert rescued(refused_by(deposed, cluster, cluster.leader(), heard=100)) == {b"new"}
 
 
 @pytest.mark.parametrize("log", ["deleted", "set back"])
-def test_a_deposed_leader_does_not_displace_a_node_that_has_lost_only_its_log(rescued, log):
-    cluster = Cluster()
+def test_a_deposed_leader_does_not_displace_a_node_that_has_lost_only_its_log(
+    cluster, rescued, log
+):
     images = {one: disk.image() for one, disk in cluster.disks.items()}
-    config, old = completed(cluster.nodes[1].config, None), cluster.leader()
-    cluster.cut.update((old, other) for other in cluster.followers())
-    for _ in range(4):
-        Client(cluster, old).send(*mset("never committed"))
-        cluster.run()
-    deposed = survivor(cluster, old)
-    cluster.settle()
-    write(cluster, "new")
+    deposed = depose(cluster)
     flush(cluster)
     number = cluster.leader()
-    for one in sorted(images.keys() - {old}):
+    for one in sorted(cluster.nodes):
         cluster.power_off(one)
     cluster.disks[number].restore(images[number])
     for name in cluster.disks[number].list() if log == "deleted" else ():
@@ -164,19 +172,18 @@ def test_a_deposed_leader_does_not_displace_a_node_that_has_lost_only_its_log(re
     cluster.start(number)
     cluster.pass_ms(500)
     last = cluster.members[number].links.guard.own.began
-    knows = PeerMarks({number: PeerMark(1, 1, last + 1)})
-    noted = [(deposed, knows), (survivor(cluster, number), refused(number, last))]
-    assert rescued(config, noted) == {b"new"}
+    assert rescued(refused_by(deposed, cluster, number, last=last, heard=last + 1)) == {b"new"}
 
 
 @pytest.mark.parametrize(
     "has_tail", [False, beyond("an uncommitted write looks like a later one", True)]
 )
-def test_a_deposed_leader_does_not_displace_a_copy_that_was_refused_at_once(rescued, has_tail):
+def test_a_deposed_leader_does_not_displace_a_copy_that_was_refused_at_once(
+    cluster, rescued, has_tail
+):
     """The deposed leader still hears the copied node, but not the new leader, whose disk is then lost."""
-    cluster = Cluster()
     write(cluster, "old")
-    config, old = completed(cluster.nodes[1].config, None), cluster.leader()
+    old = cluster.leader()
     for other in cluster.followers():
         cluster.disconnect(old, other)
     if has_tail:
@@ -184,7 +191,7 @@ def test_a_deposed_leader_does_not_displace_a_copy_that_was_refused_at_once(resc
     cluster.pass_ms(2_000)
     number = next(one for one in cluster.followers() if one != old)
     write(cluster, "new")
-    image, engine = cluster.disks[number].image(), cluster.engines[number].crash(0)
+    copies = copy_disks(cluster, [number])
     assert Client(cluster, cluster.leader()).ask("SET", "later", "v") == b"+OK\r\n"
     guard = cluster.members[old].links.guard
     guard.met(number, cluster.members[number].links.guard.own)
@@ -192,46 +199,35 @@ def test_a_deposed_leader_does_not_displace_a_copy_that_was_refused_at_once(resc
     cluster.pass_ms(2_000)
     cluster.power_off(cluster.leader())
     deposed = survivor(cluster, old)
-    cluster.power_off(number)
-    cluster.disks[number].restore(image)
-    cluster.engines[number] = engine
-    cluster.start(number)
+    put_back(cluster, copies)
     refusal = guard.refusal(number, cluster.members[number].links.guard.own)
     assert "older copy" in refusal
     noted = [
         (deposed, guard.marks_to_save()),
         (survivor(cluster, number), PeerMarks(refused=refusal)),
     ]
-    assert rescued(config, noted) == {b"new"}
+    assert rescued(noted) == {b"new"}
 
 
+@pytest.mark.parametrize("cluster", [5], indirect=True)
 @pytest.mark.parametrize("is_named", [False, beyond("a copy counts last for all its slots", True)])
 def test_an_outdated_survivor_does_not_displace_a_copy_where_the_witness_has_no_data(
-    rescued, is_named
+    cluster, rescued, is_named
 ):
-    cluster = Cluster(size=5, replication_factor=5)
-    config = completed(cluster.nodes[1].config, None)
     write(cluster, "outdated")
     outdated = survivor(cluster, cluster.follower())
     write(cluster, "old")
     *restored, witness = cluster.nodes
-    copies = {one: (cluster.disks[one].image(), cluster.engines[one].crash(0)) for one in restored}
+    copies = copy_disks(cluster, restored)
     split(cluster)
     for key in KEYS:
         assert Client(cluster, cluster.leader()).ask("SET", key, "new") == b"+OK\r\n"
     flush(cluster)
     intact = survivor(cluster, witness)
     intact.states[1].removed = True  # The new half has moved to other nodes.
-    for one in restored:
-        cluster.power_off(one)
-    for one, (image, engine) in copies.items():
-        cluster.disks[one].restore(image)
-        cluster.engines[one] = engine
-        cluster.start(one)
+    put_back(cluster, copies)
     cluster.pass_ms(2_000)
-    number = restored[0]
-    knows = PeerMarks({number: PeerMark(1, 1, 101)})
-    noted = [(intact, knows), (survivor(cluster, number), refused(number, 100))]
+    noted = refused_by(intact, cluster, restored[0])
     if is_named:
         noted.append((outdated, PeerMarks()))
-    assert b"old" in rescued(config, noted)
+    assert b"old" in rescued(noted)
