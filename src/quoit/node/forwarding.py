@@ -104,7 +104,7 @@ class Sent(msgspec.Struct):
     """The command is not sent again after this time."""
     sent_us: int
     parts: list[bytes] | None = None
-    """The parts of a large reply that have arrived."""
+    """The parts of a large reply that have arrived. LargePops may share this list."""
 
 
 class Forwarder:
@@ -246,7 +246,8 @@ class Forwarder:
             self.large_pops.received_part(request, part)
             return
         if part:
-            sent.parts = sent.parts or []
+            if sent.parts is None:
+                sent.parts = []
             sent.parts.append(part)
             return
         del self.sent[request]
@@ -364,8 +365,11 @@ class Forwarder:
         owner.answered[sent.shard] = max(owner.answered.get(sent.shard, 0), request)
         self.late.note(request, sent.item.once, self.network.clock.now_us())
         due_us = min(sent.deadline_us, sent.until_us)
+        # Without a repetition, the command may stay in `sent`, where the next parts of its reply arrive.
+        if sent.parts is None:
+            sent.parts = []
         # This comes first, because the repetition may be refused at once.
-        self.large_pops.note(request, sent.peer, sent.shard, sent.item, sent.parts or [], due_us)
+        self.large_pops.note(request, sent.peer, sent.shard, sent.item, sent.parts, due_us)
         if not self._repeat(sent):
             return False
         del self.sent[request]

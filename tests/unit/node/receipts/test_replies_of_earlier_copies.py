@@ -14,9 +14,9 @@ JOB = bytes(range(256)) * (3 * POPPED_BYTES_MAX // 256)
 POPS = ["LPOP jobs", "BLPOP jobs 0"]
 
 
-def pop_slowly(line, *, counts=False, job=JOB):
+def pop_slowly(line, *, counts=False, job=JOB, **settings):
     """The leader has popped the first of two jobs, and its reply is on a slow link."""
-    cluster = Cluster()
+    cluster = Cluster(**settings)
     leader = cluster.leader()
     Client(cluster, leader).ask("RPUSH", "jobs", job, "next")
     worker = Client(cluster, cluster.follower())
@@ -70,6 +70,31 @@ def test_the_parts_from_before_and_after_the_repetition_make_one_reply():
     cluster.pass_ms(200)
     assert worker.replies[ticket] == b"$%d\r\n%b\r\n" % (len(JOB), JOB)
     assert jobs_left(cluster) == 1
+
+
+@pytest.mark.parametrize("is_head_early", [True, False])
+def test_the_parts_make_one_reply_if_it_was_too_late_for_a_repetition(is_head_early):
+    """The forwarder goes on collecting parts after the change of leader, until it gives up."""
+    cluster, worker, ticket = pop_slowly("BLPOP jobs 0", leader_wait_us=50_000)
+    forwarder, previous = worker.node.commands.forwarder, cluster.leader()
+
+    def receive_head():
+        while not any(sent.parts for sent in forwarder.sent.values()):
+            worker.node.on_frame(previous, cluster.waiting.pop(0)[2])
+
+    if is_head_early:
+        receive_head()
+    cluster.pass_ms(700)
+    assert forwarder.large_pops._copies and not worker.node.commands.counters["writes_repeated"]
+    receive_head()
+    while ticket not in worker.replies:
+        cluster.pass_ms(10)
+    assert worker.replies[ticket].startswith(b"-UNKNOWN")
+    cluster.release()
+    cluster.run()
+    cluster.pass_s(1)
+    assert jobs_left(cluster) == 2
+    assert JOB in Client(cluster, cluster.leader()).ask("LINDEX", "jobs", "0")
 
 
 @pytest.mark.parametrize("line", POPS)
