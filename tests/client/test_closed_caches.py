@@ -11,15 +11,12 @@ import redis
 from quoit.client.memory import MemoryConnection
 from quoit.client.testing import MemoryStore
 from tests.client.interruptions import interrupted
-from tests.known_limits import beyond
 
 cache = pytest.importorskip("redis.cache", reason="this redis-py has no cache")
 pytestmark = pytest.mark.skipif(redis.VERSION < (8, 2), reason="older caches log in at other times")
 
-_LOGIN = "the login sends the cache's read, and takes its value for the reply to HELLO"
 
-
-@pytest.mark.parametrize("name", ["GET", beyond(_LOGIN, "HELLO", raises=AttributeError)])
+@pytest.mark.parametrize("name", ["GET", "HELLO"])
 def test_a_read_in_memory_gets_its_value_or_a_connection_error(
     quoit_memory: MemoryStore, monkeypatch: pytest.MonkeyPatch, name: str
 ) -> None:
@@ -64,6 +61,25 @@ def test_a_handler_may_close_the_pool_while_a_read_fills_the_cache(
                 assert db.get("k") == b"%d" % place
             db.set("k", "new")
             assert db.get("k") == b"new"
+            if not is_reached:
+                break
+
+
+def test_a_handler_may_close_the_pool_while_the_cache_answers_a_read(
+    quoit_memory: MemoryStore,
+) -> None:
+    def close() -> None:
+        nonlocal is_reached
+        is_reached = True
+        db.connection_pool.disconnect()
+
+    with quoit_memory.client(protocol=3, cache_config=cache.CacheConfig()) as db:
+        db.set("k", "value")
+        for place in itertools.count(1):
+            assert db.get("k") == b"value"
+            is_reached = False
+            with suppress(redis.ConnectionError), interrupted(place, close):
+                assert db.get("k") == b"value"
             if not is_reached:
                 break
 

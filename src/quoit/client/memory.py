@@ -21,10 +21,14 @@ __all__ = ["MemoryConnection"]
 
 class MemoryConnection(Common, NewsReader, AbstractConnection):
     """A connection for redis.Redis. It feeds the node's replies directly to redis-py's parser, which saves a
-    GET a third of its time."""
+    GET a third of its time.
+
+    _logs_in  whether the replies that it reads are those of a login
+    """
 
     _policy = SingleAttempt
     _sock: Any  # A Channel, or None.
+    _logs_in = False
 
     def __init__(self, name: str = "", host: str = "memory", port: int = 0, **options: Any) -> None:
         self.name = name
@@ -46,12 +50,17 @@ class MemoryConnection(Common, NewsReader, AbstractConnection):
         self._was_bound = False
         if self._sock is None:
             self.forget_cached()
+        # A login that loses its connection begins another one.
+        is_nested = self._logs_in
         try:
+            self._logs_in = True
             uninterrupted(partial(super().connect_check_health, *args, **options))
         except BaseException:
             # redis-py would use the connection as if it were ready.
             self.disconnect()
             raise
+        finally:
+            self._logs_in = is_nested
         self._open_channel().ready = True
 
     def disconnect(self, *args: Any, **options: Any) -> None:
@@ -182,7 +191,8 @@ class MemoryConnection(Common, NewsReader, AbstractConnection):
             try:
                 reply = self._read(decode, disconnect_on_error, options.get("timeout", ...))
             except redis.ConnectionError as error:
-                words = self.unsent()
+                # A login or a search for news would take the reply to the cache's read for its own.
+                words = None if self._logs_in or options.get("push_request") else self.unsent()
                 if words is None:
                     if not options.get("push_request"):
                         self._check_outcome(error)
