@@ -50,6 +50,16 @@ groups:
         labels: {severity: page}
         annotations:
           summary: "{{ $labels.instance }} cannot reach a majority of the nodes."
+      # QuoitNodeIsolated misses a node that hears the others, but cannot connect to them.
+      - alert: QuoitNodeCannotReachLeader
+        expr: >-
+          count by (job, instance) (
+          quoit_shard_has_leader == 0 and on (job, shard) quoit_shard_has_leader == 1
+          ) unless on (job, instance) quoit_isolated == 1
+        for: 2m
+        labels: {severity: page}
+        annotations:
+          summary: "{{ $labels.instance }} cannot reach a leader that runs. Check its connections and name lookups."
       - alert: QuoitNodeDown
         expr: up{job=~"quoit.*"} == 0
         for: 2m
