@@ -53,7 +53,7 @@ from quoit.client.place import DIRECTORY, NODES, parse
 from quoit.runtime.directory import has_only_backups
 from quoit.runtime.disk import survived
 from quoit.runtime.paths import expanded, is_dir
-from quoit.runtime.sealed_directory import master_key
+from quoit.runtime.sealed_directory import is_encrypted, master_key
 
 __all__ = ["main"]
 
@@ -262,7 +262,9 @@ def restore(
         return
     keys = "1 key" if restored.keys == 1 else f"{restored.keys:,} keys"
     print(f"restored {keys} as of {_time(restored.moment)}")
-    print_next(directory, needed_tls=restored.needed_tls, was_encrypted=key is not None)
+    # A new directory inherits the encryption of its parent.
+    was_encrypted = key is not None and not is_encrypted(Path(expanded(directory)))
+    print_next(directory, needed_tls=restored.needed_tls, was_encrypted=was_encrypted)
 
 
 def _nearest_times(archive: Archive, moment: int | None) -> str:

@@ -173,6 +173,24 @@ def test_a_backup_warns_of_an_empty_variable_for_its_key(warnings_of, monkeypatc
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("target", ["plain", "data/sealed/then", "~/data/sealed/then"])
+def test_a_restore_calls_its_directory_not_encrypted_only_if_that_is_so(
+    warnings_of, tmp_path, monkeypatch, capsys, target
+):
+    """A new directory inherits the encryption of its parent."""
+
+    def policy_error(directory):
+        return None if tmp_path / "data/sealed" in directory.resolve().parents else errno.ENODATA
+
+    monkeypatch.setattr("quoit.runtime.sealed_directory._policy_error", policy_error)
+    monkeypatch.setenv("HOME", str(tmp_path))
+    monkeypatch.setenv("QUOIT_KEY", "k" * 32)
+    warnings_of("b")
+    assert backup.main(["restore", "b", target]) == 0
+    assert ("not encrypted" in capsys.readouterr().out) == (target == "plain")
+
+
+@pytest.mark.slow
 def test_a_restore_accepts_a_target_with_a_long_name(tmp_path):
     archive, target = Archive(open_place(str(tmp_path))), tmp_path / ("x" * 250)
     back_up(Cluster(1), archive)
