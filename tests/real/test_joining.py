@@ -197,7 +197,6 @@ def _restore_in_place(nodes: Nodes, name: str, resp_port: int) -> None:
 
 
 def _wait_for_far_log(nodes: Nodes) -> None:
-    """A dialer whose log is empty cannot tell the acceptor that it refuses it (`Welcome.reads_synced`)."""
     nodes.wait_ready("far")
     disk = RealDisk(str(nodes.place / "near"))
     until(lambda: any(one.synced for one in (read_peer_marks(disk) or PeerMarks()).marks.values()))

@@ -297,9 +297,10 @@ class PeerConnections:
 
     @property
     def synced(self) -> int:
-        """How far this node's log is durable."""
+        """How far this node's log is durable. It is never 0, which peers take for a release that cannot say
+        that it refuses them."""
         own = self._guard.own
-        return max(own.began, own.synced)
+        return max(own.began, own.synced, 1)
 
     def peer_refusal(self, peer: int, standing: tuple[int, int, int], synced: int = 0) -> str:
         """Why this node refuses a connection with `peer`, which reports this standing; "" if it does not.
