@@ -154,3 +154,11 @@ def test_a_key_does_not_turn_an_empty_data_dir_into_the_working_directory(start,
     assert start("--data-dir", "", "--if-empty", "create") == 2
     assert "data_dir is empty" in capsys.readouterr().err
     assert not list(tmp_path.iterdir())
+
+
+@pytest.mark.parametrize(
+    "need", ["a majority of the nodes", "quoit node token", "node_id and peers"]
+)
+def test_the_advice_says_what_a_replacement_needs(check, need):
+    with pytest.raises(Unusable, match=need):
+        check(if_empty="refuse")
