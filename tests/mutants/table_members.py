@@ -730,4 +730,15 @@ MEMBER_MUTANTS = [
         test="tests/unit/cluster/test_open_promotion.py"
         "::test_a_dead_learner_is_not_removed_while_its_promotion_is_open",
     ),
+    Mutant(
+        id="xLEARNERFIRST",
+        what="a learner gets a new leader's first entry before any voter has it",
+        module="quoit.raft.replication",
+        function="replicate",
+        old="core.commit_index < core.term_start",
+        new="False",
+        checks="test",
+        test="tests/agreement/test_abandoned_changes.py"
+        "::test_two_of_three_voters_elect_a_leader_after_an_abandoned_promotion",
+    ),
 ]

@@ -384,4 +384,15 @@ USER_MUTANTS = [
         test="tests/unit/runtime/test_cut_off_chain.py"
         "::test_a_node_keeps_its_chain_while_the_new_one_is_cut_off",
     ),
+    Mutant(
+        id="xUSEDTOKEN",
+        what="a node that is cut off gives the secret for a used token",
+        module="quoit.gateways.admin.trust",
+        function="Trust.secrets",
+        old="not member.cluster.is_current(member.clock.now_us())",
+        new="False",
+        checks="test",
+        test="tests/unit/gateways/admin/test_used_tokens.py"
+        "::test_no_node_gives_the_secret_for_a_used_token",
+    ),
 ]  # fmt: skip
