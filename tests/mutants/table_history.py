@@ -318,17 +318,6 @@ HISTORY_MUTANTS = [
         "test_a_deposed_leader_does_not_displace_a_node_that_has_lost_only_its_log",
     ),
     Mutant(
-        id="xRESCUEFORK6",
-        what="in a rescue, a copy displaces later writes where the witness has no data",
-        module="quoit.backup.survivors",
-        function="Replica.continues",
-        old="self.lacks(*other.last)",
-        new="False",
-        checks="test",
-        test="tests/unit/node/damage/test_rescue_with_older_copies.py::"
-        "test_a_survivor_displaces_a_copy_where_the_witness_has_no_data_only_if_it_is_newer",
-    ),
-    Mutant(
         id="xRESCUE2",
         what="in a rescue, a replica that has missed a split keeps both halves",
         module="quoit.backup.survivors",

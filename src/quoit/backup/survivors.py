@@ -3,7 +3,7 @@
 A replica's data are its part of the engine and all later entries of its log, because a minority cannot know
 which of these were committed. Of several replicas of one shard, the one that would win an election is the
 newest. But older copies of a majority can elect a leader, and so get a later term without the later writes.
-`_forks` finds their replicas, which count last, except against data from before the copy.
+`_forks` finds their replicas, which count last.
 
 Replicas disagree about who has which slots if one has missed a split or a merge. Whenever slots
 change hands, their epoch rises (shard/state.py), so the claim with the greatest epoch wins.
@@ -198,15 +198,6 @@ class Replica:
         ours = self._scan.entries[self._scan.unloaded :]
         return any(theirs.get((one.index, one.term), one).data != one.data for one in ours)
 
-    def continues(self, other: "Replica", witness: "Replica") -> bool:
-        """Whether this replica of an older copy is known to have all that `other`, of the same shard, has."""
-        if self.lacks(*other.last) or self.contradicts(other):
-            return False
-        if self._scan.base < other.last[1] <= self._scan.last_index:
-            return True
-        # The copies write after the witness does, so an earlier write is one of the cluster itself.
-        return other.end.moment < self.state.moment <= witness.end.moment
-
     def check_gift(self, halves: list[Position]) -> None:
         """Count a gift that only the log has as outdated, if one of these shards has got its slots since."""
         if self.end.given is not None and not self.state.applied_index:
@@ -280,19 +271,15 @@ class Remains:
         _check_origins(replicas)
         replicas.sort(key=lambda one: one.last)
         self._forks = dict(_forks(replicas, witnesses or {}))
-        self.forked = {one.node: witness.node for one, witness in self._forks.items()}
+        self.forked = {one.node: witness for one, witness in self._forks.items()}
         replicas.sort(key=lambda one: one not in self._forks)
         self._newest = {one.shard: one for one in replicas}
         halves = [half for one in self._newest.values() for half in one.halves]
         for one in replicas:
             one.check_gift(halves)
-        winners = self._winners(replicas)
-        forked = self._winners([one for one in replicas if one in self._forks])
-        pairs = list(zip(winners, forked, strict=True))
-        for (winner, fork), run in groupby(range(SLOTS), pairs.__getitem__):
-            if winner and fork and self._supersedes(fork, winner, replicas):
-                for slot in run:
-                    winners[slot] = fork
+        winners: list[Claim | None] = [None] * SLOTS
+        for claim in sorted((claim for one in replicas for claim in one.claims), key=self._rank):
+            winners[claim.low : claim.high + 1] = [claim] * (claim.high + 1 - claim.low)
         self.claims: list[Claim] = []
         self.missing: list[tuple[int, int]] = []
         for winner, run in groupby(range(SLOTS), winners.__getitem__):
@@ -310,23 +297,6 @@ class Remains:
             if node not in self.damaged and node not in self.forked
             if any(node.log_end(shard) > last for shard, last in ends.items())
         ]
-
-    def _winners(self, replicas: list[Replica]) -> list[Claim | None]:
-        """For each slot, the claim of these replicas that has the highest rank."""
-        winners: list[Claim | None] = [None] * SLOTS
-        for claim in sorted((claim for one in replicas for claim in one.claims), key=self._rank):
-            winners[claim.low : claim.high + 1] = [claim] * (claim.high + 1 - claim.low)
-        return winners
-
-    def _supersedes(self, fork: Claim, claim: Claim, replicas: list[Replica]) -> bool:
-        """Whether the older copy has all the data of `claim`, so that preferring that would save no write."""
-        other, witness = claim.replica, self._forks[fork.replica]
-        if other in self._forks or (fork.epoch, fork.is_own) < (claim.epoch, claim.is_own):
-            return False
-        same = (
-            one for one in replicas if one.node is fork.replica.node and one.shard == other.shard
-        )
-        return any(one.continues(other, witness) for one in same)
 
     def _rank(self, claim: Claim) -> tuple[int, ...]:
         """Greater for newer data. The replicas are already in the order of their logs, which breaks ties."""
@@ -398,8 +368,8 @@ def _continued(replica: Replica, saved: ClusterState) -> ClusterState:
 
 def _forks(
     replicas: list[Replica], witnesses: Mapping[Survivor, Sequence[Survivor]]
-) -> Iterator[tuple[Replica, Replica]]:
-    """The replicas that went on from an older copy, each with a witness's replica that it would displace.
+) -> Iterator[tuple[Replica, Survivor]]:
+    """The replicas that went on from an older copy, each with a witness whose writes it would displace.
 
     A refusal alone does not show that. A node that has lost only the end of its log may still be ahead of a
     witness. And a survivor that stopped before the copy was made may end with entries that were never
@@ -419,7 +389,7 @@ def _forks(
                 # The copies may have split the shard.
                 overlaps = one.end.slot_low <= high and low <= one.end.slot_high
                 if one.shard == intact.shard or overlaps:
-                    yield one, intact
+                    yield one, intact.node
 
 
 def _check_origins(replicas: list[Replica]) -> None:

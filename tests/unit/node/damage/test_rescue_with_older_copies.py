@@ -210,46 +210,24 @@ def test_a_deposed_leader_does_not_displace_a_copy_that_was_refused_at_once(
 
 
 @pytest.mark.parametrize("cluster", [5], indirect=True)
-@pytest.mark.parametrize(
-    ("stops", "log", "upper"),
-    [
-        ("before", "whole", b"old"),
-        ("before", "compacted", b"old"),
-        ("before", "extended", b"forked"),
-        beyond("nothing dates the copy", "before", "extended and compacted", b"forked"),
-        ("after", "whole", b"later"),
-        ("after", "extended and compacted", b"later"),
-    ],
-)
-def test_a_survivor_displaces_a_copy_where_the_witness_has_no_data_only_if_it_is_newer(
-    cluster, rescued, stops, log, upper
+@pytest.mark.parametrize("is_named", [False, beyond("a copy counts last for all its slots", True)])
+def test_an_outdated_survivor_does_not_displace_a_copy_where_the_witness_has_no_data(
+    cluster, rescued, is_named
 ):
-    """The survivor stops before or after the copies are made."""
     write(cluster, "outdated")
-    if stops == "before":
-        third = survivor(cluster, cluster.follower())
+    outdated = survivor(cluster, cluster.follower())
     write(cluster, "old")
-    copies = copy_disks(cluster, cluster.nodes)
-    write(cluster, "later")
-    if stops == "after":
-        third = survivor(cluster, cluster.follower())
     *restored, witness = cluster.nodes
+    copies = copy_disks(cluster, restored)
     split(cluster)
-    for key in KEYS * 3:
+    for key in KEYS:
         assert Client(cluster, cluster.leader()).ask("SET", key, "new") == b"+OK\r\n"
     flush(cluster)
     intact = survivor(cluster, witness)
     intact.states[1].removed = True  # The new half has moved to other nodes.
-    if "compacted" in log:
-        cluster.settings["log_tail_entries"] = 0
-    put_back(cluster, {one: copies[one] for one in restored})
+    put_back(cluster, copies)
     cluster.pass_ms(2_000)
-    if "extended" in log:
-        write(cluster, "forked")
-    if "compacted" in log:
-        flush(cluster)
-        cluster.move_leader()  # A log without entries would not show the fork.
-        cluster.pass_ms(200)
-    noted = [*refused_by(intact, cluster, restored[0]), (third, PeerMarks())]
-    assert (noted[1][0].scans[0].base >= third.scans[0].last_index) == ("compacted" in log)
-    assert rescued(noted) == rescued(noted[::-1]) == {b"new", upper}
+    noted = refused_by(intact, cluster, restored[0])
+    if is_named:
+        noted.append((outdated, PeerMarks()))
+    assert b"old" in rescued(noted)
