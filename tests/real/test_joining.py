@@ -1,5 +1,6 @@
 """Three nodes on one machine by the plain commands: only the first one is told its ports."""
 
+import contextlib
 import os
 import re
 import shutil
@@ -18,6 +19,7 @@ from quoit.cli.main import dispatch
 from quoit.cli.ports import choose
 from quoit.runtime.disk import RealDisk
 from quoit.storage.peer_marks import PeerMarks, read_peer_marks
+from tests.known_limits import limit
 from tests.real.nodes import PATIENCE_S, client_at, sure, until
 
 pytestmark = [pytest.mark.real, pytest.mark.long]
@@ -226,6 +228,29 @@ def test_another_node_of_the_old_store_stops_a_restored_one(nodes: Nodes) -> Non
     _restore_beside(nodes)
     assert nodes.running["near"].wait(PATIENCE_S)
     assert "refused by node 2" in (nodes.place / "near.out").read_text()
+
+
+@limit("the observer takes the new node 2 for the emptied old one; see docs/how-to/far-sites.md")
+def test_a_node_that_joins_a_restored_store_goes_on_beside_an_old_observer(nodes: Nodes) -> None:
+    near, second, far = choose(3, 0)
+    join = ("--join", f"127.0.0.1:{near[1]}")
+    nodes.launch("near", *port_flags(near))
+    nodes.wait_ready("near")
+    nodes.launch("old", *join, *port_flags(second))
+    nodes.wait_ready("old")
+    nodes.launch("far", "--observer", *join, *port_flags(far))
+    _wait_for_far_log(nodes)
+    said = nodes.place / "far.out"
+    until(lambda: '"peer": 2, "event": "peer_connected"' in said.read_text())
+    _restore_in_place(nodes, "near", near[0])
+    _kill(nodes, "old")
+    nodes.launch("near", *port_flags(near))
+    nodes.wait_ready("near")
+    nodes.launch("new", *join, *port_flags(second))
+    until(lambda: '"address": "n2"' in said.read_text())
+    with contextlib.suppress(subprocess.TimeoutExpired):
+        nodes.running["new"].wait(10)
+    assert "refused by node 3" not in (nodes.place / "new.out").read_text()
 
 
 @pytest.mark.parametrize("fault", ["emptied", "restored from an older copy"])
