@@ -1,6 +1,5 @@
 """Three nodes on one machine by the plain commands: only the first one is told its ports."""
 
-import contextlib
 import os
 import re
 import shutil
@@ -19,7 +18,6 @@ from quoit.cli.main import dispatch
 from quoit.cli.ports import choose
 from quoit.runtime.disk import RealDisk
 from quoit.storage.peer_marks import PeerMarks, read_peer_marks
-from tests.known_limits import limit
 from tests.real.nodes import PATIENCE_S, client_at, sure, until
 
 pytestmark = [pytest.mark.real, pytest.mark.long]
@@ -230,7 +228,6 @@ def test_another_node_of_the_old_store_stops_a_restored_one(nodes: Nodes) -> Non
     assert "refused by node 2" in (nodes.place / "near.out").read_text()
 
 
-@limit("the observer takes the new node 2 for the emptied old one; see docs/how-to/far-sites.md")
 def test_a_node_that_joins_a_restored_store_goes_on_beside_an_old_observer(nodes: Nodes) -> None:
     near, second, far = choose(3, 0)
     join = ("--join", f"127.0.0.1:{near[1]}")
@@ -247,10 +244,9 @@ def test_a_node_that_joins_a_restored_store_goes_on_beside_an_old_observer(nodes
     nodes.launch("near", *port_flags(near))
     nodes.wait_ready("near")
     nodes.launch("new", *join, *port_flags(second))
-    until(lambda: '"address": "n2"' in said.read_text())
-    with contextlib.suppress(subprocess.TimeoutExpired):
-        nodes.running["new"].wait(10)
-    assert "refused by node 3" not in (nodes.place / "new.out").read_text()
+    until(lambda: "node 2 now has a restored" in said.read_text())
+    nodes.wait_ready("new")
+    assert sure(lambda: client_at(second[0]).set("k", "v"))
 
 
 @pytest.mark.parametrize("fault", ["emptied", "restored from an older copy"])

@@ -27,7 +27,7 @@ BEFORE_JOINING = (
 HAD_REACHED = "but had reached record"
 """Part of the refusal of a node whose log has become shorter. The node keeps that refusal on its disk."""
 RESTORED = 1 << 48
-"""The first directory of a restored or rescued store has a number above this, and every other one below."""
+"""The directories of a restored or rescued store have numbers above this, and all others below."""
 
 
 class Standing(msgspec.Struct, array_like=True):

@@ -121,8 +121,10 @@ class DataDirectory:
         if IDENTITY_FILE.name not in self.files.list():
             # Otherwise a power cut could remove a new directory, together with the synced files in it.
             sync_parents(self.lock.place)
+        marks = read_peer_marks(patient) or PeerMarks()
         fresh = random.SystemRandom().randrange(1, RESTORED)
-        if self._options.restores:
+        # A node that joins has been told the directories of the members.
+        if self._options.restores or any(one.directory > RESTORED for one in marks.marks.values()):
             fresh += RESTORED
         number = claim(self.files, identity, fresh)
         is_new = number == fresh
@@ -133,7 +135,6 @@ class DataDirectory:
             sealed=sealed_at(self.files),
             upgraded_us=self._upgraded_us(is_new=is_new),
         )
-        marks = read_peer_marks(patient) or PeerMarks()
         if marks.refused:
             raise BadRequest(f"the cluster refused this node: {marks.refused}")
         record = read_record(self.files)
