@@ -14,7 +14,7 @@ from quoit.storage.peer_marks import PeerMark, PeerMarks, write_peer_marks
 from tests.known_limits import beyond
 from tests.unit.node.damage.test_survivors import KEYS, flush, mset, survivor, write
 from tests.unit.node.harness import Client, Cluster
-from tests.unit.node.splits.test_splitting import split
+from tests.unit.node.splits.test_splitting import HALF, split
 
 pytestmark = pytest.mark.slow
 
@@ -231,3 +231,50 @@ def test_an_outdated_survivor_does_not_displace_a_copy_where_the_witness_has_no_
     if is_named:
         noted.append((outdated, PeerMarks()))
     assert b"old" in rescued(noted)
+
+
+@pytest.mark.parametrize("takes_writes", [False, True])
+@pytest.mark.parametrize(
+    "at", [HALF - 50, beyond("the two new halves begin with the same entries", HALF)]
+)
+def test_a_split_of_the_copies_does_not_displace_an_intact_half_without_writes(
+    cluster, rescued, at, takes_writes
+):
+    write(cluster, "old")
+    copies = copy_disks(cluster, RESTORED)
+    write(cluster, "new")
+    split(cluster)
+    intact = survivor(cluster, INTACT)
+    put_back(cluster, copies)
+    cluster.pass_ms(2_000)
+    split(cluster, at=at)
+    for key in KEYS if takes_writes else ():
+        assert Client(cluster, cluster.leader()).ask("SET", key, "forked") == b"+OK\r\n"
+    assert rescued(refused_by(intact, cluster, RESTORED[0])) == {b"new"}
+
+
+@pytest.mark.parametrize("cluster", [5], indirect=True)
+@pytest.mark.parametrize("back_ms", [0, 60_000])
+def test_copies_whose_clocks_are_behind_do_not_displace_a_newer_survivor(cluster, rescued, back_ms):
+    write(cluster, "old")
+    copies = copy_disks(cluster, cluster.nodes)
+    write(cluster, "later")
+    third = survivor(cluster, cluster.follower())
+    *restored, witness = cluster.nodes
+    split(cluster)
+    cluster.clock.wall_shift_ms = 120_000
+    for key in KEYS * 3:
+        assert Client(cluster, cluster.leader()).ask("SET", key, "new") == b"+OK\r\n"
+    flush(cluster)
+    intact = survivor(cluster, witness)
+    intact.states[1].removed = True  # The new half has moved to other nodes.
+    cluster.settings["log_tail_entries"] = 0
+    cluster.clock.wall_shift_ms -= back_ms
+    put_back(cluster, {one: copies[one] for one in restored})
+    cluster.pass_ms(2_000)
+    write(cluster, "forked")
+    flush(cluster)
+    cluster.move_leader()  # A log without entries would not show the fork.
+    cluster.pass_ms(200)
+    noted = [*refused_by(intact, cluster, restored[0]), (third, PeerMarks())]
+    assert rescued(noted) == {b"new", b"later"}
