@@ -2,7 +2,7 @@
 
 import asyncio
 from collections.abc import Callable
-from concurrent.futures import Executor
+from concurrent.futures import Executor, ThreadPoolExecutor
 from contextlib import suppress
 from functools import partial
 from threading import Lock
@@ -11,7 +11,7 @@ from quoit.base.errors import DiskFault, DiskFull, EngineDamaged, QuoitError
 from quoit.node.runner import Runner
 from quoit.storage.api import Engine
 
-__all__ = ["Upkeep"]
+__all__ = ["Upkeep", "started_thread"]
 
 _RECORDS_AT_ONCE = 10_000
 _SAVE_S = 120.0
@@ -21,11 +21,20 @@ _FLUSH_AGAIN_S = 1.0
 """How long a flush waits for room on a full disk before it is tried again."""
 
 
+def started_thread(name: str) -> ThreadPoolExecutor:
+    """An executor whose only thread runs already. Otherwise its first job would raise RuntimeError if other
+    programs have used up the threads of the user or container by then."""
+    executor = ThreadPoolExecutor(1, thread_name_prefix=name)
+    executor.submit(lambda: None)
+    return executor
+
+
 class Upkeep:
     """flushed  is called with the token of each flush that has succeeded
     lacks_room  is called if a flush has to wait for room on the disk
     fail     is called with a message and the error if the engine can no longer be used
     compacted  is called after each compaction
+    _compactor  the thread that compacts and erases, so that flushes need not wait for that
     _compacting  the newest compaction
     _compacts_again  whether something was deleted since it began
     _lock    is held while the engine is being compacted
@@ -49,6 +58,7 @@ class Upkeep:
         self._executor = executor
         self._runner = runner
         self._loop = asyncio.get_running_loop()
+        self._compactor = started_thread("quoit-compact")
         self._compacting: asyncio.Future[None] | None = None
         self._compacts_again = False
         self._lock = Lock()
@@ -74,7 +84,7 @@ class Upkeep:
         compaction, which begins after this one."""
         self._compacts_again = self._compacting is not None
         if self._compacting is None:
-            self._compacting = self._loop.run_in_executor(None, self._compact)
+            self._compacting = self._loop.run_in_executor(self._compactor, self._compact)
             self._compacting.add_done_callback(partial(self._runner.run, self._after_compaction))
 
     def _compact(self) -> None:
@@ -96,7 +106,7 @@ class Upkeep:
         """Let the engine write all its tables again, without what was deleted before the last flush. On a
         disk with little room, it may do nothing. Raises DiskFault after it has stopped the node."""
         try:
-            await self._loop.run_in_executor(None, self._erase)
+            await self._loop.run_in_executor(self._compactor, self._erase)
         except Exception as error:
             message = f"the engine could not erase deleted data: {error}"
             self.fail(message, error)
@@ -124,6 +134,7 @@ class Upkeep:
     def close(self, damaged: Callable[[EngineDamaged], object]) -> None:
         """Write everything to the disk, so that the next start has no entries to apply again, and close the
         engine. Calls `damaged` if the next start has to repair it."""
+        self._compactor.shutdown(wait=False)
         try:
             self._empty_buffer()
             with suppress(DiskFull):

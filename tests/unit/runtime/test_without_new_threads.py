@@ -1,0 +1,39 @@
+"""Other programs can use up the threads of a user or a container while the node runs."""
+
+import threading
+
+import pytest
+
+from quoit.runtime import audit
+from quoit.runtime.driver import Driver
+from quoit.storage.memory import MemoryEngine
+from tests.unit.runtime.test_driver import OK, Client, options, run, until
+
+
+def refuse(thread):
+    raise RuntimeError("can't start new thread")
+
+
+@pytest.mark.parametrize("work", ["compaction", "audit"])
+def test_a_running_node_needs_no_new_thread(tmp_path, monkeypatch, work):
+    compacted = threading.Event()
+    monkeypatch.setattr(MemoryEngine, "compact", lambda engine: compacted.set())
+    monkeypatch.setattr(audit, "_SUM_MS", 0)
+
+    async def main():
+        driver = Driver(options(tmp_path))
+        await driver.start()
+        with monkeypatch.context() as patch:
+            patch.setattr(threading.Thread, "start", refuse)
+            if work == "compaction":
+                patch.setattr(MemoryEngine, "wants_compaction", True)
+                driver.node.disk.compaction.want_flush()
+                await until(lambda: compacted.is_set() or driver.failed.done())
+            else:
+                driver.audit.count("login.failed", "unknown")
+                await until(lambda: driver.audit.head[0] or driver.failed.done())
+            assert not driver.failed.done(), driver.failed.result()
+            assert await Client(driver).ask("SET", "a", "1") == OK
+            await driver.stop(grace_s=0)
+
+    run(main)
