@@ -148,7 +148,7 @@ class Erasure:
             await self._erase()
             left = await asyncio.to_thread(self._left_behind)
             await self._loop.run_in_executor(self._executor, self._write, begun_ms)
-        except (QuoitError, OSError) as error:
+        except (QuoitError, OSError, RuntimeError) as error:  # The last: no more threads.
             self._failed_ms = self._member.clock.wall_ms()
             self.problem = self._directory.named(survived(error))
             logger.warning("not_erased", reason=self.problem)

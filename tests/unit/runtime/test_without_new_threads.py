@@ -37,3 +37,17 @@ def test_a_running_node_needs_no_new_thread(tmp_path, monkeypatch, work):
             await driver.stop(grace_s=0)
 
     run(main)
+
+
+def test_a_round_of_erasure_says_that_it_has_got_no_thread(tmp_path, monkeypatch):
+    async def main():
+        driver = Driver(options(tmp_path))
+        await driver.start()
+        with monkeypatch.context() as patch:
+            patch.setattr(threading.Thread, "start", refuse)
+            driver.erasure.begun_ms = 1
+            await until(lambda: driver.erasure.problem or driver.failed.done())
+            assert "can't start new thread" in driver.erasure.problem
+            await driver.stop(grace_s=0)
+
+    run(main)
