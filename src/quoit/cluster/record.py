@@ -142,7 +142,8 @@ class ClusterRecord(Service):
     waiting  applied proposals that this node's copy does not show yet
     found_us      when this node creates the first record without the names of all founders
     spread_us     when this node last sent all peers the record
-    confirmed_us  when the meta shard's leader last announced the version of this copy
+    confirmed_us  when the meta shard's leader last announced a version that this copy has reached
+    awaited  the last version that the leader announced while this copy was older, and when
     is_heard  whether the copy comes from the cluster in this life, and not from some node's file alone
     announcer  the peer that has last announced a version while this copy was not `is_heard`, or 0
     users_changed  is called when the first copy arrives, and when a newer one has other users. It is told
@@ -180,6 +181,7 @@ class ClusterRecord(Service):
         self.announce_us = 0
         self.spread_us = -_ANNOUNCE_US
         self.confirmed_us = -_CURRENT_US
+        self.awaited = (0, -_CURRENT_US)
         self.check_us = 0
         self.end_us = 0
         self.found_us = 0
@@ -306,6 +308,10 @@ class ClusterRecord(Service):
         self.is_heard, self.announcer = is_heard, 0
         before, self.state = self.state, state
         self.changed = True
+        version, announced_us = self.awaited
+        if is_heard and state.version >= version:
+            # While a large record keeps changing, a node without a replica is behind at each announcement.
+            self.confirmed_us = max(self.confirmed_us, announced_us)
         self._follow(before, state)
         if before.users != state.users or not before.nodes:
             self.users_changed(state.version != before.version + 1)
@@ -367,6 +373,8 @@ class ClusterRecord(Service):
         elif message.version < self.state.version:
             self._send_copy(peer)
         elif message.version > self.state.version:
+            if peer == self.commands.leader_of(META_SHARD):
+                self.awaited = (message.version, now_us)
             self.links.send(peer, self.number, VersionMessage(self.state.version))
         else:
             self.confirmed_us = now_us

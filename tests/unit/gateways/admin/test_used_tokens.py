@@ -9,8 +9,11 @@ import pytest
 from aiohttp.streams import StreamReader
 from aiohttp.test_utils import make_mocked_request
 
+from quoit.base.slots import META_SHARD
 from quoit.cli import securing
 from quoit.cli.admin_client import AdminError
+from quoit.cluster import record
+from quoit.cluster.changes import AddToken
 from quoit.gateways.admin.nodes import NodeRoutes
 from quoit.gateways.admin.trust import TOKEN_HEADER, Trust
 from quoit.runtime.options import NodeOptions
@@ -88,6 +91,20 @@ def test_each_connected_node_gives_the_secret_for_a_new_token(cluster, number):
     token = post(cluster, routes_of(cluster, 1).token, {})[1]["token"]
     cluster.pass_s(10)
     assert post(cluster, routes_of(cluster, number).trust.secrets, {}, token)[1]["secret"] == "test"
+
+
+def test_a_node_gives_the_secret_while_a_large_record_keeps_changing(monkeypatch):
+    """During a job, a node without a replica of the record is behind at each announcement."""
+    monkeypatch.setattr(record, "_LARGE_BYTES", 0)
+    cluster = Cluster(4, meta_shard=True, sealed=PROTOCOL)
+    cluster.pass_s(3)
+    (number,) = (one for one, node in cluster.nodes.items() if META_SHARD not in node.replicas)
+    token = post(cluster, routes_of(cluster, 1).token, {})[1]["token"]
+    leader = cluster.members[cluster.leader(META_SHARD)].cluster
+    for step in range(60):
+        leader.propose(AddToken("other", (1 << 60) + step), lambda outcome: None)
+        cluster.pass_ms(100)
+    assert post(cluster, routes_of(cluster, number).trust.secrets, {}, token)[0] == 200
 
 
 def test_a_joining_node_asks_again_while_the_other_waits_for_a_leader(monkeypatch):
