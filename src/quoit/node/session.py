@@ -148,7 +148,8 @@ class Session(Pipeline):
     readonly  whether the client sent READONLY. CLIENT LIST and the port for Redis Cluster use this
     max_age_ms  how old the data of its reads may be, or BY_SETTING (services/old_reads.py)
     seen_us   they must be newer than this time, at which the client got an answer from another node
-    answered_us  when it last got a leader's answer, if any client here accepted old data then
+    answered_us  when it last got a leader's answer or ended a blocking command, if any client here accepted
+              old data then
     only_displays  whether it only reads, and shows the replies to a person. Other clients' reads may then be
               older than its own
     caches    whether it keeps what it reads until it hears of a change, so that old data would stay for ever

@@ -217,7 +217,12 @@ class OldReads:
         if may_wait and isinstance(session, Pipeline) and is_nothing(reply):
             # An attempt of a blocking command has seen what its client learns when the time is over.
             self.changed(decode_nothing(reply[1:]).keys)
-        if not isinstance(session, Session) or reply.startswith(b"-CLUSTERDOWN"):
+        if not isinstance(session, Session):
+            return
+        if reply.startswith(b"-CLUSTERDOWN"):
+            if type(args) is Blocked:
+                # It shows no data, but the limits of the reads behind it count from now.
+                session.answered_us = self.freshness.stamp()
             return
         if session.only_displays or (type(item) is OldRead and item.is_local):
             return

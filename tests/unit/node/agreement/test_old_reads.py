@@ -243,6 +243,20 @@ def test_a_node_that_is_cut_off_keeps_the_limit_of_a_read_behind_a_wait(cluster,
     assert worker.replies[read].startswith(reply)
 
 
+@pytest.mark.parametrize("line", ["BLPOP jobs 0", "XREAD BLOCK 0 STREAMS __keyspace@0__:* $"])
+@pytest.mark.parametrize(("age_ms", "reply"), [(1000, b"-CLUSTERDOWN"), (60_000, ONE)])
+def test_the_limit_also_counts_from_the_refusal_of_a_blocking_command(cluster, line, age_ms, reply):
+    worker = reader(cluster, age_ms=age_ms)
+    for other in cluster.nodes.keys() - {worker.number}:
+        cluster.disconnect(worker.number, other)
+    wait, read = worker.send(*line.split()), worker.send("GET", "a")
+    cluster.pass_ms(1100, tick_ms=50)
+    assert wait not in worker.replies
+    cluster.pass_s(1)
+    assert worker.replies[wait].startswith(b"-CLUSTERDOWN")
+    assert worker.replies[read].startswith(reply)
+
+
 def test_reads_go_to_a_leader_that_never_answers_questions(cluster):
     def without_questions(source, target, frame):
         frame.services = [one for one in frame.services if one[0] != Freshness.number]
