@@ -78,6 +78,12 @@ class _View:
     def flush(self) -> Any:
         """Give redis-py's own cache a new map instead of clearing the old one. A signal handler that closes
         the client may have interrupted a search in that OrderedDict, and Python would then crash."""
+        count = self.replace_map()
+        return self.cache.flush() if count is None else count
+
+    def replace_map(self) -> int | None:
+        """Give redis-py's own cache an empty map, and return the size of the old one. Returns None, and does
+        nothing, for a cache of another class."""
         # The pool may have wrapped the cache in a proxy.
         for cache in (self.cache, getattr(self.cache, "_cache", None)):
             if type(cache) is DefaultCache:
@@ -87,7 +93,7 @@ class _View:
                     new._lock = old._lock
                 cache._cache = new
                 return len(old)
-        return self.cache.flush()
+        return None
 
     def is_cachable(self, key: Any) -> bool:
         # Before 8.2, redis-py raises ValueError for a read whose keys it does not name, such as ZRANK.
@@ -191,12 +197,21 @@ class Caching(CacheProxyConnection):
             owner.connection = owner.connection_pool.without_cache(self)
             owner.connection.register_connect_callback(callback)
 
+    def _begin_command(self) -> None:
+        """A command or a pipeline begins. If this thread has the lock already, a signal handler or a
+        finalizer may have interrupted a change of the cache. That change goes on in the old map, where it
+        could otherwise remove a new entry from the index, so that no news would ever find it."""
+        self._conn.note_command()
+        lock: Any = self._cache_lock
+        if lock._is_owned():
+            self._cache.replace_map()
+
     def send_command(self, *args: Any, **options: Any) -> None:
         """Send a command, unless the cache may answer it.
 
         After WATCH, a cached value could be older than the WATCH, and EXEC would overwrite a newer one. After
         MULTI, the cache would keep QUEUED as the value. It also knows nothing of SELECT."""
-        self._conn.note_command()
+        self._begin_command()
         self._cache.is_reading = False
         if args[0] == "MONITOR":
             # Whoever uses a value that this connection has read looks here for news, and would take lines.
@@ -224,7 +239,7 @@ class Caching(CacheProxyConnection):
         self._conn.send_command(*args, **options)
 
     def send_packed_command(self, command: Any, check_health: bool = True) -> None:
-        self._conn.note_command()
+        self._begin_command()
         # Older releases remember a read that has failed, and take its value for a reply to this pipeline.
         self._current_command_cache_key = None
         super().send_packed_command(command, check_health)
