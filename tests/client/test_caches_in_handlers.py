@@ -2,17 +2,25 @@
 
 import itertools
 import signal
+import sys
 from collections.abc import Callable
+from pathlib import Path
 from typing import Any
 
 import pytest
 import redis
 
+import quoit
+from quoit.client.careful import Careful
 from quoit.client.testing import MemoryStore
 from tests.client.interruptions import interrupted
+from tests.known_limits import beyond
+from tests.real.nodes import until
 
 cache = pytest.importorskip("redis.cache", reason="this redis-py has no cache")
 pytestmark = pytest.mark.skipif(redis.VERSION < (8, 2), reason="older caches have no index")
+
+_SINGLE = "the handler has only the connection whose news the interrupted read is receiving"
 
 
 def _read(db: Any) -> None:
@@ -57,3 +65,43 @@ def test_the_cache_keeps_no_old_value_after_a_command_of_a_handler(
                     break
     finally:
         signal.signal(signal.SIGUSR1, usual)
+
+
+@pytest.mark.real
+@pytest.mark.parametrize("is_single", [False, beyond(_SINGLE, True)])
+def test_nobody_else_gets_the_reply_of_a_handler_that_interrupts_the_news(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_single: bool
+) -> None:
+    """Before the cache answers, it reads the news of the connection that has read the value."""
+    read = Careful.read_response
+    replies = []
+
+    def read_when_answered(connection: Any, *args: Any, **options: Any) -> Any:
+        if connection._unread > 0:
+            until(connection.has_input)
+        return read(connection, *args, **options)
+
+    def interrupt(frame: Any, event: str, function: Any) -> None:
+        if event == "c_return" and function.__name__ == "recv_into":
+            sys.setprofile(None)
+            monkeypatch.setattr(Careful, "read_response", read_when_answered)
+            replies.append(reader.echo(word))
+
+    word = b"h" * 26  # Its reply is as long as the news.
+    url = f"file:{tmp_path}/data?idle_s=1"
+    with quoit.connect(url, protocol=3, cache_config=cache.CacheConfig()) as db, db.client() as one:
+        reader = db.client() if is_single else db
+        one.set("k", "old")
+        # The node tells its first client to empty the cache.
+        (entry,) = until(lambda: reader.get("k") and list(db.get_cache().collection.values()))
+        one.set("k", "value")
+        until(entry.connection_ref.can_read)
+        sys.setprofile(interrupt)
+        try:
+            assert one.get("k") == b"value"
+        finally:
+            sys.setprofile(None)
+        assert replies == [word]
+        with db.client() as first, db.client() as second:
+            for client in (first, second, reader):
+                assert client.echo("own") == b"own"

@@ -255,6 +255,14 @@ class Caching(CacheProxyConnection):
         with self._cache_lock:
             super()._process_pending_invalidations()
 
+    def _drain_invalidations(self, conn: Any) -> None:
+        """Read the news of `conn`, which may be idle in the pool. redis-py calls this since 8.2."""
+        try:
+            conn.reads_news = True
+            super()._drain_invalidations(conn)
+        finally:
+            conn.reads_news = False
+
     def invalidate(self, data: Any) -> None:
         """Remove the entries that a message names."""
         # redis-py raises KeyError if a message names two keys of the same reply, such as that to an MGET.

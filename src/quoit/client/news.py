@@ -21,10 +21,11 @@ class NewsReader(ConnectionBase):
     """A synchronous connection that can serve the cache.
 
     has_cache  whether the connection belongs to redis-py's cache (caching.py)
+    reads_news  whether the thread that holds the cache's lock is reading its news
     _cache_lock  what other threads hold while they read its news, if it does
     """
 
-    has_cache = False
+    has_cache = reads_news = False
 
     def serve_cache(self, lock: Any) -> None:
         """Note that the connection belongs to the cache, and let exceptions pass its parser. Newer parsers

@@ -122,7 +122,17 @@ class QuickPool(PoolBase):
                         self._in_use_connections.add(connection)
                         return connection
                     idle.append(connection)
+        if self.cache is not None:
+            self._pass_over_reader()
         return super().get_connection()
+
+    def _pass_over_reader(self) -> None:
+        """Keep a signal handler or a finalizer from getting the connection whose news its thread is reading.
+        Both would use one buffer, so a later command could get a copy of the handler's reply."""
+        lock: Any = self._lock
+        idle: list[Any] = self._available_connections
+        if lock._is_owned() and idle and idle[-1]._conn.reads_news:
+            idle.append(idle.pop(-2) if len(idle) > 1 else self.make_connection())
 
     def without_cache(self, proxy: Any) -> Any:
         """Close a connection of the cache that is in use, and return a plain one in its place."""
