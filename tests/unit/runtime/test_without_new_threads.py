@@ -7,6 +7,7 @@ import pytest
 from quoit.runtime import audit
 from quoit.runtime.driver import Driver
 from quoit.storage.memory import MemoryEngine
+from tests.unit.gateways.admin.test_audit import one_node
 from tests.unit.runtime.test_driver import OK, Client, options, run, until
 
 
@@ -49,5 +50,15 @@ def test_a_round_of_erasure_says_that_it_has_got_no_thread(tmp_path, monkeypatch
             await until(lambda: driver.erasure.problem or driver.failed.done())
             assert "can't start new thread" in driver.erasure.problem
             await driver.stop(grace_s=0)
+
+    run(main)
+
+
+def test_a_change_at_the_admin_port_needs_no_new_thread(tmp_path, monkeypatch):
+    async def main():
+        async with one_node(tmp_path) as (_, post):
+            with monkeypatch.context() as patch:
+                patch.setattr(threading.Thread, "start", refuse)
+                assert await post("/v1/settings", dead_after_s=123) == 200
 
     run(main)

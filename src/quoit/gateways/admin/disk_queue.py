@@ -6,12 +6,12 @@ connections, which health checks need, nor the event loop's threads, which also 
 
 import asyncio
 from collections.abc import Callable
-from concurrent.futures import ThreadPoolExecutor
 from typing import TypeVar
 
 from aiohttp import web
 
 from quoit.base import limits
+from quoit.runtime.upkeep import started_thread
 
 __all__ = ["READS", "WRITES", "DiskHangs", "DiskQueue"]
 
@@ -29,7 +29,7 @@ class DiskQueue:
     """
 
     def __init__(self, name: str) -> None:
-        self._thread = ThreadPoolExecutor(1, name)
+        self._thread = started_thread(name)
         self._waiting: set[web.RequestHandler] = set()
 
     @property
