@@ -372,3 +372,15 @@ def test_a_repeated_transaction_does_not_run_piece_by_piece_without_the_right_to
     assert [second.take(), second.take()][-1].startswith("NOPERM")
     cluster.run(1)
     assert cluster.line()("MGET a b c d") == [b"1"] * 4
+
+
+@pytest.mark.parametrize("has_reply", [False, True])
+def test_new_rights_disconnect_a_client_that_has_left_the_user_before_a_reply(cluster, has_reply):
+    cluster.add("shop", "+@all ~a")
+    cluster.add("other", "+@all ~a")
+    shop = cluster.line(2, "shop")
+    shop.send("BLPOP a 0.1" if has_reply else "BLPOP a 0", "AUTH other any")
+    cluster.run(0.5)
+    cluster.add("shop", "~b")
+    cluster.run(0.1)
+    assert shop.pipe.closed != has_reply
