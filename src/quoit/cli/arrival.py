@@ -16,8 +16,8 @@ from quoit.cluster.member import Member
 from quoit.cluster.observed import fingerprint
 from quoit.cluster.state import REMOVED, ClusterState
 from quoit.node.config import PeerAddress
-from quoit.runtime.daemons import in_daemon_thread
 from quoit.runtime.driver import Driver
+from quoit.runtime.threads import in_daemon_thread
 
 __all__ = ["find_others", "say_if_spare", "spare_text", "warn_of_one_copy"]
 

@@ -39,12 +39,12 @@ from quoit.cli.trust import authorities_of
 from quoit.cluster.record import WAS_REMOVED
 from quoit.cluster.state import REMOVED
 from quoit.node.config import PeerAddress
-from quoit.runtime.daemons import in_daemon_thread
 from quoit.runtime.directory import DirectoryLock
 from quoit.runtime.disk import RealDisk
 from quoit.runtime.former_peers import has_served
 from quoit.runtime.output import write_now
 from quoit.runtime.paths import matching
+from quoit.runtime.threads import in_daemon_thread
 from quoit.storage.peer_marks import read_peer_marks
 from quoit.wire.handshake import STRONG_SECRET_BYTES
 

@@ -2,16 +2,17 @@
 
 import asyncio
 from collections.abc import Callable
-from concurrent.futures import Executor, ThreadPoolExecutor
+from concurrent.futures import Executor
 from contextlib import suppress
 from functools import partial
 from threading import Lock
 
 from quoit.base.errors import DiskFault, DiskFull, EngineDamaged, QuoitError
 from quoit.node.runner import Runner
+from quoit.runtime.threads import started_thread
 from quoit.storage.api import Engine
 
-__all__ = ["Upkeep", "started_thread"]
+__all__ = ["Upkeep"]
 
 _RECORDS_AT_ONCE = 10_000
 _SAVE_S = 120.0
@@ -19,14 +20,6 @@ _SAVE_S = 120.0
 wait in memory."""
 _FLUSH_AGAIN_S = 1.0
 """How long a flush waits for room on a full disk before it is tried again."""
-
-
-def started_thread(name: str) -> ThreadPoolExecutor:
-    """An executor whose only thread runs already. Otherwise its first job would raise RuntimeError if other
-    programs have used up the threads of the user or container by then."""
-    executor = ThreadPoolExecutor(1, thread_name_prefix=name)
-    executor.submit(lambda: None)
-    return executor
 
 
 class Upkeep:

@@ -11,7 +11,7 @@ from typing import TypeVar
 from aiohttp import web
 
 from quoit.base import limits
-from quoit.runtime.upkeep import started_thread
+from quoit.runtime.threads import started_thread
 
 __all__ = ["READS", "WRITES", "DiskHangs", "DiskQueue"]
 

@@ -1,14 +1,22 @@
-"""Runs a blocking call in a thread for which the process does not wait when it ends."""
+"""Threads for blocking calls, where the event loop's own executor does not fit."""
 
 import asyncio
 import threading
 from collections.abc import Callable
-from concurrent.futures import Future
+from concurrent.futures import Future, ThreadPoolExecutor
 from typing import TypeVar
 
-__all__ = ["in_daemon_thread"]
+__all__ = ["in_daemon_thread", "started_thread"]
 
 _Result = TypeVar("_Result")
+
+
+def started_thread(name: str) -> ThreadPoolExecutor:
+    """An executor whose only thread runs already. Otherwise its first job would raise RuntimeError if other
+    programs have used up the threads of the user or container by then."""
+    executor = ThreadPoolExecutor(1, thread_name_prefix=name)
+    executor.submit(lambda: None)
+    return executor
 
 
 async def in_daemon_thread(call: Callable[[], _Result]) -> _Result:
