@@ -46,6 +46,26 @@ def test_a_library_that_has_returned_in_one_shard_can_be_deleted_again():
     assert write_to_each_shard(store) == [OK, OK]
 
 
+@pytest.mark.parametrize("removal", [["DELETE", "guard"], ["FLUSH"]], ids=["delete", "flush"])
+@pytest.mark.parametrize(
+    "loads_first", [beyond("a removal sees only the libraries of one shard", False), True]
+)
+def test_a_library_that_has_returned_in_the_second_shard_can_be_removed(loads_first, removal):
+    store = Store(shards=2)
+    store.ask("FUNCTION", "LOAD", LIBRARY)
+    store.cluster.pass_s(3)
+    intent, _, commit = store.lose("FUNCTION", "DELETE", "guard")
+    store.cluster.pass_s(3)
+    write_to_each_shard(store)
+    store.repair([intent, commit])
+    if write_to_each_shard(store) != [OK, REFUSED]:
+        pytest.fail("not exactly the second shard has the contract")
+    if loads_first:
+        store.ask("FUNCTION", "LOAD", "REPLACE", LIBRARY)
+    store.ask("FUNCTION", *removal)
+    assert write_to_each_shard(store) == [OK, OK]
+
+
 def set_back_in_the_second_shard():
     """A store whose libraries were loaded again after a repair. `guard` has lost its contract behind the
     gap, but the second shard has gone back to before that."""
