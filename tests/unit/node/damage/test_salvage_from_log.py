@@ -10,6 +10,7 @@ from quoit.runtime.lost import marks_of
 from quoit.runtime.salvage import salvage
 from quoit.shard.state import decode_state, encode_state, state_key
 from quoit.storage.engine import RocksEngine
+from tests.known_limits import beyond
 from tests.unit.node.damage.test_salvage_with_old_spare import put, split_alone
 from tests.unit.node.damage.test_survivors import flush
 from tests.unit.node.harness import Client, Cluster
@@ -79,6 +80,21 @@ def test_a_key_that_another_shard_has_deleted_does_not_return(tmp_path, is_merge
         give(cluster, 1, 0)
         cluster.pass_ms(300)
     assert salvaged(tmp_path, cluster, A, B).keys() == (set() if is_merged else {B})
+
+
+@pytest.mark.parametrize(
+    "is_written_again",
+    [
+        True,
+        beyond("only the half's own log counts; see docs/explanation/storage-and-damage.md", False),
+    ],
+)
+def test_a_record_of_a_new_half_gets_its_newest_value(tmp_path, is_written_again):
+    cluster = lone()
+    split_alone(cluster)
+    if is_written_again:
+        put(cluster, "v")
+    assert salvaged(tmp_path, cluster, A, B) == data_of(cluster)
 
 
 @pytest.mark.parametrize("field", ["applied_index", "applied_term"])
