@@ -66,6 +66,8 @@ of records whose entries stay."""
 _REST_US = 5_000_000
 """The pause of the sweep after the end of the index. A key whose expiry time changes all the time leaves many
 deleted entries in the engine. If the index is short, each part of the sweep passes over all of them."""
+_REST_PER_SCAN, _REST_US_MAX = 3_000, 600_000_000
+"""The pause lasts at least so many times as long as the slowest scan before it, up to ten minutes."""
 _LOST_AT_ONCE = 1_000
 """Reading so many lost keys in the damaged files takes about 30 ms."""
 _SOON_MS = 2_000
@@ -90,6 +92,7 @@ class Expiry(Service):
               at `cursor`
     swept     the index key at which the next part of the sweep begins, and `sweep_us` when it does
     sweep_entries  how many entries that part has
+    slowest_us  the longest scan of the index since the sweep last reached the end
     passed    the index key up to which `has_expired` has found only lost keys
     read_bytes  the size of all records that were read to check entries. Even a leftover entry can name a
               large record, because a flushed key may have been written again
@@ -110,6 +113,7 @@ class Expiry(Service):
         self.swept = _INDEX_LOW
         self.sweep_us = 0
         self.sweep_entries = _ENTRIES_PER_SWEEP
+        self.slowest_us = 0
         self.passed = _INDEX_LOW
         self.read_bytes = 0
 
@@ -166,8 +170,10 @@ class Expiry(Service):
 
     def _sweep(self, now_us: int) -> None:
         """Delete the next few index entries that are left over, whether they are due or not."""
+        begun_us = self.clock.now_us()
         entries = islice(self.engine.scan(self.swept, _INDEX_HIGH), self.sweep_entries)
         found = [index_key for index_key, _ in entries]
+        self.slowest_us = max(self.slowest_us, self.clock.now_us() - begun_us)
         is_end = len(found) < self.sweep_entries
         stale: dict[bytes, bytes | None] = {}
         size = checked = 0
@@ -193,7 +199,9 @@ class Expiry(Service):
             self.sweep_us = now_us + _SWEEP_US * max(size // _SWEEP_BYTES, 1)
         if is_end:
             self.swept = _INDEX_LOW
-            self.sweep_us = now_us + _REST_US
+            rest_us = min(_REST_PER_SCAN * self.slowest_us, _REST_US_MAX)
+            self.sweep_us = now_us + max(rest_us, _REST_US)
+            self.slowest_us = 0
 
     def _record_due(self, index_key: bytes) -> bytes | None:
         """The record that expires, or has a field that expires, at the time of this index entry. Empty if the
