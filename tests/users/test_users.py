@@ -142,6 +142,11 @@ def test_a_store_in_memory_says_that_it_has_no_users(quoit_memory):
         quoit.connect(quoit_memory.url).acl_setuser("shop")
 
 
+def test_a_simulated_cluster_says_that_users_need_real_nodes(quoit_cluster):
+    with pytest.raises(Exception, match=r"has no users.*simulated.*real nodes"):
+        quoit_cluster.client().acl_setuser("shop")
+
+
 @pytest.mark.slow
 def test_guessing_is_limited_but_locks_nobody_out():
     now = [0.0]

@@ -124,7 +124,7 @@ class Users(Service):
 
     @property
     def can_change(self) -> bool:
-        """False for a store in memory, which has no record."""
+        """False for a store in memory and for `quoit_cluster`, which have no record."""
         return self.cluster.config.meta_shard
 
     def follow(self, changed: Callable[[bool], None], is_drained: Callable[[], bool]) -> None:

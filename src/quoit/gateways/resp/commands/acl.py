@@ -205,7 +205,10 @@ def _change(connection: "RespConnection", ticket: int, plan: Callable[[], _Plan]
     address = access.origin(connection)
     is_owner = connection.trusted and by == DEFAULT
     if users is None or not users.can_change:
-        raise CommandError("ERR a store in memory has no users; use a directory or a cluster")
+        raise CommandError(
+            "ERR a store in memory has no users, even as a simulated cluster; "
+            "use a directory or real nodes"
+        )
     if ticket < 0:
         raise CommandError("ERR users cannot be changed inside a transaction")
     _refuse_repetition(connection.session.numbering, ticket)
