@@ -154,7 +154,8 @@ def _join(state: ClusterState, change: Join, now_ms: int) -> ClusterState:
     first = state.node(state.used_tokens.get(change.token, 0))
     if first is not None and known is None and first.host != asked.host:
         raise Refused(USED_TOKEN)
-    if first is None and change.one_machine and state.level >= SECURITY_LEVEL:
+    if first is None and change.one_machine:
+        # At any level. A leader from before level 8 drops this, which is no worse than never noting it.
         state = _replace(state, used_tokens={**state.used_tokens, change.token: number})
     for same in state.nodes:
         if same.name != name or same is known or same.state == REMOVED:

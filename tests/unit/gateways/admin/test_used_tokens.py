@@ -86,6 +86,16 @@ def test_no_node_gives_the_secret_for_a_used_token(cluster, is_cut_off):
     assert "secret" not in post(cluster, routes_of(cluster, 3).trust.secrets, {}, token)[1]
 
 
+@pytest.mark.parametrize("level", [7, 8])
+def test_a_token_is_used_up_while_the_level_is_held(level):
+    cluster = Cluster(3, meta_shard=True, sealed=level, hold_level=True)
+    cluster.pass_s(3)
+    token = post(cluster, routes_of(cluster, 1).token, {})[1]["token"]
+    if cluster.members[1].cluster.state.level != level or join(cluster, token, "db4") != 201:
+        pytest.fail("the token was not used at this level")
+    assert "secret" not in post(cluster, routes_of(cluster, 1).trust.secrets, {}, token)[1]
+
+
 @pytest.mark.parametrize("number", [1, 2, 3])
 def test_each_connected_node_gives_the_secret_for_a_new_token(cluster, number):
     token = post(cluster, routes_of(cluster, 1).token, {})[1]["token"]
