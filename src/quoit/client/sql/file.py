@@ -7,13 +7,14 @@ Nothing leaves the process at that point. The session sends the pages after the 
 import itertools
 import os
 from collections.abc import Callable
+from functools import lru_cache
 from typing import Any
 
 import apsw
 
 from quoit.client.sql.remote import PAGE, pages_in
 
-__all__ = ["File", "open_sqlite"]
+__all__ = ["File", "open_sqlite", "seed_randomness"]
 
 _COUNTERS = (16, 24)
 """The size and the offset of the counters that SQLite reads to learn whether its cache is still valid."""
@@ -189,8 +190,21 @@ class _FileSystem(apsw.VFS):
 _files = _FileSystem()
 
 
+def seed_randomness() -> None:
+    """Make sure that `random()` and `randomblob()` do not repeat the values of the parent or its other
+    children. SQLite's own file system does this when a forked process opens a file."""
+    _seed_once(os.getpid())
+
+
+@lru_cache(1)
+def _seed_once(process: int) -> None:
+    # A request for no bytes makes SQLite take a new seed from the operating system.
+    apsw.randomness(0)
+
+
 def open_sqlite(file: File, cached_statements: int) -> apsw.Connection:
     """A connection of SQLite to `file`. It has seen an empty database."""
+    seed_randomness()
     name = f"quoit-{next(_files.numbers)}"
     _files.opening[name] = file
     try:

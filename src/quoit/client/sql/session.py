@@ -25,7 +25,7 @@ from quoit.client.locks import reentrant_lock
 from quoit.client.sql import text
 from quoit.client.sql.cache import Conflict, Snapshot
 from quoit.client.sql.counters import Counters
-from quoit.client.sql.file import File, open_sqlite
+from quoit.client.sql.file import File, open_sqlite, seed_randomness
 from quoit.client.sql.remote import Task
 from quoit.client.sql.shared import Shared, Writer, unknown
 from quoit.client.sql.tasks import Tasks
@@ -481,6 +481,7 @@ class Session:
         """Begin anew in a child process. An open transaction belongs to the parent."""
         self._turn, self._mutex = reentrant_lock(), reentrant_lock()
         self._writer = None
+        seed_randomness()
         self._explicit, self._committing = self.in_transaction, False
         self._abort()
         self.shared = self.shared.in_child()
