@@ -7,6 +7,7 @@ from quoit.storage.memory import MemoryEngine
 from tests.known_limits import beyond
 from tests.unit.node.harness import Client, Cluster
 
+OK = b"+OK\r\n"
 RENEWALS = 200
 
 
@@ -40,14 +41,21 @@ class Marking(MemoryEngine):
         self.clock.us += count * self.mark_us
 
 
-def renewed(other_s):
-    cluster = Cluster(size=1)
+def with_marks(cluster):
+    """Give node 1 an engine that keeps marks, and return it."""
     engine = Marking(cluster.clock)
+    engine.write([([], dict(cluster.engines[1].data))])
     cluster.stop(1)
     cluster.engines[1] = BufferedEngine(engine, 1 << 20, 1 << 20)
     cluster.start(1)
     cluster.engines[1] = engine
     cluster.settle()
+    return engine
+
+
+def renewed(other_s):
+    cluster = Cluster(size=1)
+    engine = with_marks(cluster)
     client = Client(cluster, 1)
     client.ask("SET", "other", "v", "EX", str(other_s))
     client.ask("SET", "session", "v", "EX", "86400")
@@ -78,3 +86,31 @@ def test_a_slow_sweep_is_repeated_only_after_a_long_rest():
     assert engine.passed == RENEWALS
     cluster.pass_s(7)
     assert engine.passed == 2 * RENEWALS
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "is_overdue", [False, beyond("each pass goes over all marks behind an overdue key", True)]
+)
+def test_a_shard_without_a_quorum_does_not_make_a_node_pass_over_old_marks(is_overdue):
+    """docs/explanation/storage-and-damage.md states this limit."""
+    cluster = Cluster(5, shards=5)
+    engine = with_marks(cluster)
+    node, client = cluster.nodes[1], Client(cluster, 1)
+    fine, *others = node.replicas.values()
+    voters = set(fine.core.members.voters)
+    stuck = next(one for one in others if set(one.core.members.voters) != voters)
+    tags = {node.commands.router.shard(0, b"%d" % tag): f"{{{tag}}}" for tag in range(50)}
+    cluster.pass_s(1)
+    assert client.ask("SET", tags[stuck.id], "v", "EX", "1" if is_overdue else "3600") == OK
+    cluster.pass_ms(300)
+    for voter in sorted(set(stuck.core.members.voters) - {1}):
+        cluster.stop(voter)
+    cluster.pass_s(2)
+    for number in range(20):
+        assert client.ask("SET", f"{tags[fine.id]}{number}", "v", "PX", "50") == OK
+    cluster.pass_s(1)
+    assert len(engine.marks) == 20
+    engine.passed = 0
+    cluster.pass_s(1)
+    assert engine.passed == 0
