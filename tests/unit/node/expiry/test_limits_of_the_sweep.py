@@ -114,3 +114,15 @@ def test_a_shard_without_a_quorum_does_not_make_a_node_pass_over_old_marks(is_ov
     engine.passed = 0
     cluster.pass_s(1)
     assert engine.passed == 0
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("mark_us", [0, beyond("a flush does not end the rest of the sweep", 1000)])
+def test_the_names_of_flushed_keys_soon_leave_the_index(mark_us):
+    """docs/explanation/storage-and-damage.md states this limit."""
+    cluster, engine = renewed(3_600)
+    engine.mark_us = mark_us
+    cluster.pass_s(6)
+    assert Client(cluster, 1).ask("FLUSHALL") == OK
+    cluster.pass_s(20)
+    assert not any(key.endswith(b"session") for key in engine.data if key[:1] == b"x")
