@@ -7,7 +7,9 @@ sweep over the whole index deletes them, because their time may be months away.
 
 A pass over the due entries is slow where it finds nothing to delete, as among those of a shard without a
 quorum. Meanwhile, a second position in the index follows the clock and finds keys that have just expired.
-It sees each entry only once, and leaves to the pass what cannot be deleted then.
+It sees each entry only once, and leaves to the pass what cannot be deleted then. Behind such an entry,
+a pass also goes over the deleted entries of all later keys. So after a slow step, passes begin at the second
+position for a while.
 """
 
 from functools import partial
@@ -34,6 +36,8 @@ __all__ = ["Expiry"]
 
 _PERIOD_US = 100_000
 """The pause after a pass over all due entries. Until then, one step follows another without a pause."""
+_SKIP_PER_STEP, _SKIP_US_MAX = 20, 10_000_000
+"""After a step among entries that were seen before, passes skip these for so many times as long as it took."""
 _READS_PER_MS = 50
 _READS_MIN, _READS_MAX = 500, 2_500
 """A step reads this many keys for each millisecond that it comes late. So a node that is busy with clients,
@@ -90,6 +94,7 @@ class Expiry(Service):
     cursor    the index key at which the next step begins; empty for the start of the index
     recent    the index key from which a step looks for keys that have just expired, if it has found nothing
               at `cursor`
+    skip_us   until when a pass begins at `recent`, and not at the start of the index
     swept     the index key at which the next part of the sweep begins, and `sweep_us` when it does
     sweep_entries  how many entries that part has
     slowest_us  the longest scan of the index since the sweep last reached the end
@@ -109,7 +114,7 @@ class Expiry(Service):
         self.recent = _INDEX_HIGH
         self.under_way = False
         self.begun_us = 0
-        self.next_us = self.times_us = 0
+        self.next_us = self.times_us = self.skip_us = 0
         self.swept = _INDEX_LOW
         self.sweep_us = 0
         self.sweep_entries = _ENTRIES_PER_SWEEP
@@ -235,8 +240,11 @@ class Expiry(Service):
         wall_ms = self.clock.wall_ms()
         high = _INDEX_LOW + max([wall_ms, *times.values()]).to_bytes(8, "big")
         due_everywhere = _INDEX_LOW + min([wall_ms, *times.values()]).to_bytes(8, "big")
-        low = self.cursor or _INDEX_LOW
+        low = self.cursor or (min(self.recent, high) if now_us < self.skip_us else _INDEX_LOW)
         self.cursor, is_productive = self._read_due(low, high, times, late_us)
+        if low < self.recent:
+            skip_us = min(_SKIP_PER_STEP * (self.clock.now_us() - now_us), _SKIP_US_MAX)
+            self.skip_us = max(self.skip_us, now_us + skip_us)
         if low <= self.recent:
             self.recent = max(self.recent, self.cursor or high)
         if self.recent >= due_everywhere:

@@ -88,12 +88,8 @@ def test_a_slow_sweep_is_repeated_only_after_a_long_rest():
     assert engine.passed == 2 * RENEWALS
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize(
-    "is_overdue", [False, beyond("each pass goes over all marks behind an overdue key", True)]
-)
-def test_a_shard_without_a_quorum_does_not_make_a_node_pass_over_old_marks(is_overdue):
-    """docs/explanation/storage-and-damage.md states this limit."""
+def beside_a_shard_without_a_quorum(is_overdue):
+    """Also returns the tag of a healthy shard, in which 20 keys have expired."""
     cluster = Cluster(5, shards=5)
     engine = with_marks(cluster)
     node, client = cluster.nodes[1], Client(cluster, 1)
@@ -112,8 +108,31 @@ def test_a_shard_without_a_quorum_does_not_make_a_node_pass_over_old_marks(is_ov
     cluster.pass_s(1)
     assert len(engine.marks) == 20
     engine.passed = 0
+    return cluster, engine, tags[fine.id]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "is_overdue", [False, beyond("each pass goes over all marks behind an overdue key", True)]
+)
+def test_a_shard_without_a_quorum_does_not_make_a_node_pass_over_old_marks(is_overdue):
+    """docs/explanation/storage-and-damage.md states this limit."""
+    cluster, engine, _ = beside_a_shard_without_a_quorum(is_overdue)
     cluster.pass_s(1)
     assert engine.passed == 0
+
+
+@pytest.mark.slow
+def test_slow_passes_behind_an_overdue_key_are_rare_and_other_keys_still_expire_at_once():
+    cluster, engine, tag = beside_a_shard_without_a_quorum(is_overdue=True)
+    cluster.members[1].expiry.sweep_us = 1 << 62
+    engine.mark_us = 5_000
+    cluster.pass_ms(200)
+    assert Client(cluster, 1).ask("SET", f"{tag}new", "v", "PX", "50") == OK
+    cluster.pass_s(1)
+    assert (engine.passed, len(engine.marks)) == (20, 21)
+    cluster.pass_s(1)
+    assert engine.passed == 41
 
 
 @pytest.mark.slow
