@@ -14,8 +14,11 @@ from typing import Any
 import pytest
 
 from quoit.cli.cluster_client import ask_cluster
+from quoit.cli.join import joined
 from quoit.cli.main import dispatch
 from quoit.cli.ports import choose
+from quoit.cli.serve_config import ServeConfig
+from quoit.cluster.state import OBSERVERS_LEVEL
 from quoit.runtime.disk import RealDisk
 from quoit.storage.peer_marks import PeerMarks, read_peer_marks
 from tests.real.nodes import PATIENCE_S, client_at, sure, until
@@ -220,6 +223,30 @@ def test_a_restored_store_goes_on_beside_an_observer_of_the_old_one(nodes: Nodes
     nodes.wait_ready("near")
     assert sure(lambda: client_at(port).set("k", "v"))
     assert "refused by node" not in (nodes.place / "near.out").read_text()
+
+
+def test_a_restored_store_goes_on_beside_an_observer_that_never_got_the_record(
+    nodes: Nodes,
+) -> None:
+    near, far = choose(2, 0)
+    nodes.launch("near", *port_flags(near))
+    nodes.wait_ready("near")
+    until(lambda: ask_cluster(f"127.0.0.1:{near[1]}", "/v1/status")["level"] >= OBSERVERS_LEVEL)
+    # The first start reaches only the admin port.
+    (nodes.place / "far").mkdir()
+    first_start = ServeConfig(
+        data_dir=str(nodes.place / "far"), join=f"127.0.0.1:{near[1]}", observer=True,
+        resp_port=far[0], admin_port=far[1], peer_port=far[2],
+    )  # fmt: skip
+    joined(first_start)
+    _restore_in_place(nodes, "near", near[0])
+    nodes.launch("near", *port_flags(near))
+    nodes.wait_ready("near")
+    nodes.launch("far", "--observer", *port_flags(far))
+    said = nodes.place / "far.out"
+    until(lambda: "peer_rejected" in said.read_text())
+    assert "node 1 now has a restored" in said.read_text()
+    assert sure(lambda: client_at(near[0]).set("k", "v"))
 
 
 def test_another_node_of_the_old_store_stops_a_restored_one(nodes: Nodes) -> None:

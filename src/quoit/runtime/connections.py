@@ -306,12 +306,14 @@ class PeerConnections:
         """Why this node refuses a connection with `peer`, which reports this standing; "" if it does not.
         Raises PeerFault if it must not connect, but must not stop the peer either."""
         cluster, met = self._member.cluster, Standing(*standing, synced)
-        is_observer = self.options.node.node_id in self._member.links.observers
-        if is_observer and self._guard.is_restored(peer, met):
+        # A node learns its role from the record. Until then it may be an observer.
+        own = cluster.state.node(self.options.node.node_id)
+        if (own is None or own.observer) and self._guard.is_restored(peer, met):
             # A voter does stop such a store, because both could accept writes.
+            role = "node" if own is None else "observer"
             raise PeerFault(
-                f"node {peer} now has a restored or rescued store, which this observer cannot follow; "
-                "stop the observer, and let it join with an empty directory"
+                f"node {peer} now has a restored or rescued store, which this {role} cannot follow; "
+                f"stop the {role}, and let it join with an empty directory"
             )
         gone = cluster.refuses(peer)
         if gone and not cluster.is_current(self._member.clock.now_us()):
