@@ -598,3 +598,47 @@ def test_a_round_succeeds_only_if_the_overdue_history_is_gone(
 
     monkeypatch.setattr(RealDisk, "remove", failing)
     asyncio.run(main())
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "is_away", [False, beyond("a snapshot leaves the old entries of the expiry index", True)]
+)
+def test_the_name_of_a_deleted_key_with_an_expiry_time_leaves_a_follower(
+    tmp_path, later, monkeypatch, is_away
+):
+    word = secrets.token_urlsafe(36)
+    # In a large index, the sweep reaches the name long after the round.
+    monkeypatch.setattr(Expiry, "_sweep", lambda self, now_us: None)
+
+    async def main():
+        ports = free_ports(3)
+        drivers = [
+            Driver(options(tmp_path, n, ports, "rocks", election_timeout_us=1_000_000))
+            for n in (1, 2, 3)
+        ]
+        for driver in drivers:
+            await driver.start()
+        await Client(drivers[0]).insist("SET", word, "1", "EX", "100000000")
+        await until(lambda: all(one.commands.level >= HISTORY_LEVEL for one in drivers))
+        await until(lambda: len({str(applied(one)) for one in drivers}) == 1)
+        follower = min(drivers, key=lambda one: len(one.node.serving))
+        drivers.remove(follower)
+        if is_away:
+            await follower.stop()
+        await Client(drivers[0]).insist("DEL", word)
+        before_ms = follower.clock.wall_ms()
+        later(3.5)
+        for driver in drivers:
+            await erased(driver, before_ms)
+        if is_away:
+            follower = Driver(follower.options)
+            await follower.start()
+        await erased(follower, before_ms)
+        engine = follower.directory.engine
+        has_name = any(word.encode() in key for key, _ in engine.scan(b"a", b"z"))
+        for driver in (follower, *drivers):
+            await driver.stop(0)
+        assert not has_name
+
+    asyncio.run(main())
