@@ -1,5 +1,6 @@
 """Three nodes on one machine by the plain commands: only the first one is told its ports."""
 
+import contextlib
 import os
 import re
 import shutil
@@ -21,6 +22,7 @@ from quoit.cli.serve_config import ServeConfig
 from quoit.cluster.state import OBSERVERS_LEVEL
 from quoit.runtime.disk import RealDisk
 from quoit.storage.peer_marks import PeerMarks, read_peer_marks
+from tests.known_limits import limit
 from tests.real.nodes import PATIENCE_S, client_at, sure, until
 
 pytestmark = [pytest.mark.real, pytest.mark.long]
@@ -247,6 +249,20 @@ def test_a_restored_store_goes_on_beside_an_observer_that_never_got_the_record(
     until(lambda: "peer_rejected" in said.read_text())
     assert "node 1 now has a restored" in said.read_text()
     assert sure(lambda: client_at(near[0]).set("k", "v"))
+
+
+@limit("the store takes the observer for its emptied node 2; see docs/how-to/far-sites.md")
+def test_an_old_observer_goes_on_when_a_node_of_the_restored_store_gets_its_number(
+    nodes: Nodes,
+) -> None:
+    _restore_beside(nodes, "--observer")
+    nodes.wait_ready("near")
+    admin = re.findall(r"admin +http://(\S+)", (nodes.place / "near.out").read_text())[0]
+    nodes.launch("new", "--join", admin, *port_flags(choose(1, 0)[0]))
+    until(lambda: "node 2's data directory was emptied" in (nodes.place / "near.out").read_text())
+    with contextlib.suppress(subprocess.TimeoutExpired):
+        nodes.running["far"].wait(PATIENCE_S)
+    assert "refused by node 1" not in (nodes.place / "far.out").read_text()
 
 
 def test_another_node_of_the_old_store_stops_a_restored_one(nodes: Nodes) -> None:
