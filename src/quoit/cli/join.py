@@ -447,7 +447,11 @@ def _with_cluster_settings(config: ServeConfig, view: ClusterView) -> ServeConfi
     if config.node_id not in named:
         peers.insert(0, _own_entry(config))
     others = [one for one in view.nodes if one.id != config.node_id and one.id not in named]
-    peers += map(peer_entry, others)
+    for entry in map(peer_entry, others):
+        # Another node's invalid host must not keep this one from starting. It stays known from nodes.json.
+        with suppress(BadRequest):
+            parse_peer(entry)
+            peers.append(entry)
     return msgspec.structs.replace(
         config,
         cluster_id=view.cluster_id,

@@ -12,7 +12,8 @@ from quoit.placement.ring import WEIGHT_MAX
 __all__ = ["NODE_ID_MAX", "unfit_node", "unfit_weight", "unfit_zone"]
 
 _WORD = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,63}")
-_HOST_MAX = 255
+_HOST = re.compile(r"[^ /@]{1,255}")
+"""In a list of peers, `/` and `@` separate the ports and the zone."""
 _PORT_MAX = 65_535
 NODE_ID_MAX = 65_535
 
@@ -27,7 +28,7 @@ def unfit_node(node: NodeRecord) -> str:
         )
     if not 0 <= node.id <= NODE_ID_MAX:
         return f"a node's number must be between 1 and {NODE_ID_MAX}, not {node.id}"
-    if not 0 < len(node.host) <= _HOST_MAX or not node.host.isprintable() or " " in node.host:
+    if not (_HOST.fullmatch(node.host) and node.host.isprintable()):
         return f"{node.host!r} is not a valid host"
     for port in (node.peer_port, node.resp_port, node.admin_port):
         if not 0 <= port <= _PORT_MAX:

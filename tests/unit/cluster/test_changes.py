@@ -235,6 +235,8 @@ def test_a_placement_must_cover_all_slots(state):
         ({"name": "12"}, "not only digits"),
         ({"name": "a" * 65}, "up to 64"),
         ({"host": " "}, "is not a valid host"),
+        ({"host": "10.0.0.4/24"}, "is not a valid host"),
+        ({"host": "root@db4"}, "is not a valid host"),
         ({"admin_port": -1}, "-1 is not a valid port"),
         ({"id": -4}, "a node's number"),
     ],
