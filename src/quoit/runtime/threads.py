@@ -1,6 +1,7 @@
 """Threads for blocking calls, where the event loop's own executor does not fit."""
 
 import asyncio
+import errno
 import threading
 from collections.abc import Callable
 from concurrent.futures import Future, ThreadPoolExecutor
@@ -21,7 +22,8 @@ def started_thread(name: str) -> ThreadPoolExecutor:
 
 async def in_daemon_thread(call: Callable[[], _Result]) -> _Result:
     """Like `asyncio.to_thread`, but for a call that may hang, as the lookup of a name can. The process may
-    end in the middle of the call, so it must not write any files."""
+    end in the middle of the call, so it must not write any files. Raises OSError if the system allows no
+    more threads now."""
     outcome: Future[_Result] = Future()
 
     def run() -> None:
@@ -31,5 +33,8 @@ async def in_daemon_thread(call: Callable[[], _Result]) -> _Result:
             except BaseException as error:
                 outcome.set_exception(error)
 
-    threading.Thread(target=run, name="quoit-request", daemon=True).start()
+    try:
+        threading.Thread(target=run, name="quoit-request", daemon=True).start()
+    except RuntimeError as error:
+        raise OSError(errno.EAGAIN, str(error)) from error
     return await asyncio.wrap_future(outcome)
