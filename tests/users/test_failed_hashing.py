@@ -8,6 +8,7 @@ import pytest
 from quoit.gateways import logins, passwords
 from quoit.gateways.logins import on_a_thread
 from quoit.gateways.passwords import FAILED, RIGHT, Passwords, at_once
+from quoit.gateways.resp.gateway import RespGateway, RespSettings
 from tests.unit.gateways.admin.test_sessions import guard_of, status
 
 
@@ -43,6 +44,23 @@ def test_work_that_gets_no_thread_has_no_result_and_never_runs(monkeypatch):
         patch.setattr(threading.Thread, "start", start)
         assert result_of(lambda: ran.append(1)) is None
     assert result_of(ran.copy) == []
+
+
+@pytest.mark.parametrize("offload", ["offload", "offload_audit"])
+def test_log_ins_and_changes_of_users_need_no_new_thread(monkeypatch, offload):
+    def start(thread):
+        raise RuntimeError("can't start new thread")
+
+    async def run():
+        gateway = RespGateway(RespSettings(has_threads=True))
+        result = asyncio.get_running_loop().create_future()
+        with monkeypatch.context() as patch:
+            patch.setattr(threading.Thread, "start", start)
+            getattr(gateway.access.logins, offload)(lambda: 1, result.set_result)
+        return await result
+
+    logins._threads.clear()
+    assert asyncio.run(run()) == 1
 
 
 def test_a_failed_check_is_not_remembered_and_costs_no_try(monkeypatch):

@@ -8,7 +8,7 @@ undecided.
 import asyncio
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from hmac import compare_digest
 from typing import Any, Protocol
 
@@ -16,13 +16,23 @@ from quoit.data.rights import Denial
 from quoit.data.users import DEFAULT, EVERYTHING, User, is_undecided, with_passwords_of
 from quoit.gateways.denials import Denials
 from quoit.gateways.passwords import RIGHT, Offload, Passwords, load_hashing
+from quoit.runtime.threads import started_thread
 
-__all__ = ["AuditLog", "Logins", "on_a_thread"]
+__all__ = ["AuditLog", "Logins", "on_a_thread", "start_threads"]
 
 _OF_SETTINGS = "*"
 """Stands for the hash of the password in the node's settings."""
 
 _threads: dict[str, ThreadPoolExecutor] = {}
+
+
+def start_threads() -> None:
+    """Start the threads of `on_a_thread` now. By the first log-in, other programs may have used up those of
+    the user or container."""
+    for name in ("passwords", "audit"):
+        if name not in _threads:
+            with suppress(RuntimeError):  # `on_a_thread` tries again.
+                _threads[name] = started_thread(f"quoit-{name}")
 
 
 def on_a_thread(

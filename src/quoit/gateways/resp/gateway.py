@@ -18,7 +18,7 @@ from quoit.cluster.vitals import Traffic
 from quoit.data import commands as data_commands
 from quoit.data.slow_log import SlowLog
 from quoit.data.table import Spec
-from quoit.gateways.logins import Logins, on_a_thread
+from quoit.gateways.logins import Logins, on_a_thread, start_threads
 from quoit.gateways.passwords import at_once
 from quoit.gateways.resp import commands as own_commands
 from quoit.gateways.resp.access import Access
@@ -296,6 +296,8 @@ class RespGateway:
     def __init__(self, settings: RespSettings) -> None:
         self.settings = settings
         self.clients: dict[int, RespConnection] = {}
+        if settings.has_threads:
+            start_threads()
         offload = on_a_thread if settings.has_threads else at_once
         offload_audit = partial(on_a_thread, name="audit") if settings.has_threads else at_once
         self.access = Access(Logins(settings.password, offload, offload_audit), self.clients)
