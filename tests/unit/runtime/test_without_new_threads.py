@@ -1,9 +1,14 @@
 """Other programs can use up the threads of a user or a container while the node runs."""
 
+import asyncio
 import threading
+from types import SimpleNamespace
 
 import pytest
+from aiohttp import web
+from aiohttp.test_utils import TestServer, make_mocked_request
 
+from quoit.gateways.admin.relay import Relay
 from quoit.runtime import audit
 from quoit.runtime.driver import Driver
 from quoit.storage.memory import MemoryEngine
@@ -62,3 +67,28 @@ def test_a_change_at_the_admin_port_needs_no_new_thread(tmp_path, monkeypatch):
                 assert await post("/v1/settings", dead_after_s=123) == 200
 
     run(main)
+
+
+@pytest.mark.parametrize("has_threads", [True, False])
+def test_the_event_loop_does_not_look_up_the_leader_for_the_console(monkeypatch, has_threads):
+    """uvloop would start the threads of libuv for that, which aborts the process if it gets none."""
+
+    async def answer(request):
+        return web.json_response({})
+
+    async def main():
+        leader = web.Application()
+        leader.router.add_post("/v1/preview", answer)
+        request = make_mocked_request("POST", "/v1/preview")
+        request.read = lambda: asyncio.sleep(0, b"{}")
+        async with TestServer(leader) as server:
+            named = {"error": {"leader": 2, "admin": f"localhost:{server.port}"}}
+            with monkeypatch.context() as patch:
+                patch.setattr(asyncio.get_running_loop(), "getaddrinfo", None)
+                if not has_threads:
+                    patch.setattr(threading.Thread, "start", refuse)
+                relay = Relay(SimpleNamespace())
+                return await relay.follow(request, web.json_response(named, status=421))
+
+    found = asyncio.run(main())
+    assert found.status == 200 if has_threads else found is None

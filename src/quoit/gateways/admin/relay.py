@@ -12,12 +12,14 @@ over these two, the leader's number, the path and the body, so the header serves
 import functools
 import hmac
 import re
+import socket
 import time
 from typing import Protocol
 
 import aiohttp
 import msgspec
 from aiohttp import web
+from aiohttp.abc import AbstractResolver, ResolveResult
 
 from quoit.cluster.member import Member
 from quoit.gateways.admin.answers import error
@@ -25,7 +27,9 @@ from quoit.gateways.admin.audit import USER
 from quoit.gateways.admin.browsers import is_console
 from quoit.gateways.admin.routes import Handler, Route
 from quoit.runtime.encryption import Encryption
+from quoit.runtime.names import look_up
 from quoit.runtime.options import NodeOptions
+from quoit.runtime.threads import in_daemon_thread
 from quoit.runtime.tls import ANY_NODE
 from quoit.wire.handshake import STRONG_SECRET_BYTES, secrets_in
 
@@ -48,6 +52,26 @@ class Host(Protocol):
     def member(self) -> Member:
         """The node as a member of its cluster."""
         ...
+
+
+class _Resolver(AbstractResolver):
+    """Looks up names without the event loop. uvloop would start the threads of libuv, which aborts the
+    process if the system allows no more."""
+
+    async def resolve(
+        self, host: str, port: int = 0, family: socket.AddressFamily = socket.AF_INET
+    ) -> list[ResolveResult]:
+        addresses = await in_daemon_thread(functools.partial(look_up, host))
+        return [
+            ResolveResult(
+                hostname=host, host=one, port=port, proto=0, flags=socket.AI_NUMERICHOST,
+                family=socket.AF_INET6 if ":" in one else socket.AF_INET,
+            )
+            for one in addresses
+        ]  # fmt: skip
+
+    async def close(self) -> None:
+        """Do nothing, because nobody can cancel a lookup."""
 
 
 class Relay:
@@ -91,9 +115,10 @@ class Relay:
         tls = self._encryption.dialing if self._encryption is not None else None
         changes = request.path != "/v1/preview"
         patience = aiohttp.ClientTimeout(_CHANGE_S if changes else _PREVIEW_S, _CONNECT_S)
+        connector = aiohttp.TCPConnector(resolver=_Resolver())
         try:
             async with (
-                aiohttp.ClientSession(timeout=patience) as client,
+                aiohttp.ClientSession(connector=connector, timeout=patience) as client,
                 client.post(
                     f"{'https' if tls else 'http'}://{named['admin']}{request.path}", data=body,
                     headers=headers, allow_redirects=False, ssl=tls or True,
