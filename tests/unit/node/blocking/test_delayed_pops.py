@@ -3,7 +3,8 @@
 import pytest
 
 from quoit.node import late_copies
-from quoit.shard.receipts import Once
+from quoit.shard.receipts import POPPED_BYTES_MAX, Once
+from tests.known_limits import beyond
 from tests.unit.node.blocking.test_late_repetitions import COMMANDS
 from tests.unit.node.harness import Client, Cluster
 from tests.unit.node.held_letters import key_in
@@ -60,6 +61,29 @@ def test_an_abandoned_pop_loses_no_job(again, pause_ms):
     cluster.pass_s(2)
     assert producer.ask("LLEN", "queue") == b":1\r\n"
     assert cluster.idle()
+
+
+@pytest.mark.parametrize("again", [0, 1])
+@pytest.mark.parametrize(
+    "size",
+    [
+        POPPED_BYTES_MAX // 2,
+        beyond("a return reads the receipt, which cannot keep this reply", POPPED_BYTES_MAX),
+    ],
+)
+def test_an_abandoned_pop_loses_no_large_job(again, size):
+    cluster = Cluster()
+    hand_over(cluster, 1)
+    producer, worker = Client(cluster, 2), connection(cluster, 3, again=again)
+    cluster.slow = {(3, 1)}
+    worker.ask("BLPOP", "queue", "0")
+    hand_over(cluster, 2)
+    worker.node.commands.close_session(worker.session)
+    hand_over(cluster, 1)
+    producer.ask("RPUSH", "queue", b"j" * size)
+    cluster.release()
+    cluster.pass_s(2)
+    assert producer.ask("LLEN", "queue") == b":1\r\n"
 
 
 @pytest.mark.parametrize("pause_ms", [0, 300])
