@@ -51,7 +51,7 @@ def test_a_round_of_erasure_says_that_it_has_got_no_thread(tmp_path, monkeypatch
         await driver.start()
         with monkeypatch.context() as patch:
             patch.setattr(threading.Thread, "start", refuse)
-            driver.erasure.begun_ms = 1
+            driver.erasure.begun_ms, driver.erasure._look_s = 1, 0.0
             await until(lambda: driver.erasure.problem or driver.failed.done())
             assert "can't start new thread" in driver.erasure.problem
             await driver.stop(grace_s=0)
