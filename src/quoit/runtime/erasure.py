@@ -3,7 +3,8 @@
 A round removes what was deleted before it began. One begins when half of that time has passed at the latest,
 so there is time for a long round, and to repeat one that has failed:
 
-1. The replicas catch up, and expired keys are deleted. Leaders drop the replies from old receipts.
+1. The replicas catch up, and expired keys are deleted. Leaders drop the replies from old receipts. Then
+   the expiry index loses the names of keys that are gone.
 2. The log begins a new segment, and the engine is flushed.
 3. The engine writes all its tables again. That takes long, so slow followers get the older entries meanwhile.
 4. The log gives up all entries in the older segments, and removes these.
@@ -47,6 +48,8 @@ _REPLY_MS = 3_600_000
 """The age at which a receipt loses its reply. A shard without writes would keep it for ever."""
 _LOOK_S = 60.0
 _POLL_S = 0.05
+_PRUNE_PAUSE_S = 0.001
+"""The pause between two steps through the expiry index, which leaves time for clients and other threads."""
 _PATIENCE_S = 60.0
 """How long a step waits for something that usually takes a moment."""
 _CATCH_UP_S = 60.0
@@ -171,6 +174,7 @@ class Erasure:
             lambda: has_caught_up() and not self._has_expired_keys(), _CATCH_UP_S
         ):
             missing = _EXPIRED if has_caught_up() else _BEHIND
+        await self._prune_index()
         if not disk.space.has_room:
             raise _Unfinished("the disk is full")
         segments = await asyncio.to_thread(self._segments)
@@ -199,6 +203,20 @@ class Erasure:
             raise _Unfinished("the disk has too little room, or a copy still reads old tables")
         if missing:
             raise _Unfinished(missing)
+
+    async def _prune_index(self) -> None:
+        """Remove the names that a flush, a snapshot or a move has left in the expiry index. This gives up
+        on a full disk, which may need the room of the tables that the scan keeps."""
+        steps, goes_on = self._member.expiry.prune_index(), True
+
+        def step() -> None:
+            nonlocal goes_on
+            goes_on = next(steps, False)
+
+        with contextlib.closing(steps):
+            while goes_on and self._member.disk.space.has_room:
+                self._runner.run(step)
+                await self._pause(math.inf, _PRUNE_PAUSE_S)
 
     def _digests(self) -> set[tuple[int, int]]:
         """The shard and index of each running digest. A reference to the digest itself would keep its tables

@@ -15,10 +15,13 @@ import quoit
 from quoit.base.errors import BadRequest, DiskFault
 from quoit.cli import auto_join
 from quoit.client.simulated import SimulatedCluster
+from quoit.cluster.changes import SetState
+from quoit.cluster.state import DECOMMISSIONING
 from quoit.gateways.resp.gateway import RespGateway, RespSettings
-from quoit.node.services import snapshots
+from quoit.node.services import expiry, snapshots
 from quoit.node.services.expiry import Expiry
 from quoit.node.services.history import LOG, Question
+from quoit.node.space import Space
 from quoit.runtime import erasure
 from quoit.runtime.directory import DirectoryLock
 from quoit.runtime.disk import RealDisk
@@ -601,9 +604,7 @@ def test_a_round_succeeds_only_if_the_overdue_history_is_gone(
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(
-    "is_away", [False, beyond("a snapshot leaves the old entries of the expiry index", True)]
-)
+@pytest.mark.parametrize("is_away", [False, True])
 def test_the_name_of_a_deleted_key_with_an_expiry_time_leaves_a_follower(
     tmp_path, later, monkeypatch, is_away
 ):
@@ -640,5 +641,150 @@ def test_the_name_of_a_deleted_key_with_an_expiry_time_leaves_a_follower(
         for driver in (follower, *drivers):
             await driver.stop(0)
         assert not has_name
+
+    asyncio.run(main())
+
+
+@pytest.fixture
+def no_sweep(monkeypatch):
+    """Only rounds remove leftover entries of the expiry index, one in each step."""
+    monkeypatch.setattr(Expiry, "_sweep", lambda self, now_us: None)
+    monkeypatch.setattr(expiry, "_PRUNE_US", 0)
+
+
+def indexed(driver):
+    """The end of each entry of the expiry index, which includes the key's name."""
+    return [key[9:] for key, _ in driver.member.expiry.engine.scan(b"x", b"y")]
+
+
+async def with_flushed_names(tmp_path, *names):
+    driver = Driver(options(tmp_path, engine="rocks"))
+    await driver.start()
+    for name in names:
+        await Client(driver).insist("SET", name, "1", "EX", "100000000")
+    await flushed(driver)
+    await Client(driver).insist("FLUSHALL")
+    assert len(indexed(driver)) == len(names)
+    return driver
+
+
+def after_each_step(monkeypatch, action):
+    prune_index = Expiry.prune_index
+
+    def steps(self):
+        for goes_on in prune_index(self):
+            action()
+            yield goes_on
+
+    monkeypatch.setattr(Expiry, "prune_index", steps)
+
+
+@pytest.mark.slow
+def test_the_name_of_a_flushed_key_with_an_expiry_time_leaves_the_files(tmp_path, no_sweep):
+    word = secrets.token_urlsafe(36)
+
+    async def main():
+        driver = await with_flushed_names(tmp_path, word)
+        client = Client(driver)
+        await client.insist("SET", "sooner", "1", "EX", "1000")
+        await client.insist("HSET", "later", "f", "1")
+        await client.insist("HEXPIRE", "later", "200000000", "FIELDS", "1", "f")
+        sooner, _, later = indexed(driver)
+        await driver.erasure._try(driver.clock.wall_ms() + 1)
+        assert not driver.erasure.problem
+        assert indexed(driver) == [sooner, later]
+        await driver.stop()
+        # The manual names these two as exceptions.
+        assert not [one for one in files_with(tmp_path, word) if not re.search("MANIFEST|LOG", one)]
+
+    asyncio.run(main())
+
+
+@pytest.mark.slow
+def test_the_name_of_a_key_with_an_expiry_time_leaves_a_node_after_its_replica(tmp_path, no_sweep):
+    async def main():
+        ports = free_ports(2)
+        settings = {"replication_factor": 1, "election_timeout_us": 1_000_000}
+        drivers = [Driver(options(tmp_path, n, ports, "rocks", **settings)) for n in (1, 2)]
+        for driver in drivers:
+            await driver.start()
+        await Client(drivers[0]).insist("SET", "name", "1", "EX", "100000000")
+        await until(lambda: any(map(indexed, drivers)))
+        old, new = drivers if indexed(drivers[0]) else drivers[::-1]
+        outcomes = []
+        while "" not in outcomes:
+            outcomes.clear()
+            change = SetState(old.options.node.node_id, DECOMMISSIONING)
+            old.member.cluster.propose(change, outcomes.append)
+            await until(lambda: outcomes)
+        await until(lambda: 0 not in old.node.replicas)
+        await Client(new).insist("DEL", "name")
+        assert indexed(old)
+        await old.erasure._try(old.clock.wall_ms() + 1)
+        assert not old.erasure.problem
+        assert not indexed(old)
+        for driver in drivers:
+            await driver.stop(0)
+
+    asyncio.run(main())
+
+
+@pytest.mark.slow
+def test_a_round_ends_although_the_expiry_index_grows_faster_than_it_is_checked(
+    tmp_path, no_sweep, monkeypatch
+):
+    async def main():
+        driver = await with_flushed_names(tmp_path, "a", "b", "c")
+        await Client(driver).insist("SET", "last", "1", "EX", "300000000")
+        client, replies = Client(driver), []
+
+        def write():
+            for _ in range(2):
+                replies.append(client.send("SET", f"k{len(replies)}", "1", "EX", "200000000"))
+
+        after_each_step(monkeypatch, lambda: driver.loop.call_soon(write))
+        monkeypatch.setattr(erasure, "_PRUNE_PAUSE_S", 0.05)
+        await asyncio.wait_for(driver.erasure._try(driver.clock.wall_ms() + 1), 120)
+        assert not driver.erasure.problem
+        assert await asyncio.gather(*replies) == [b"+OK\r\n"] * 8
+        assert len(indexed(driver)) == 9
+        await driver.stop()
+
+    asyncio.run(main())
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("cause", ["a stop", "a full disk"])
+def test_a_round_that_ends_within_the_expiry_index_is_repeated(
+    tmp_path, later, no_sweep, monkeypatch, cause
+):
+    async def main():
+        driver = await with_flushed_names(tmp_path, "a", "b", "c")
+        before_ms, measure = driver.erasure.begun_ms, Space.measure
+
+        def without_room(space, replicas):
+            free = measure(space, replicas)
+            space.has_room = False
+            return free
+
+        def interrupt():
+            if cause == "a stop":
+                driver.erasure.stop()
+            else:
+                patch.setattr(Space, "measure", without_room)
+                driver.member.disk.space.has_room = False
+
+        with monkeypatch.context() as patch:
+            after_each_step(patch, interrupt)
+            later(4)
+            await until(lambda: len(indexed(driver)) < 3 and not driver.erasure.is_running)
+        assert (len(indexed(driver)), driver.erasure.begun_ms) == (2, before_ms)
+        assert driver.erasure.problem == ("" if cause == "a stop" else "the disk is full")
+        await driver.stop()
+        again = Driver(driver.options)  # An open scan would keep the engine locked.
+        await again.start()
+        await erased(again, before_ms)
+        assert not indexed(again)
+        await again.stop()
 
     asyncio.run(main())

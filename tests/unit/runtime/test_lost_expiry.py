@@ -87,3 +87,12 @@ def test_erasure_passes_many_lost_keys_in_steps() -> None:
         assert all(expiry.has_expired(9) for _ in range(4))
         expiry.engine.write([([], {index_key(expire_ms, KEY): None})])
         assert not all(expiry.has_expired(9) for _ in range(3))
+
+
+def test_erasure_keeps_the_time_of_a_lost_key() -> None:
+    """Nothing else says when the key ends."""
+    cluster = Cluster(1)
+    Client(cluster, 1).ask("SET", "a", "1", "EX", "100")
+    lose(cluster, 1)
+    list(cluster.members[1].expiry.prune_index())
+    assert [what for _, what in cluster.engines[1].scan(b"x", b"y")] == [WHOLE]

@@ -3,7 +3,8 @@
 The engine's index `x` lists expiry times in order. It is derived data that belongs to the node. The shard's
 leader decides each deletion in a batch, like any other effect, and applying it also deletes the index entry.
 Entries without a key that expires then are left over from a FLUSHALL, a snapshot or an older release. A slow
-sweep over the whole index deletes them, because their time may be months away.
+sweep over the whole index deletes them, because their time may be months away. A round of erasure cannot wait
+for the sweep, and uses `prune_index`.
 
 A pass over the due entries is slow where it finds nothing to delete, as among those of a shard without a
 quorum. Meanwhile, a second position in the index follows the clock and finds keys that have just expired.
@@ -12,6 +13,7 @@ a pass also goes over the deleted entries of all later keys. So after a slow ste
 position for a while.
 """
 
+from collections.abc import Generator
 from functools import partial
 from itertools import islice
 
@@ -72,6 +74,8 @@ _REST_US = 5_000_000
 deleted entries in the engine. If the index is short, each part of the sweep passes over all of them."""
 _REST_PER_SCAN, _REST_US_MAX = 3_000, 600_000_000
 """The pause lasts at least so many times as long as the slowest scan before it, up to ten minutes."""
+_PRUNE_US = 1_000
+"""How long a step of `prune_index` takes."""
 _LOST_AT_ONCE = 1_000
 """Reading so many lost keys in the damaged files takes about 30 ms."""
 _SOON_MS = 2_000
@@ -207,6 +211,19 @@ class Expiry(Service):
             rest_us = min(_REST_PER_SCAN * self.slowest_us, _REST_US_MAX)
             self.sweep_us = now_us + max(rest_us, _REST_US)
             self.slowest_us = 0
+
+    def prune_index(self) -> Generator[bool, None, None]:
+        """Delete all index entries that are left over now. Yields True after each step but the last.
+
+        A single scan does not see later entries, so this ends however fast clients add some. The scan keeps
+        the engine's tables on the disk, so a caller that gives up must close the generator."""
+        until_us = self.clock.now_us() + _PRUNE_US
+        for index_key, _ in self.engine.scan(_INDEX_LOW, _INDEX_HIGH):
+            if self._record_due(index_key) is None:
+                self.engine.write([([], {index_key: None})])
+            if self.clock.now_us() >= until_us:
+                yield True
+                until_us = self.clock.now_us() + _PRUNE_US
 
     def _record_due(self, index_key: bytes) -> bytes | None:
         """The record that expires, or has a field that expires, at the time of this index entry. Empty if the

@@ -495,7 +495,6 @@ def test_the_sweep_rests_at_the_end_of_a_short_index(monkeypatch):
 
 @pytest.mark.slow
 def test_the_name_of_a_flushed_key_stays_in_the_index_until_the_sweep_gets_there():
-    """This is a limit of erasure, which docs/how-to/audit-and-erase.md states."""
     cluster = Cluster(1)
     living, flushing = Client(cluster, 1), Client(cluster, 1)
     for number in range(400):
