@@ -39,7 +39,7 @@ __all__ = ["Expiry"]
 _PERIOD_US = 100_000
 """The pause after a pass over all due entries. Until then, one step follows another without a pause."""
 _SKIP_PER_STEP, _SKIP_US_MAX = 20, 10_000_000
-"""After a step among entries that were seen before, passes skip these for so many times as long as it took."""
+"""Passes skip the entries that were seen before, for so many times as long as a step among them took."""
 _READS_PER_MS = 50
 _READS_MIN, _READS_MAX = 500, 2_500
 """A step reads this many keys for each millisecond that it comes late. So a node that is busy with clients,
