@@ -110,8 +110,9 @@ def placed(values: dict[str, Any]) -> dict[str, Any]:
         elif "host" in values and entry is not None and entry.id != view.own:
             # Its disk is in another founder's machine. Like a node that has joined, it has its address from
             # `host` now, and the others from its directory.
-            own["peers"] = []
-        return own | {"node_id": view.own}
+            return own | {"peers": [], "node_id": view.own}
+        # It tells the others the entry with its number, so it needs that entry's ports.
+        return values | {"node_id": view.own}
     return own | {"peers": []} if view.own else own | {"node_id": entry.id if entry else 0}
 
 

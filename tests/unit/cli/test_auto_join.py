@@ -136,6 +136,19 @@ def test_a_founder_without_another_host_keeps_that_of_the_list(
     assert not capsys.readouterr().err
 
 
+@pytest.mark.parametrize("host", ["b.test", "10.0.0.2", "0.0.0.0", None])
+def test_a_founder_listens_on_the_ports_that_it_tells_the_others(
+    tmp_path: Path, host: str | None
+) -> None:
+    has_run(tmp_path, 2)
+    values = {name: value for name, value in given(tmp_path, host).items() if value is not None}
+    config = joined(settled(placed(values)))
+    own = node_options(config).node.own
+    assert (own.peer_port, own.resp_port, own.admin_port, own.zone) == (8401, 8379, 8400, "west")
+    assert (config.peer_port, config.resp_port, config.admin_port) == (8401, 8379, 8400)
+    assert settled(placed(values | {"peer_port": 7401})).peer_port == 7401
+
+
 def test_a_refused_empty_disk_is_set_aside_and_the_founder_joins(tmp_path: Path) -> None:
     has_run(tmp_path, 2, refused="it was emptied")
     (tmp_path / "secret").write_text("the operator's")
