@@ -29,6 +29,8 @@ __all__ = [
 
 _ASKS_FOR_MORE = (HTTPStatus.UNAUTHORIZED, HTTPStatus.UPGRADE_REQUIRED)
 _CLOSED = (ConnectionResetError, BrokenPipeError, ssl.SSLEOFError, http.client.IncompleteRead)
+_HOST = re.compile(r"[^\x00-\x20\x7f]+")
+"""For other hosts, http.client raises InvalidURL, which is no ValueError."""
 _RETRY_S = 0.1
 _UNFIT_FOR_A_HEADER = re.compile(r"[\x00-\x08\x0a-\x1f\x7f]|[ \t]\Z")
 
@@ -160,7 +162,7 @@ def _place(admin: str) -> tuple[str, int]:
         # The password would be sent to a name server, as a part of the host.
         raise ValueError(f"an admin address cannot contain a user or a password; {HOW_TO_GIVE}")
     host, _, port = address.rstrip("/").rpartition(":")
-    if not host or not port.isdecimal() or int(port) > 65_535:
+    if not _HOST.fullmatch(host) or not port.isdecimal() or int(port) > 65_535:
         raise ValueError("this is not an address; write it as in 127.0.0.1:7400")
     return host.strip("[]"), int(port)
 
