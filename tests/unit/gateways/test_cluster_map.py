@@ -134,6 +134,17 @@ def test_a_node_that_listens_everywhere_shows_the_address_at_which_it_was_reache
     assert status.peers[0].host == "0.0.0.0", "the status is shared"
 
 
+@pytest.mark.parametrize("host", ["10.0.0.4", "10.0.0.4 ", "10.0.0.4\n"])
+def test_white_space_in_a_host_does_not_shift_the_fields_of_cluster_nodes(host: str) -> None:
+    """The cluster checks the host of a new node, but not of one that restarts."""
+    place = Place()
+    status = place.host.commands.status()
+    status.peers[0].host = host
+    place.host.commands.status = lambda: status  # type: ignore[method-assign]
+    fields = decoded(place.client().run("CLUSTER", "NODES")).split()
+    assert fields[1].startswith("10.0.0.4:") and fields[2] == "myself,master"
+
+
 def test_the_map_is_made_again_only_when_it_changes(monkeypatch: pytest.MonkeyPatch) -> None:
     """With thousands of shards it takes long, and all clients ask for it when they connect."""
     place = Place()

@@ -234,7 +234,11 @@ def _nodes(status: NodeStatus, of: bytes = b"") -> list[str]:
         ]
         link = "connected" if peer.connected else "disconnected"
         name = node_name(status, peer.id).decode()
-        line = f"{name} {peer.host}:{port_of(peer)}@{peer.peer_port} {flags} {follows} 0 0 {peer.id} {link}"
+        # Clients split the line at spaces, so one node's invalid host would spoil the whole reply.
+        host = "".join(peer.host.split())
+        line = (
+            f"{name} {host}:{port_of(peer)}@{peer.peer_port} {flags} {follows} 0 0 {peer.id} {link}"
+        )
         lines.append(" ".join([line, *ranges]))
     return lines
 
