@@ -89,13 +89,13 @@ def test_a_slow_sweep_is_repeated_only_after_a_long_rest():
 
 
 def beside_a_shard_without_a_quorum(is_overdue):
-    """Also returns the tag of a healthy shard, in which 20 keys have expired."""
+    """Also returns the tag of a healthy shard that node 1 leads, and in which 20 keys have expired."""
     cluster = Cluster(5, shards=5)
     engine = with_marks(cluster)
     node, client = cluster.nodes[1], Client(cluster, 1)
-    fine, *others = node.replicas.values()
+    fine = next(iter(node.serving.values()))
     voters = set(fine.core.members.voters)
-    stuck = next(one for one in others if set(one.core.members.voters) != voters)
+    stuck = next(one for one in node.replicas.values() if set(one.core.members.voters) != voters)
     tags = {node.commands.router.shard(0, b"%d" % tag): f"{{{tag}}}" for tag in range(50)}
     cluster.pass_s(1)
     assert client.ask("SET", tags[stuck.id], "v", "EX", "1" if is_overdue else "3600") == OK
