@@ -135,6 +135,42 @@ def test_slow_passes_behind_an_overdue_key_are_rare_and_other_keys_still_expire_
     assert engine.passed == 41
 
 
+_SKIPPED = beyond("after a slow pass, the next ones skip what is overdue", 5_000)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("mark_us", [0, _SKIPPED])
+def test_the_next_pass_finds_a_key_that_has_expired_during_a_slow_write(mark_us):
+    """docs/explanation/what-acknowledged-means.md states this limit."""
+    cluster, engine, tag = beside_a_shard_without_a_quorum(is_overdue=True)
+    cluster.members[1].expiry.sweep_us = 1 << 62
+    engine.mark_us = mark_us
+    cluster.held = set(cluster.nodes)
+    Client(cluster, 1).send("SET", f"{tag}late", "v", "PX", "10")
+    cluster.pass_ms(200)
+    cluster.held = set()
+    cluster.pass_ms(500)
+    assert len(engine.marks) == 21
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("mark_us", [0, _SKIPPED])
+def test_each_pass_removes_expired_fields_of_a_large_hash_in_a_healthy_shard(mark_us):
+    """docs/explanation/what-acknowledged-means.md states this limit."""
+    cluster = Cluster(size=1)
+    engine = with_marks(cluster)
+    cluster.members[1].expiry.sweep_us = 1 << 62
+    client = Client(cluster, 1)
+    pairs = [word for number in range(4_000) for word in (f"f{number}", "v")]
+    client.ask("HSET", "hash", "stays", "v")
+    client.ask("HSETEX", "hash", "PX", "40", "FIELDS", "4000", *pairs)
+    for number in range(20):
+        client.ask("SET", f"k{number}", "v", "PX", "41")
+    engine.mark_us = mark_us
+    cluster.pass_s(1)
+    assert not any(key.startswith(b"x") for key in engine.data)
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize("mark_us", [0, beyond("a flush does not end the rest of the sweep", 1000)])
 def test_the_names_of_flushed_keys_soon_leave_the_index(mark_us):
