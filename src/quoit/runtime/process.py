@@ -5,13 +5,16 @@ import contextlib
 import faulthandler
 import os
 import signal
+import socket
 import stat
 import sys
-from collections.abc import Callable, Coroutine, Iterator
+from collections.abc import Coroutine, Iterator
+from functools import partial
 from importlib import import_module
 from typing import Any, NoReturn, TypeVar
 
 from quoit.runtime.descriptors import raise_limit
+from quoit.runtime.threads import in_daemon_thread
 
 __all__ = [
     "ignore_hangup",
@@ -39,8 +42,8 @@ def run_process(work: Coroutine[Any, Any, _Result]) -> _Result:
     # The log thread needs the interpreter for a few microseconds after each sync. With the default interval
     # of 5 ms, a busy event loop would delay every write.
     sys.setswitchinterval(_SWITCH_INTERVAL_S)
-    with private_files():
-        return _runner()(work)
+    with private_files(), asyncio.Runner(loop_factory=_new_loop) as runner:
+        return runner.run(work)
 
 
 @contextlib.contextmanager
@@ -54,12 +57,26 @@ def private_files() -> Iterator[None]:
         os.umask(before)
 
 
-def _runner() -> Callable[[Coroutine[Any, Any, _Result]], _Result]:
-    try:
+class _FewThreads(asyncio.AbstractEventLoop):
+    """Lets an event loop go on if other programs have used up the threads of the user or container."""
+
+    async def getaddrinfo(self, host: Any, port: Any, **options: Any) -> Any:
+        """uvloop calls this in `sock_connect`, even for a numeric address. Its own method would start the
+        threads of libuv, which aborts the process if it gets none."""
+        look_up = partial(socket.getaddrinfo, host, port, **options)
+        with contextlib.suppress(socket.gaierror):
+            return look_up(flags=options.get("flags", 0) | socket.AI_NUMERICHOST)
+        return await in_daemon_thread(look_up)
+
+
+def _new_loop() -> asyncio.AbstractEventLoop:
+    base: type[asyncio.AbstractEventLoop] = asyncio.SelectorEventLoop
+    with contextlib.suppress(ImportError):
         import uvloop
-    except ImportError:
-        return asyncio.run
-    return uvloop.run
+
+        base = uvloop.Loop
+    loop: asyncio.AbstractEventLoop = type("Loop", (_FewThreads, base), {})()
+    return loop
 
 
 def ignore_hangup() -> None:

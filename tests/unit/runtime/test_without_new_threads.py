@@ -1,6 +1,8 @@
 """Other programs can use up the threads of a user or a container while the node runs."""
 
 import asyncio
+import subprocess
+import sys
 import threading
 from types import SimpleNamespace
 
@@ -92,3 +94,36 @@ def test_the_event_loop_does_not_look_up_the_leader_for_the_console(monkeypatch,
 
     found = asyncio.run(main())
     assert found.status == 200 if has_threads else found is None
+
+
+_PASSES_ON = """
+import asyncio, os, socket, types
+from aiohttp import web
+from aiohttp.test_utils import make_mocked_request
+from quoit.gateways.admin.relay import Relay
+from quoit.runtime.process import run_process
+
+async def answer(request):
+    return web.json_response({})
+
+async def main():
+    leader = web.ServerRunner(web.Server(answer))
+    await leader.setup()
+    port = socket.create_server(("127.0.0.1", 0))
+    await web.SockSite(leader, port).start()
+    named = {"error": {"leader": 2, "admin": f"127.0.0.1:{port.getsockname()[1]}"}}
+    request = make_mocked_request("POST", "/v1/preview")
+    request.read = lambda: asyncio.sleep(0, b"{}")
+    before = set(os.listdir("/proc/self/task"))
+    found = await Relay(types.SimpleNamespace()).follow(request, web.json_response(named, status=421))
+    print(found.status, len(set(os.listdir("/proc/self/task")) - before))
+    await leader.cleanup()
+
+run_process(main())
+"""
+
+
+@pytest.mark.slow
+def test_a_console_request_reaches_a_leader_with_a_numeric_address_without_a_new_thread():
+    """libuv starts its threads once for each process, so this test needs a new one."""
+    assert subprocess.check_output([sys.executable, "-c", _PASSES_ON], timeout=120) == b"200 0\n"
