@@ -68,6 +68,12 @@ class _FewThreads(asyncio.AbstractEventLoop):
             return look_up(flags=options.get("flags", 0) | socket.AI_NUMERICHOST)
         return await in_daemon_thread(look_up)
 
+    async def shutdown_default_executor(self, *args: Any, **options: Any) -> None:
+        """This needs a new thread. Without one, the interpreter waits for the executor when it ends."""
+        loop: Any = super()
+        with contextlib.suppress(RuntimeError):
+            await loop.shutdown_default_executor(*args, **options)
+
 
 def _new_loop() -> asyncio.AbstractEventLoop:
     base: type[asyncio.AbstractEventLoop] = asyncio.SelectorEventLoop

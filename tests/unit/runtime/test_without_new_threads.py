@@ -11,7 +11,7 @@ from aiohttp import web
 from aiohttp.test_utils import TestServer, make_mocked_request
 
 from quoit.gateways.admin.relay import Relay
-from quoit.runtime import audit
+from quoit.runtime import audit, process
 from quoit.runtime.driver import Driver
 from quoit.storage.memory import MemoryEngine
 from tests.unit.gateways.admin.test_audit import one_node
@@ -127,3 +127,20 @@ run_process(main())
 def test_a_console_request_reaches_a_leader_with_a_numeric_address_without_a_new_thread():
     """libuv starts its threads once for each process, so this test needs a new one."""
     assert subprocess.check_output([sys.executable, "-c", _PASSES_ON], timeout=120) == b"200 0\n"
+
+
+@pytest.mark.parametrize("has_uvloop", [True, False])
+def test_a_node_ends_with_its_exit_code_although_it_gets_no_thread(monkeypatch, has_uvloop):
+    """A node with TLS uses the event loop's executor, which the loop shuts down in a new thread."""
+    if not has_uvloop:
+        monkeypatch.setitem(sys.modules, "uvloop", None)
+    monkeypatch.setattr(process, "raise_limit", lambda: None)
+    monkeypatch.setattr(process, "_NEEDED_LATER", ())
+    monkeypatch.setattr(process, "_SWITCH_INTERVAL_S", sys.getswitchinterval())
+
+    async def main():
+        await asyncio.to_thread(lambda: None)
+        monkeypatch.setattr(threading.Thread, "start", refuse)
+        return 0
+
+    assert process.run_process(main()) == 0
