@@ -12,8 +12,9 @@ import os
 import signal
 import sys
 import time
+import warnings
 from asyncio.subprocess import PIPE, Process
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import msgspec
@@ -178,6 +179,32 @@ async def _lines(stream: asyncio.StreamReader | None, take: Callable[[bytes], No
         take(rest)
 
 
+@contextlib.contextmanager
+def _watching_without_threads() -> Iterator[None]:
+    """Let asyncio wait for processes through descriptors, as it does by itself from Python 3.12. Otherwise it
+    starts a thread after each process, and loses track of that process if the system allows no thread."""
+    if sys.version_info >= (3, 12) or not _has_pidfd():
+        yield
+        return
+    watcher = asyncio.PidfdChildWatcher()
+    watcher.attach_loop(asyncio.get_running_loop())
+    asyncio.set_child_watcher(watcher)
+    try:
+        yield
+    finally:
+        # asyncio warns of a worker that could not be killed, but standard error may be on the hanging disk.
+        with warnings.catch_warnings(action="ignore"):
+            asyncio.set_child_watcher(None)  # type: ignore[arg-type]
+
+
+def _has_pidfd() -> bool:
+    try:
+        os.close(os.pidfd_open(os.getpid()))
+    except (AttributeError, OSError):  # Linux has them from 5.3, and a container may forbid them.
+        return False
+    return True
+
+
 class _Supervisor:
     """Runs all workers of the machine.
 
@@ -207,6 +234,10 @@ class _Supervisor:
 
     async def run(self) -> int:
         """Run the workers until they should stop, and return the exit code."""
+        with _watching_without_threads():
+            return await self._run()
+
+    async def _run(self) -> int:
         loop = asyncio.get_running_loop()
         for number in (signal.SIGTERM, signal.SIGINT):
             loop.add_signal_handler(number, self._on_signal)

@@ -4,6 +4,7 @@ import asyncio
 import io
 import signal
 import sys
+import threading
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -557,6 +558,22 @@ def test_the_supervisor_fails_if_a_worker_crashes_while_it_stops(
     end: str, code: int, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     assert supervise_script(f"echo banner; cat; {end}", monkeypatch, tmp_path) == code
+
+
+def test_the_supervisor_needs_no_thread_to_watch_a_worker(
+    monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    """The worker runs by then. The supervisor would lose track of it, and start others in its directory."""
+    if not workers._has_pidfd():
+        pytest.skip("this system has no descriptors for processes")
+    run = workers._Process.run
+
+    async def without_threads(process: Any, log_format: str) -> int:
+        monkeypatch.setattr(threading.Thread, "start", Mock(side_effect=RuntimeError))
+        return await run(process, log_format)
+
+    monkeypatch.setattr(workers._Process, "run", without_threads)
+    assert supervise_script(f"exit {USAGE}", monkeypatch, tmp_path) == USAGE
 
 
 def test_a_worker_with_data_that_cannot_start_stops_the_whole_machine(
