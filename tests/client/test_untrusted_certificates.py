@@ -1,4 +1,4 @@
-"""A node answers, but the client does not accept its certificate."""
+"""A node answers, but one side does not accept the certificate of the other."""
 
 import ssl
 from contextlib import ExitStack, closing
@@ -10,6 +10,7 @@ from redis.backoff import NoBackoff
 from quoit.client.careful import Retry
 from tests.client.fake import FakeNode
 from tests.client.test_nodes import pair
+from tests.known_limits import beyond
 
 __all__ = ["pair"]
 
@@ -49,17 +50,30 @@ def test_the_log_names_the_certificate_as_the_reason(connect, nodes, caplog):
     ]
 
 
+@pytest.mark.parametrize(
+    "reason",
+    [
+        "CERTIFICATE_VERIFY_FAILED",
+        "TLSV1_ALERT_UNKNOWN_CA",
+        "SSLV3_ALERT_CERTIFICATE_EXPIRED",
+        beyond(
+            "a node that hangs up before its alert is read looks like one that has failed",
+            "UNEXPECTED_EOF_WHILE_READING",
+            raises=redis.ConnectionError,
+        ),
+    ],
+)
 def test_a_certificate_that_is_no_longer_accepted_closes_no_working_connection(
-    connect, nodes, pair, monkeypatch
+    connect, nodes, pair, monkeypatch, reason
 ):
-    def expired(*args):
-        raise ssl.SSLCertVerificationError(1, "[SSL: CERTIFICATE_VERIFY_FAILED] it has expired")
+    def refuse(*args):
+        raise ssl.SSLError(1, f"[SSL: {reason}]")
 
     db = _client(connect, nodes, ssl_ca_certs=str(pair[1]))
     with db.pipeline() as pipe:
         pipe.watch("key")
         for kind in (ssl.SSLSocket, ssl.SSLObject):
-            monkeypatch.setattr(kind, "do_handshake", expired)
-        with pytest.raises(redis.ConnectionError, match="it has expired"):
+            monkeypatch.setattr(kind, "do_handshake", refuse)
+        with pytest.raises(redis.ConnectionError, match=reason):
             db.set("key", 1)
     assert db.set("key", 2)

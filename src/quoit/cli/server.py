@@ -27,7 +27,7 @@ from quoit.cli.shared import (
     USAGE,
     fail,
 )
-from quoit.client.errors import DirectoryUnusable
+from quoit.client.errors import REFUSED_CERTIFICATE, DirectoryUnusable
 from quoit.client.place import parse
 from quoit.runtime.directory import has_only_backups
 from quoit.runtime.paths import expanded
@@ -49,9 +49,6 @@ _REFUSALS = {
 }
 _BROKEN = re.compile(r"(?:Timeout|while) (?:reading|writing)|closed by server")
 """Only the text of redis-py's error tells a connection that has failed from one that was never made."""
-_REFUSED_CERTIFICATE = re.compile(r"_ALERT_(?:UNKNOWN_CA|\w*CERTIFICATE)")
-"""A node sends these alerts only in the handshake, so it has read no command. With TLS 1.3, the client sees
-them only when it waits for its first reply."""
 
 
 def _node_in(directory: str) -> str:
@@ -137,7 +134,7 @@ class Server:
             fail(CONNECT, "CANNOT_CONNECT", str(error), as_json=self.as_json)
         except redis.RedisError as error:
             message = f"no answer from {without_password(self.url)}: {error}"
-            broke = _BROKEN.search(str(error)) and not _REFUSED_CERTIFICATE.search(str(error))
+            broke = _BROKEN.search(str(error)) and not REFUSED_CERTIFICATE.search(str(error))
             if isinstance(error, quoit.OutcomeUnknown) or (writes and broke):
                 fail(CONNECT, "MAYBE_APPLIED", message,
                      "the change may have been applied; check before you repeat it",

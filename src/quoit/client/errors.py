@@ -1,11 +1,23 @@
 """Exceptions of quoit's clients. They derive from those of redis-py."""
 
 import contextlib
+import re
 from collections.abc import Iterator
 
 import redis
 
-__all__ = ["ChangesGone", "DirectoryUnusable", "OutcomeUnknown", "explaining_options", "in_seconds"]
+__all__ = [
+    "REFUSED_CERTIFICATE",
+    "ChangesGone",
+    "DirectoryUnusable",
+    "OutcomeUnknown",
+    "explaining_options",
+    "in_seconds",
+]
+
+REFUSED_CERTIFICATE = re.compile(r"_ALERT_(?:UNKNOWN_CA|\w*CERTIFICATE)")
+"""The TLS alerts with which a node refuses a client's certificate. It sends them only in the handshake, so it
+has read no command. With TLS 1.3, the client sees them only when it waits for its first reply."""
 
 
 class OutcomeUnknown(redis.ConnectionError):

@@ -23,6 +23,7 @@ from quoit.base.errors import UNREADABLE_TLS_FILE
 from quoit.client import frozen, tls_contexts
 from quoit.client.careful import BROKEN, AsyncCareful, Careful, async_retry, sync_retry
 from quoit.client.clock import real_s
+from quoit.client.errors import REFUSED_CERTIFICATE
 from quoit.client.first_address import CUT_OFF, Order, Trial
 from quoit.client.interrupts import is_own, raise_own
 from quoit.client.kinds import Sent, name_of
@@ -294,15 +295,16 @@ def _is_too_old(error: Exception) -> bool:
 
 
 def _spares_open_connections(error: Exception) -> bool:
-    """Whether a login has failed because the node is full, the name server is down, or the client has too
-    many open files. An unknown host name does not count, because its machine may be gone."""
+    """Whether a login has failed because the node is full or refuses the client's certificate, the name
+    server is down, or the client has too many open files. An unknown host name does not count, because its
+    machine may be gone."""
     cause = error.__context__
     if isinstance(cause, socket.gaierror):
         return cause.errno == socket.EAI_AGAIN
     # A lookup of glibc can report EBUSY when it cannot open a file.
     if isinstance(cause, OSError) and cause.errno in (errno.EMFILE, errno.ENFILE, errno.EBUSY):
         return True
-    return "max number of clients" in str(error)
+    return "max number of clients" in str(error) or bool(REFUSED_CERTIFICATE.search(str(error)))
 
 
 def _all_failed(errors: list[Exception]) -> Exception:
