@@ -20,6 +20,7 @@ from aiohttp import web
 
 from quoit.base.words import url_host
 from quoit.cluster.changes import AddToken, Join, Plain, SetNode, SetSettings, SetState
+from quoit.cluster.fields import unfit_node
 from quoit.cluster.member import Member
 from quoit.cluster.naming import number_of
 from quoit.cluster.state import (
@@ -258,6 +259,9 @@ class NodeRoutes:
                 peer_port=body.peer_port, resp_port=body.resp_port, admin_port=body.admin_port,
                 version=body.version, request=body.nonce, observer=body.observer,
             )  # fmt: skip
+            # The record's leader checks this too, but one of an older release accepts more hosts.
+            if problem := unfit_node(record):
+                return error(409, "REFUSED", problem)
             if body.replaces and self.trust.is_node(request):
                 await remove_predecessor(self.host.member, body.replaces, record)
             check_namesake(self.host.member, record)

@@ -1,0 +1,30 @@
+"""A node asks an upgraded one to let it join, while any release leads the cluster's record."""
+
+import pytest
+
+from quoit.base.slots import META_SHARD
+from tests.unit.gateways.admin.test_used_tokens import join, post, routes_of
+from tests.upgrade.releases import cluster_of, next_release, released
+
+pytestmark = pytest.mark.slow
+
+NEW, OLD = 1, 2
+"""The upgraded node, and one with the older release."""
+
+
+def mixed(first, older, leader):
+    """A cluster that keeps the level of the release `first`."""
+    cluster = cluster_of(dict.fromkeys((1, 2, 3), released(first)), way_back_us=1 << 50)
+    cluster.pass_ms(3000)
+    cluster.replace(OLD, released(older))
+    cluster.replace(NEW, next_release(released(older).protocol))
+    cluster.lead(leader, META_SHARD)
+    return cluster
+
+
+def test_an_invalid_host_does_not_reach_an_older_leader():
+    """It would accept the host. Older nodes that have joined would store it, and not start again."""
+    cluster = mixed("8fa1eb08", "8fa1eb08", OLD)
+    hosts = ("db4/24", "root@db4", "db4")
+    token = post(cluster, routes_of(cluster, NEW).token, {}, tls=False)[1]["token"]
+    assert [join(cluster, token, host) for host in hosts] == [409, 409, 201]
