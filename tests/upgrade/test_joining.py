@@ -3,6 +3,7 @@
 import pytest
 
 from quoit.base.slots import META_SHARD
+from tests.known_limits import beyond
 from tests.unit.gateways.admin.test_used_tokens import join, post, routes_of
 from tests.upgrade.releases import cluster_of, next_release, released
 
@@ -28,3 +29,20 @@ def test_an_invalid_host_does_not_reach_an_older_leader():
     hosts = ("db4/24", "root@db4", "db4")
     token = post(cluster, routes_of(cluster, NEW).token, {}, tls=False)[1]["token"]
     assert [join(cluster, token, host) for host in hosts] == [409, 409, 201]
+
+
+@pytest.mark.parametrize(
+    ("first", "leader"),
+    [
+        ("aa8a51ee", OLD),
+        ("f19666d", NEW),
+        beyond("builds up to 8fa1eb08 note the use only from level 8 on", "f19666d", OLD),
+    ],
+)
+def test_a_used_token_reveals_no_secret(first, leader):
+    cluster = mixed(first, "8fa1eb08", leader)
+    routes = routes_of(cluster, NEW)
+    token = post(cluster, routes.token, {})[1]["token"]
+    if join(cluster, token, "db4") != 201:
+        pytest.fail("the token was not used")
+    assert "secret" not in post(cluster, routes.trust.secrets, {}, token)[1]
