@@ -37,6 +37,9 @@ LASTING_MS = 86_400_000
 """How long pins and lasting receipts are kept, by the shard's time."""
 LASTING_MAX = 10_000
 """If a shard has more lasting receipts than this, it forgets the oldest ones like ordinary receipts."""
+_OUTAGE_MS = 1_800_000
+"""After an outage this long, erasure (runtime/erasure.py) could drop replies that nobody has been able to
+ask for. Shorter ones do not count, because frequent stalls would put off erasure for ever."""
 _SHORTENED_MAX = 200
 """How many receipts one entry of the log strips of their replies at most. Each takes more room in
 the entry than a deletion."""
@@ -74,16 +77,18 @@ class Forgetting:
     _followed  the same for moments when it did not lead. They do not count for the receipts of blocking pops,
                because a follower cannot know whether their nodes were able to ask for them
     _stuck     (applied index, since when) if the replica waits there for a leader or for a commit
+    _spared_us  until when erasure leaves the replies alone, because the replica has been stuck for long
     """
 
     __slots__ = (
         "_applied", "_followed", "_forgets", "_large", "_large_bytes", "_lasting", "_marks", "_next_ms",
-        "_pinned", "_stuck",
+        "_pinned", "_spared_us", "_stuck",
     )  # fmt: skip
 
     def __init__(self, applied: Mapping[bytes, bytes]) -> None:
         self._applied = applied
         self._forgets = True
+        self._spared_us = 0
         self.reset()
 
     def reset(self) -> None:
@@ -205,7 +210,7 @@ class Forgetting:
 
     def without_replies(self, before_ms: int) -> Kept:
         """Some of the receipts from before this time without their replies, which may contain deleted values.
-        They still say that their commands have run, so it does no harm if the time has jumped."""
+        They still say that their commands have run, so no write runs twice if the time has jumped."""
         old: Kept = {}
         for key, receipt in self._applied.items():
             if stamp_of(receipt) >= before_ms or len(old) == _FORGOTTEN_MAX:
@@ -213,6 +218,10 @@ class Forgetting:
             if self._lasting.get(key) is not False and self._has_reply(key):
                 old[key] = with_reply(receipt, TOO_OLD)
         return old
+
+    def may_erase(self, now_us: int) -> bool:
+        """Whether other nodes have had the time to ask what their pops took before a long outage."""
+        return now_us >= self._spared_us
 
     def _drop_large(self, old: Kept, in_flight: set[bytes]) -> None:
         for sizes, total in zip(self._large, self._large_bytes, strict=True):
@@ -237,6 +246,8 @@ class Forgetting:
         stuck = self._stuck
         if stuck is not None:
             self.was_away(now_us - stuck[1])
+            if now_us - stuck[1] >= _OUTAGE_MS * 1000:
+                self._spared_us = now_us + FORGET_MS * 1000
         if not waits:
             self._stuck = None
         elif stuck is None or stuck[0] != applied:

@@ -3,6 +3,8 @@
 import pytest
 
 from quoit.shard import forgetting, receipts
+from tests.known_limits import beyond
+from tests.unit.node.blocking.test_delayed_pops import hand_over
 from tests.unit.node.blocking.test_late_returns import abandon, length, lose_replies
 from tests.unit.node.harness import Client, Cluster
 
@@ -65,6 +67,46 @@ def test_a_job_goes_back_after_a_write_all_shard_has_lacked_a_voter():
             Client(cluster, number).send("INCR", "n")
         cluster.pass_s(1)
     assert length(cluster) == 1
+
+
+@pytest.mark.only("paxos")
+@pytest.mark.parametrize(
+    "restarts", [False, beyond("a restarted leader does not know of the outage", True)]
+)
+def test_erasure_spares_a_job_for_a_while_after_a_long_outage(monkeypatch, restarts):
+    """The worker's node gets no reply until the leader has looked for replies to erase."""
+    monkeypatch.setattr(forgetting, "_OUTAGE_MS", 3_000)
+    cluster = Cluster(quorum="all")
+    leader, (node, away) = cluster.leader(), cluster.followers()
+    other = Client(cluster, leader)
+    other.ask("RPUSH", "q", "job")
+    cluster.edit = lose_replies
+    Client(cluster, node).ask("BLPOP", "q", "0")
+    cluster.stop(away)
+    other.send("INCR", "n")
+    cluster.pass_s(7)
+    cluster.start(away)
+    if restarts:
+        for number in (leader, away):
+            cluster.stop(number)
+            cluster.start(number)
+    cluster.pass_s(2)
+    if restarts:
+        hand_over(cluster, away)
+
+    def has_old_replies():
+        replica = cluster.nodes[cluster.leader()].replicas[0]
+        return replica.drop_replies(6_000, cluster.clock.us)
+
+    has_old_replies()
+    cluster.pass_ms(100)
+    cluster.edit = None
+    cluster.pass_s(7)
+    assert length(cluster) == 1
+    cluster.pass_s(7)
+    assert has_old_replies()
+    cluster.pass_ms(100)
+    assert not has_old_replies()
 
 
 def test_a_leader_whose_count_begins_anew_goes_on_writing():
