@@ -181,6 +181,8 @@ class ShardRoutes:
             await proposed(member, BeginMerge(shard))
         except Wrong as wrong:
             return wrong.answer
+        # The earlier copy of the record may have been out of date. The new one lacks a shard that has ended.
+        below = member.cluster.state.below(shard) or below
         return as_json(MergeView(shard, below.id if below is not None else 0), 202)
 
 
