@@ -9,6 +9,7 @@ USER is the name in hexadecimal digits, and UNTIL a Unix time. MAC is an HMAC-SH
 over these two, the leader's number, the path and the body, so the header serves no other request.
 """
 
+import errno
 import functools
 import hmac
 import re
@@ -61,7 +62,10 @@ class _Resolver(AbstractResolver):
     async def resolve(
         self, host: str, port: int = 0, family: socket.AddressFamily = socket.AF_INET
     ) -> list[ResolveResult]:
-        addresses = await in_daemon_thread(functools.partial(look_up, host))
+        try:
+            addresses = await in_daemon_thread(functools.partial(look_up, host))
+        except UnicodeError as reason:  # The name is impossible.
+            raise OSError(errno.EINVAL, str(reason)) from None
         return [
             ResolveResult(
                 hostname=host, host=one, port=port, proto=0, flags=socket.AI_NUMERICHOST,
@@ -128,7 +132,7 @@ class Relay:
                 if answer.status in (401, 421, 426):
                     return None
                 data = await answer.read()
-        except (aiohttp.ClientConnectorError, aiohttp.ConnectionTimeoutError):
+        except (aiohttp.ClientConnectorError, aiohttp.ConnectionTimeoutError, aiohttp.InvalidURL):
             return None
         except (aiohttp.ClientError, TimeoutError):
             text = "the leader has not answered, so the change may have begun; check before you repeat it"
