@@ -134,6 +134,20 @@ def test_contracts_hold_after_a_split_and_a_merge():
     assert refuses_everywhere(cluster)
 
 
+@pytest.mark.parametrize("in_multi", [False, True])
+def test_a_leader_reports_its_counts_of_two_shards_after_their_merge_or_in_a_multi(in_multi):
+    cluster = Cluster(size=1)
+    client = Client(cluster, 1)
+    load(client, STOCK)
+    split(cluster)
+    for key in GOODS:
+        assert (client.ask("SET", key, "1"), client.ask("SET", key, "-1")) == (OK, REFUSED)
+    if not in_multi:
+        merge(cluster)
+    reply = client.transact("CONTRACTS") if in_multi else client.ask("CONTRACTS")
+    assert b":%d\r\n:%d\r\n" % (2 * len(GOODS), len(GOODS)) in reply
+
+
 @pytest.mark.slow
 def test_contracts_hold_on_a_node_that_has_them_from_a_snapshot():
     cluster = Cluster(flush_log_bytes=2_000, log_tail_entries=5)

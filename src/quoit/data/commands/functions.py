@@ -402,9 +402,10 @@ def fcall_ro(view: View, args: list[bytes], context: Context) -> bytes:
 def contracts_(view: View, args: list[bytes], context: Context) -> bytes:
     """CONTRACTS: [name, library, pattern, calls, refusals, microseconds] for each contract, once for each
     shard of the database. The figures are what the shard's leader has counted since it started."""
+    totals = context.scripts.usage_in(view.slot_low, view.slot_high)
     rows = []
     for one in contracts(view):
-        usage = context.scripts.usage.get((view.slot_low, one.name)) or Usage()
+        usage = totals.get(one.name) or Usage()
         names = map(resp.bulk, (one.name, one.library, one.keys))
         figures = map(resp.integer, (usage.calls, usage.refusals, usage.time_us))
         rows.append(resp.array([*names, *figures]))

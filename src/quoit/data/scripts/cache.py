@@ -182,6 +182,18 @@ class ScriptCache:
             self._moments[first_slot] = moment_us
             self._newest_us = max(self._newest_us, moment_us)
 
+    def usage_in(self, slot_low: int, slot_high: int) -> dict[bytes, Usage]:
+        """The name of a contract -> the sum for all shards that have begun within these slots. That includes
+        shards which have merged since."""
+        totals: dict[bytes, Usage] = {}
+        for (first_slot, name), usage in self.usage.items():
+            if slot_low <= first_slot <= slot_high:
+                total = totals.setdefault(name, Usage())
+                total.calls += usage.calls
+                total.refusals += usage.refusals
+                total.time_us += usage.time_us
+        return totals
+
     def must_pause(self) -> bool:
         """Whether the node must send heartbeats, and let others have their turn, before it runs another long
         command."""
