@@ -5,6 +5,7 @@ import pytest
 from quoit.base import limits
 from quoit.data.scripts.cache import digest
 from quoit.node.services.participant import Vote
+from tests.known_limits import beyond
 from tests.unit.node.harness import Client, Cluster
 from tests.unit.node.held_letters import HeldLetters, another_leaders_shard, key_in
 
@@ -78,3 +79,13 @@ def test_a_transaction_without_keys_stays_behind_a_command_that_waits_for_a_lock
     cluster.pass_ms(100)
     assert client.replies[exists] == b"*1\r\n*1\r\n:1\r\n"
     assert cluster.idle()
+
+
+@pytest.mark.parametrize("shard", [0, beyond("EVALSHA can overtake the EVAL of another shard", 1)])
+def test_a_node_knows_the_script_of_an_earlier_eval_in_the_pipeline(shard):
+    cluster = Cluster(size=1, shards=2)
+    client = Client(cluster, 1)
+    key = key_in(cluster, shard)
+    client.send("SET", key, "v")
+    client.send("EVAL", SOURCE, "1", key_in(cluster, 0))
+    assert client.ask("EVALSHA", digest(SOURCE.encode()), "1", key) == b":7\r\n"
