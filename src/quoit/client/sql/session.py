@@ -78,6 +78,7 @@ class Session:
     has_run      the latest statement has got as far as running
     _is_query    that statement is a SELECT in any form, or a WITH that has not run yet
     _turn        see `turn`
+    _child_turns  forked process -> its `_turn`, on which its threads have to agree without a lock
     _mutex       is held during a call
     _snapshot    what SQLite sees, or None between transactions
     _writer      the transaction's place among the writers, if it writes
@@ -99,6 +100,7 @@ class Session:
         self.sqlite = open_sqlite(self._file, cached_statements)
         self.counters = Counters(self.sqlite)
         self._turn = reentrant_lock()
+        self._child_turns: dict[int, threading.RLock] = {}
         self._mutex: Any = reentrant_lock()
         self._tasks = Tasks()
         self._snapshot: Snapshot | None = None
@@ -125,8 +127,11 @@ class Session:
     def turn(self) -> AbstractContextManager[object]:
         """A lock that keeps other threads out between a look at `in_transaction` and the calls that depend
         on it."""
-        if self.shared.process != os.getpid():
-            self._forked()
+        if self.shared.process != (process := os.getpid()):
+            # A second thread that began anew would discard the changes of the first one.
+            with (turn := self._child_turns.setdefault(process, reentrant_lock())):
+                if self.shared.process != process:
+                    self._forked(turn)
         return self._turn
 
     def execute(self, sql: str, bindings: Any = ()) -> Result:
@@ -477,13 +482,14 @@ class Session:
         self._writer = Writer()
         self._end()
 
-    def _forked(self) -> None:
+    def _forked(self, turn: threading.RLock) -> None:
         """Begin anew in a child process. An open transaction belongs to the parent."""
-        self._turn, self._mutex = reentrant_lock(), reentrant_lock()
+        self._turn, self._mutex = turn, reentrant_lock()
         self._writer = None
         seed_randomness()
         self._explicit, self._committing = self.in_transaction, False
         self._abort()
+        # This comes last, because it lets other threads skip the wait in `turn`.
         self.shared = self.shared.in_child()
 
 
