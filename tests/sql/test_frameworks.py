@@ -335,6 +335,41 @@ def test_django_takes_the_password_from_where_it_hides_it() -> None:
     _run(_DJANGO_PASSWORD)
 
 
+_DJANGO_MISTAKES = """
+import socket, sys, django
+from django.conf import settings
+silent = socket.create_server(("127.0.0.1", 0))
+PASSWORD = "ses" + "ame"
+mistakes = [("", {"timeot": 1}), ("", {"cache_mb": 0}), ("?wait=long", {})]
+databases = {
+    str(number): {
+        "ENGINE": "quoit.client.sql.django",
+        "NAME": f"redis://ada@127.0.0.1:{silent.getsockname()[1]}/shop{query}",
+        "OPTIONS": {"password": PASSWORD, **options},
+    }
+    for number, (query, options) in enumerate(mistakes)
+}
+settings.configure(SECRET_KEY="x", DATABASES={"default": {}, **databases})
+django.setup()
+from django.db import connections
+from django.views.debug import ExceptionReporter
+
+def debug_page(alias):
+    try:
+        connections[alias].ensure_connection()
+    except (TypeError, ValueError):
+        return ExceptionReporter(None, *sys.exc_info()).get_traceback_html()
+
+for alias in databases:
+    assert "sesame" not in debug_page(alias), alias
+"""
+
+
+@pytest.mark.slow
+def test_a_mistake_in_the_settings_of_django_does_not_show_the_password() -> None:
+    _run(_DJANGO_MISTAKES)
+
+
 _DJANGO_JSON = """
 import django, quoit, quoit.sql
 from django.conf import settings

@@ -177,10 +177,14 @@ class DatabaseWrapper(base.DatabaseWrapper):  # type: ignore[misc]
 
     @async_unsafe  # type: ignore[untyped-decorator]
     def get_new_connection(self, conn_params: dict[str, Any]) -> dbapi.Connection:
-        connection = dbapi.connect(
-            **{**conn_params, "url": with_password(conn_params["url"], self.settings_dict)}
-        )
-        register(connection)
+        try:
+            connection = dbapi.connect(
+                **{**conn_params, "url": with_password(conn_params["url"], self.settings_dict)}
+            )
+            register(connection)
+        except (TypeError, ValueError) as mistake:
+            # The debug page shows the variables of all frames, and the inner ones have the password.
+            raise mistake.with_traceback(None) from None
         self._owes_foreign_keys = False
         for command in ("PRAGMA foreign_keys = ON", *self.init_commands):
             if command.strip():
