@@ -61,6 +61,19 @@ def test_tasks_commit_without_a_changed_page(
     assert mails(db) == [1, 2]
 
 
+def test_a_commit_of_tasks_alone_does_not_refuse_an_overlapping_writer(
+    con: Connection, db: redis.Redis, process: Connect
+) -> None:
+    con.redis.rpush(MAILS, 1)
+    lose_lock(con)
+    other = process(isolation_level="")
+    other.execute("insert into t values(2)")
+    other.redis.rpush(MAILS, 2)
+    con.commit()
+    other.commit()
+    assert (column(con), mails(db)) == ([2], [1, 2])
+
+
 @pytest.mark.parametrize("step", ["task", "row", "commit"])
 def test_threads_share_a_connection_while_it_commits(
     con: Connection, db: redis.Redis, monkeypatch: pytest.MonkeyPatch, step: str
