@@ -141,6 +141,7 @@ def unseal(directory: Path, master: bytes | None) -> Path:
                 or f"{directory} is encrypted; give its key with --key-file, --key-command or QUOIT_KEY"
             )
         return directory
+    _refuse_inner(directory)
     has_data = any((directory / name).exists() for name in _SIGNS_OF_DATA)
     if not is_sealed(directory) and (has_data or is_file(directory / _WORKERS_GUARD)):
         raise BadRequest(
@@ -170,11 +171,22 @@ def unseal(directory: Path, master: bytes | None) -> Path:
 def rotate(directory: Path, old: bytes, new: bytes, *, keep_old: bool = False) -> None:
     """Let the master key `new` open the directory, and no other one unless `keep_old`. The node may be
     running. Raises BadRequest, DiskFault or OSError. After a failure, one of the two keys still works."""
+    _refuse_inner(directory)
     if not is_sealed(directory):
         raise BadRequest(f"{directory} is not an encrypted data directory")
     with _guarded(directory):
         key, wraps = _unwrap(directory, old)
         _write(directory, (wraps if keep_old else {}) | wrapped(key, new))
+
+
+def _refuse_inner(directory: Path) -> None:
+    """Raise BadRequest for the encrypted files of a data directory, whose key is one level higher."""
+    outer = directory.parent
+    is_inner = directory.name == _SEALED and is_sealed(outer) and not is_sealed(directory)
+    if is_inner and not advice_for_copy(outer):
+        raise BadRequest(
+            f"{directory} is inside an encrypted data directory; use --data-dir {outer}"
+        )
 
 
 def why_no_node(directory: Path) -> str:

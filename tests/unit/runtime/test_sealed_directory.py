@@ -264,3 +264,18 @@ def test_commands_do_not_take_an_encrypted_store_for_missing(sealed, tmp_path_fa
     assert not (sealed / "log").exists()
     assert (sealed / "key.json").read_bytes() == keys
     assert sorted(os.listdir(sealed / "sealed")) == ["log", "node.json"]
+
+
+def test_the_encrypted_files_are_not_called_plain_if_a_key_is_given_for_them(sealed):
+    """Other commands need the inner path, so people give it to these, too."""
+    inner, key = sealed / "sealed", KEY.encode()
+    (inner / "node.json").touch()
+    with pytest.raises(BadRequest, match=f"--data-dir {sealed}$"):
+        unseal(inner, key)
+    with pytest.raises(BadRequest, match=f"--data-dir {sealed}$"):
+        rotate(inner, key, b"n" * 32)
+
+
+def test_the_files_of_a_plain_copy_are_called_plain_if_a_key_is_given_for_them(plain_copy):
+    with pytest.raises(BadRequest, match="not encrypted"):
+        unseal(plain_copy / "sealed", KEY.encode())
