@@ -154,7 +154,7 @@ def _repair(
     from quoit.runtime.manifest import check_manifest
     from quoit.runtime.nodes_file import config_of, read_view
     from quoit.runtime.quarantine import lacks_salvaged_data
-    from quoit.runtime.record_file import RECORD_FILE
+    from quoit.runtime.record_file import RECORD_FILE, read_record
     from quoit.runtime.spares import SparedEngine
     from quoit.shard.bridging import Bridged
     from quoit.storage.history_files import read_wanted
@@ -186,6 +186,9 @@ def _repair(
         versions = _read_all(data) if read_data and exists(data / "CURRENT") else None
         missing = _search_index(data) if read_data or accept_loss else {}
         has_readers = accept_loss and read_wanted(RealDisk(str(directory / "log"))) > 0
+        copy = None
+        with suppress(Corruption, DiskFault):  # The node reports that, too.
+            copy = read_record(RealDisk(str(directory)))
         kept = _keep(directory) if accept_loss else None
         try:
             # RocksDB would create a missing folder without syncing its parent.
@@ -195,7 +198,7 @@ def _repair(
                 log, recovery = open_log(
                     PatientDisk(str(directory / "log")), config, engine,
                     str(directory), has_run=may_exist(directory / RECORD_FILE.name),
-                    accept_loss=accept_loss, bridged=None if stop_at_gap else bridged,
+                    accept_loss=accept_loss, bridged=None if stop_at_gap else bridged, copy=copy,
                 )  # fmt: skip
                 log.close()
                 if recovery.lost:

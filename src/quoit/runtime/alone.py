@@ -10,8 +10,11 @@ from quoit.base import limits
 from quoit.base.errors import DataLost
 from quoit.base.ids import ShardId
 from quoit.base.seams import Disk
-from quoit.base.slots import META_SHARD
-from quoit.data.effects import decode_effects
+from quoit.base.slots import META_DB, META_SHARD
+from quoit.cluster.command import RECORD_KEY, record_in
+from quoit.cluster.state import ClusterState, decode_cluster, encode_cluster
+from quoit.data.effects import Effects, decode_effects, encode_effects
+from quoit.data.record import STRING, encode_record
 from quoit.node.config import NodeConfig
 from quoit.node.first_placement import first_places
 from quoit.node.inventory import stored_states
@@ -37,13 +40,14 @@ def open_log(
     has_run: bool = False,
     accept_loss: bool = False,
     bridged: Bridged | None = None,
+    copy: ClusterState | None = None,
 ) -> tuple[Log, Recovery]:
     """Open the log in `disk`, which belongs to the data directory `path`. Open the engine first: its lock
     keeps other processes away from the log. Raises DataLost if acknowledged writes are missing that no other
     node has, unless the loss is accepted. Then the store begins a new history, and the writes behind the
     missing ones are given up as well, unless `bridged` is given, which gets the names of the collections that
     are in doubt. `has_run` says that the directory's other files show that its node has run, and so has
-    written a log."""
+    written a log. `copy` is the content of record.json, which replaces an older record after a loss."""
     sole = _sole(config, engine)
     if sole is None:
         return Log.open(disk, segment_bytes)
@@ -54,6 +58,8 @@ def open_log(
         states = _states(config, engine, sole)
         sole.end_history = partial(end_history, engine, states)
         sole.carry_over = without_moment
+        if copy is not None:
+            sole.last_effects = partial(_record_from_copy, engine, copy)
         if bridged is not None:
             sole.bridge = partial(bridge, engine, states, report=bridged)
     try:
@@ -121,6 +127,24 @@ def _states(config: NodeConfig, engine: Engine, sole: Sole) -> dict[ShardId, Sha
         if place.id in states and engine.get(state_key(place.id)) is None:
             states[place.id] = ShardState(slot_low=place.slot_low, slot_high=place.slot_high)
     return states
+
+
+def _record_from_copy(
+    engine: Engine, copy: ClusterState, shard: ShardId, entries: list[Entry]
+) -> list[bytes]:
+    """Effects that write `copy`, if the meta shard would have an older record or none after `entries`. With
+    an older one, users would be lost. With none, the node would go by its copy, and could never change it."""
+    if shard != META_SHARD:
+        return []
+    state, raw = decode_state(engine.get(state_key(shard))), engine.get(RECORD_KEY)
+    stamp_ms, seq = state.stamp_ms, state.seq
+    for effects in (decode_effects(one.data) for one in entries if one.kind == EFFECTS):
+        stamp_ms, seq, raw = effects.stamp_ms, effects.seq, effects.items.get(RECORD_KEY, raw)
+    if (data := record_in(raw)) and decode_cluster(data).version >= copy.version:
+        return []
+    record = encode_record(STRING, seq + 1, 0, encode_cluster(copy))
+    counts = {} if raw else {META_DB: 1}
+    return [encode_effects(Effects(stamp_ms, seq + 1, counts, [], {RECORD_KEY: record}, False))]
 
 
 def _later(sole: Sole) -> int:

@@ -76,6 +76,8 @@ class Sole(msgspec.Struct):
     """Whether to go on without the entries that are missing."""
     bridge: Callable[[dict[ShardId, Remains]], dict[ShardId, list[bytes]]] | None = None
     """Returns the effects that replace the later entries of each shard. Without it, these are given up."""
+    last_effects: Callable[[ShardId, list[Entry]], list[bytes]] = lambda shard, entries: []
+    """Returns effects to add behind the entries that a shard keeps after a loss."""
     end_history: Callable[[list[Entry]], None] = lambda entries: None
     """Gets all readable entries when a loss is accepted, before the log changes."""
     carry_over: Callable[[Entry], Entry] = lambda entry: entry
@@ -108,6 +110,8 @@ def salvage(disk: Disk, mark: Mark, found: Found, sole: Sole) -> Found:
             raise DataLost(f"up to {sole.lost} of the newest changes are missing")
         for shard, effects in (sole.bridge(sole.remains) if sole.bridge else {}).items():
             tails[shard].extend(effects)
+        for shard in sole.applied:
+            tails[shard].extend(sole.last_effects(shard, tails[shard].entries))
         sole.end_history([entry for tail in tails.values() for entry in tail.entries + tail.later])
         for tail in tails.values():
             tail.entries = [sole.carry_over(entry) for entry in tail.entries]
@@ -257,8 +261,10 @@ class _Tail:
 
     def extend(self, effects: list[bytes]) -> None:
         """Go on with these effects instead of the later entries."""
+        known = self.later or self.entries
+        term = known[-1].term if known else max(self.applied[1], 1)
         for data in effects:
-            self.entries.append(Entry(self.last + 1, self.later[-1].term, EFFECTS, data))
+            self.entries.append(Entry(self.last + 1, term, EFFECTS, data))
 
     def known_chosen(self) -> Index:
         """The index up to which the entries are chosen. Paxos waits for a removed voter unless they include
