@@ -9,6 +9,7 @@ __all__ = ["SALVAGE_MUTANTS"]
 
 _SPARE = "node/damage/test_salvage_with_old_spare.py"
 _LOGGED = "node/damage/test_salvage_from_log.py"
+_TORN = "runtime/test_torn_manifest_with_peers.py"
 _RESCUE = "node/damage/test_rescue_after_lost_engine.py"
 
 
@@ -250,5 +251,20 @@ SALVAGE_MUTANTS = [
         108, "a briefly full disk makes a salvage lose keys", "runtime.newest_tables:leave_out_newest",
         "isinstance(failure, DiskFull)", "False",
         "runtime/test_left_out_tables.py", "test_a_full_disk_does_not_pass_for_damage_to_the_older_tables",
+    ),
+    _mutant(
+        109, "a flush that the log lacks is cut off", "runtime.newest_tables:leave_out_torn_record",
+        "_log_has_rest(recovery, own)", "True",
+        _TORN, "test_a_flush_stays_if_the_log_cannot_repeat_it",
+    ),
+    _mutant(
+        110, "a merge without its inputs is cut off", "runtime.newest_tables:leave_out_torn_record",
+        "one.sizes().keys() <= set(tables)", "True",
+        _TORN, "test_a_merge_stays_if_one_of_its_inputs_is_gone",
+    ),
+    _mutant(
+        111, "a record that the spare copy has is cut off", "runtime.manifest:has_torn_tail",
+        "data[:at].startswith(copy)", "True",
+        _TORN, "test_a_record_stays_unless_the_spare_copy_ends_before_it",
     ),
 ]  # fmt: skip

@@ -15,7 +15,7 @@ from quoit.runtime.disk import fault, is_io_error, patiently
 from quoit.runtime.manifest import check_manifest, cut_torn_tail, without_tables
 from quoit.runtime.spares import forget_options, mend
 from quoit.runtime.table_end import find_sessions, renew_ends
-from quoit.storage.api import LOSSES, Engine
+from quoit.storage.api import LOSSES
 from quoit.storage.engine import RocksEngine
 
 __all__ = ["MendedEngine", "UNFINISHED", "link_tables", "open_damaged", "opened_without"]
@@ -109,7 +109,7 @@ def link_tables(data: Path, tables: list[str], place: Path) -> None:
 @contextlib.contextmanager
 def opened_without(
     data: Path, older: Path, names: list[str], levels: dict[str, int] | None = None
-) -> Iterator[Engine]:
+) -> Iterator[RocksEngine]:
     """The engine in `older`, which has the tables of `data` except for these. Raises EngineDamaged."""
     manifest, content = without_tables(data, names, levels)
     (older / manifest).write_bytes(content)

@@ -34,7 +34,7 @@ from quoit.runtime.disk import is_io_error, patiently
 from quoit.runtime.paths import exists, matching
 from quoit.runtime.spares import has_all_tables, read_copy
 
-__all__ = ["check_manifest", "cut_torn_tail", "identity_of", "without_tables"]
+__all__ = ["check_manifest", "cut_torn_tail", "has_torn_tail", "identity_of", "without_tables"]
 
 _BLOCK_BYTES = 32 * 1024
 _FULL, _FIRST, _MIDDLE, _LAST = 1, 2, 3, 4
@@ -116,6 +116,15 @@ def _hides_records(path: Path, data: bytes, at: int) -> bool:
         # `cp` of a running engine may find a newer spare copy, too, but it then misses the newer tables.
         return copy_has_more and has_all_tables(path.parent)
     return copy_has_more or _has_any_record(data, at)
+
+
+def has_torn_tail(directory: Path) -> bool:
+    """Whether the manifest ends with what may be left of one write, behind all that its spare copy has.
+    Damage to the records since that copy can look the same. Raises OSError."""
+    path, data = _read(directory)
+    copy, at = read_copy(directory, path.name), _valid_end(data)
+    is_behind_copy = bool(copy) and data[:at].startswith(copy)
+    return is_behind_copy and at < len(data) and _is_torn(_without_stale_end(data, copy), at)
 
 
 def cut_torn_tail(directory: Path) -> None:

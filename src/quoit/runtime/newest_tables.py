@@ -3,33 +3,38 @@
 If the damage is only in the newest tables, and the log still has all that is in them, these tables are left
 out, and nothing is lost. After a power cut, disks that ignore syncs have such damage. If the log is older
 than the newest table, that is done only if the table is of no use any more.
+
+A node with peers goes back in the same way if the last record of the manifest is torn, to avoid a rebuild.
 """
 
 import contextlib
 import shutil
+from collections.abc import Callable
 from pathlib import Path
 
 import structlog
 
-from quoit.base.errors import DiskFull, EngineDamaged
+from quoit.base.errors import DiskFault, DiskFull, EngineDamaged
 from quoit.runtime.damaged_engine import (
     UNFINISHED,
     link_tables,
     open_damaged,
     opened_without,
 )
-from quoit.runtime.disk import fault, is_io_error
+from quoit.runtime.disk import fault, is_io_error, survived
 from quoit.runtime.gaps import END, can_get
+from quoit.runtime.manifest import cut_torn_tail, has_torn_tail
 from quoit.runtime.own_records import (
     is_behind,
     newest_own,
 )
+from quoit.runtime.paths import matching
 from quoit.runtime.spares import OWN_RANGES
-from quoit.shard.state import decode_state
+from quoit.shard.state import ShardState, decode_state, encode_state, state_key
 from quoit.storage.api import Recovery
 from quoit.storage.engine import RocksEngine
 
-__all__ = ["leave_out_newest"]
+__all__ = ["leave_out_newest", "leave_out_torn_record"]
 
 
 logger = structlog.get_logger("quoit")
@@ -79,6 +84,37 @@ def leave_out_newest(data: Path, recovery: Recovery) -> Path | None:
         logger.warning("older_data_damaged", reason=str(error))
     shutil.rmtree(older, ignore_errors=True)
     return None
+
+
+def leave_out_torn_record(data: Path, read_log: Callable[[], Recovery]) -> bool:
+    """Cut off a torn end of the manifest if that costs no data, and return whether it was cut off.
+
+    The record may have been complete once, and RocksDB will delete the tables that it has added. So the
+    engine before it must still have all its tables, and the log must go on from there."""
+    older = data / "older"
+    try:
+        if not has_torn_tail(data):
+            return False
+        shutil.rmtree(older, ignore_errors=True)
+        older.mkdir()
+        tables = [table.name for table in matching(data, "*.sst")]
+        link_tables(data, tables, older)
+        with opened_without(data, older, []) as one:
+            has_tables = one.sizes().keys() <= set(tables)
+            own = dict(one.scan(*OWN_RANGES[0]))
+        recovery = read_log()
+        # A replica has no state record before its first flush, and then needs all of its log.
+        own = {state_key(shard): encode_state(ShardState()) for shard in recovery.shards} | own
+        if not (has_tables and _log_has_rest(recovery, own)):
+            return False
+        cut_torn_tail(data)
+    except (EngineDamaged, DiskFault, OSError) as error:
+        logger.warning("older_data_damaged", reason=survived(error))
+        return False
+    finally:
+        shutil.rmtree(older, ignore_errors=True)
+    logger.warning("recovered", note="a torn record at the end of the manifest was cut off")
+    return True
 
 
 def _dispensable(source: RocksEngine) -> list[str]:

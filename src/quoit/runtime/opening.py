@@ -15,7 +15,7 @@ from typing import NamedTuple
 import msgspec
 import structlog
 
-from quoit.base.errors import BadRequest, DiskFull
+from quoit.base.errors import BadRequest, DiskFull, EngineDamaged
 from quoit.base.seams import Clock
 from quoit.base.version import VERSION
 from quoit.cluster.state import ClusterState
@@ -161,7 +161,12 @@ class DataDirectory:
         give_room(disk)
         first = first_shards(self._options.node)
         self.quarantine.repair(partial(read_log, disk), len(first), disk, first)
-        self.engine = self._open_engine()
+        try:
+            self.engine = self._open_engine()
+        except EngineDamaged:
+            if not self.quarantine.avoid_rebuild(partial(read_log, disk)):
+                raise
+            self.engine = self._open_engine()
         try:
             self.log, recovery = open_log(
                 disk, self._options.node, self.engine, self._options.data_dir, has_run=has_run

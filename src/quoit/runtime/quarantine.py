@@ -43,7 +43,7 @@ from quoit.runtime.disk import RealDisk, is_io_error, patiently, survived
 from quoit.runtime.foreign_data import delete_engine
 from quoit.runtime.gaps import Gap
 from quoit.runtime.lost import kept_at, marks_of, next_kept, note_loss
-from quoit.runtime.newest_tables import leave_out_newest
+from quoit.runtime.newest_tables import leave_out_newest, leave_out_torn_record
 from quoit.runtime.own_records import (
     is_behind,
     log_has_all,
@@ -241,6 +241,11 @@ class Quarantine:
                 self._salvage(recovery, shards, log, first)
         if self._note.waits:
             self._set_aside()
+
+    def avoid_rebuild(self, read_log: Callable[[], Recovery]) -> bool:
+        """Call this if the engine cannot be opened. Returns whether a torn record was cut off its manifest,
+        so that another attempt may succeed. An only voter leaves that to its salvage."""
+        return not self._has_only_copy() and leave_out_torn_record(self._path / _DATA, read_log)
 
     def _is_between_renames(self) -> bool:
         """Whether the directories show that a salvage has only its second rename left to do."""

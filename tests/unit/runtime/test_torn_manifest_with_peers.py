@@ -1,38 +1,141 @@
-"""A power cut interrupts a write to the manifest. docs/explanation/storage-and-damage.md states the limit."""
+"""A power cut tears the last record of the manifest, or damage makes a complete record look like that."""
+
+import asyncio
+import shutil
+from contextlib import closing
 
 import pytest
 
 from quoit.base.errors import EngineDamaged
+from quoit.quorum.agreement import EFFECTS, Entry
 from quoit.runtime.driver import Driver
-from tests.known_limits import beyond
-from tests.unit.runtime.test_driver import free_ports, options, run
+from quoit.runtime.quarantine import Quarantine
+from quoit.runtime.spares import SparedEngine
+from quoit.shard.state import ShardState, encode_state, state_key
+from quoit.storage.api import Recovery, ShardRecovery
+from quoit.storage.engine import RocksEngine
+from tests.unit.runtime.test_driver import OK, Client, free_ports, options, run
 from tests.unit.runtime.test_manifest import records
 
+pytestmark = pytest.mark.slow
 
-@pytest.mark.slow
-@pytest.mark.parametrize(
-    ("nodes", "rest"),
-    [(1, "zeros"), (3, "missing"), beyond("only a salvage cuts off a torn record", 3, "zeros")],
-)
+
+@pytest.mark.parametrize(("nodes", "rest"), [(1, "zeros"), (3, "missing"), (3, "zeros")])
 def test_a_torn_record_of_the_manifest_causes_no_rebuild(tmp_path, nodes, rest):
     ports = free_ports(nodes)
 
-    async def start_and_stop():
-        driver = Driver(options(tmp_path, 1, ports, "rocks"))
+    async def start(number):
+        driver = Driver(options(tmp_path, number, ports, "rocks"))
         try:
             await driver.start()
         except EngineDamaged:
             driver.directory.lock.release()
-            driver = Driver(options(tmp_path, 1, ports, "rocks"))
+            driver = Driver(options(tmp_path, number, ports, "rocks"))
             await driver.start()
-        rebuilding = driver.member.rebuilding
-        await driver.stop()
-        assert not rebuilding
+        return driver
 
-    run(start_and_stop)
-    (manifest,) = (tmp_path / "n1" / "data").glob("MANIFEST-*")
-    data = manifest.read_bytes()
-    record = data[records(data)[-1] :]
-    written = record[:8]
-    manifest.write_bytes(data + (written.ljust(len(record), b"\0") if rest == "zeros" else written))
-    run(start_and_stop)
+    async def life(command, expected):
+        drivers = [await start(number) for number in range(1, nodes + 1)]
+        try:
+            assert not list(tmp_path.glob("*/data.damaged"))
+            assert not any(driver.member.rebuilding for driver in drivers)
+            assert await Client(drivers[0]).insist(*command.split()) == expected
+        finally:
+            await asyncio.gather(*(driver.stop() for driver in drivers))
+
+    run(life, "SET a 1", OK)
+    for manifest in tmp_path.glob("*/data/MANIFEST-*"):
+        data = manifest.read_bytes()
+        record = data[records(data)[-1] :]
+        written = record[:8].ljust(len(record) if rest == "zeros" else 0, b"\0")
+        manifest.write_bytes(data + written)
+    run(life, "GET a", b"$1\r\n1\r\n")
+
+
+def spoil_last_change(place, *, merges=False, spare="older"):
+    """Make an engine that has flushed shard 0 at index 20, and then merges its tables or flushes
+    index 30. The end of that change becomes zeros. Returns the tables from before it."""
+    data, before = place / "data", place / "before"
+
+    def flush(index):
+        state = encode_state(ShardState(applied_index=index))
+        engine.write([([], {state_key(0): state, b"key": b"%d" % index})])
+        engine.flush()
+
+    data.mkdir()
+    with closing(SparedEngine(str(data))) as engine:
+        for key in (b"a", b"b"):
+            engine.write([([], {key: b"a table that a scan of the state records does not open"})])
+            engine.flush()
+            engine._rocks.db.compact_range(key, key)
+        flush(20)
+        shutil.copytree(data, before)
+        if merges:
+            engine.erase()
+        else:
+            flush(30)
+    (manifest,) = data.glob("MANIFEST-*")
+    content, at = manifest.read_bytes(), (before / manifest.name).stat().st_size
+    manifest.write_bytes(content[: at + 20].ljust(len(content), b"\0"))
+    if spare != "current":
+        shutil.rmtree(data / "spare")
+    if spare == "older":
+        shutil.copytree(before / "spare", data / "spare")
+    return [shutil.copyfile(table, data / table.name) for table in before.glob("*.sst")]
+
+
+def log_with(*starts, damaged=False):
+    """A log in which shard N has the entries behind `starts[N]`, up to index 30."""
+    shards = {shard: ShardRecovery.empty(shard) for shard in range(len(starts))}
+    for log, start in zip(shards.values(), starts, strict=True):
+        log.compacted = (start, 1)
+        log.entries = [
+            Entry(index=at, term=1, kind=EFFECTS, data=b"") for at in range(start + 1, 31)
+        ]
+    return Recovery(shards, damaged)
+
+
+def assert_left_alone(place, log, *, alone=False):
+    def files():
+        return {path: path.is_file() and path.read_bytes() for path in place.rglob("*")}
+
+    before = files()
+    assert not Quarantine(str(place), alone=alone).avoid_rebuild(lambda: log)
+    assert files() == before
+
+
+@pytest.mark.parametrize("merges", [False, True])
+@pytest.mark.parametrize("starts", [(20,), (20, 0)], ids=["plain", "new replica"])
+def test_a_record_is_cut_off_if_the_log_and_the_older_tables_have_all(tmp_path, merges, starts):
+    spoil_last_change(tmp_path, merges=merges)
+    assert Quarantine(str(tmp_path), alone=False).avoid_rebuild(lambda: log_with(*starts))
+    assert not (tmp_path / "data" / "older").exists()
+    with closing(RocksEngine(str(tmp_path / "data"))) as engine:
+        assert engine.get(b"key") == b"20"
+
+
+@pytest.mark.parametrize(
+    "log",
+    [log_with(21), log_with(20, 1), log_with(), log_with(20, damaged=True)],
+    ids=["shortened", "shortened for a new replica", "empty", "damaged"],
+)
+def test_a_flush_stays_if_the_log_cannot_repeat_it(tmp_path, log):
+    spoil_last_change(tmp_path)
+    assert_left_alone(tmp_path, log)
+
+
+def test_a_merge_stays_if_one_of_its_inputs_is_gone(tmp_path):
+    sorted(spoil_last_change(tmp_path, merges=True))[-2].unlink()
+    assert_left_alone(tmp_path, log_with(0))
+
+
+@pytest.mark.parametrize("merges", [False, True])
+@pytest.mark.parametrize("spare", ["current", "missing"])
+def test_a_record_stays_unless_the_spare_copy_ends_before_it(tmp_path, merges, spare):
+    spoil_last_change(tmp_path, merges=merges, spare=spare)
+    assert_left_alone(tmp_path, log_with(0))
+
+
+def test_an_only_voter_leaves_the_record_to_its_salvage(tmp_path):
+    spoil_last_change(tmp_path)
+    assert_left_alone(tmp_path, log_with(0), alone=True)
