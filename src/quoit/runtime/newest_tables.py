@@ -21,7 +21,7 @@ from quoit.runtime.damaged_engine import (
     open_damaged,
     opened_without,
 )
-from quoit.runtime.disk import fault, is_io_error, survived
+from quoit.runtime.disk import RealDisk, fault, is_io_error, survived
 from quoit.runtime.gaps import END, can_get
 from quoit.runtime.manifest import cut_torn_tail, has_torn_tail
 from quoit.runtime.own_records import (
@@ -107,6 +107,9 @@ def leave_out_torn_record(data: Path, read_log: Callable[[], Recovery]) -> bool:
         own = {state_key(shard): encode_state(ShardState()) for shard in recovery.shards} | own
         if not (has_tables and _log_has_rest(recovery, own)):
             return False
+        # After the cut, no start comes here again, so the links would keep deleted data for ever.
+        shutil.rmtree(older)
+        RealDisk(str(data)).sync_directory()
         cut_torn_tail(data)
     except (EngineDamaged, DiskFault, OSError) as error:
         logger.warning("older_data_damaged", reason=survived(error))

@@ -8,6 +8,7 @@ import pytest
 
 from quoit.base.errors import EngineDamaged
 from quoit.quorum.agreement import EFFECTS, Entry
+from quoit.runtime import newest_tables
 from quoit.runtime.driver import Driver
 from quoit.runtime.quarantine import Quarantine
 from quoit.runtime.spares import SparedEngine
@@ -139,3 +140,12 @@ def test_a_record_stays_unless_the_spare_copy_ends_before_it(tmp_path, merges, s
 def test_an_only_voter_leaves_the_record_to_its_salvage(tmp_path):
     spoil_last_change(tmp_path)
     assert_left_alone(tmp_path, log_with(0), alone=True)
+
+
+def test_a_crash_after_the_cut_leaves_no_links_to_old_tables(tmp_path, monkeypatch):
+    """The next start would open the engine at once, so nothing would remove them."""
+    spoil_last_change(tmp_path)
+    found = []
+    monkeypatch.setattr(newest_tables, "cut_torn_tail", lambda data: found.extend(data.iterdir()))
+    assert Quarantine(str(tmp_path), alone=False).avoid_rebuild(lambda: log_with(20))
+    assert found and tmp_path / "data" / "older" not in found
