@@ -29,7 +29,7 @@ from quoit.runtime.own_records import (
     newest_own,
 )
 from quoit.runtime.paths import matching
-from quoit.runtime.spares import OWN_RANGES
+from quoit.runtime.spares import OWN_RANGES, read_own
 from quoit.shard.state import ShardState, decode_state, encode_state, state_key
 from quoit.storage.api import Recovery
 from quoit.storage.engine import RocksEngine
@@ -93,7 +93,7 @@ def leave_out_torn_record(data: Path, read_log: Callable[[], Recovery]) -> bool:
     engine before it must still have all its tables, and the log must go on from there."""
     older = data / "older"
     try:
-        if not has_torn_tail(data):
+        if not has_torn_tail(data) or _has_marked_replica(data):
             return False
         shutil.rmtree(older, ignore_errors=True)
         older.mkdir()
@@ -118,6 +118,14 @@ def leave_out_torn_record(data: Path, read_log: Callable[[], Recovery]) -> bool:
         shutil.rmtree(older, ignore_errors=True)
     logger.warning("recovered", note="a torn record at the end of the manifest was cut off")
     return True
+
+
+def _has_marked_replica(data: Path) -> bool:
+    """Whether a replica was incomplete at the last flush, according to the spare copy. A digest marks wrong
+    data in this way, and no entry of the log repeats that."""
+    low, high = OWN_RANGES[0]
+    states = (decode_state(raw) for key, raw in read_own(data).items() if low <= key < high)
+    return any(state.incomplete for state in states)
 
 
 def _dispensable(source: RocksEngine) -> list[str]:

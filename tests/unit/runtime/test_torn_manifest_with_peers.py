@@ -15,6 +15,7 @@ from quoit.runtime.spares import SparedEngine
 from quoit.shard.state import ShardState, encode_state, state_key
 from quoit.storage.api import Recovery, ShardRecovery
 from quoit.storage.engine import RocksEngine
+from tests.known_limits import beyond
 from tests.unit.runtime.test_driver import OK, Client, free_ports, options, run
 from tests.unit.runtime.test_manifest import records
 
@@ -53,13 +54,14 @@ def test_a_torn_record_of_the_manifest_causes_no_rebuild(tmp_path, nodes, rest):
     run(life, "GET a", b"$1\r\n1\r\n")
 
 
-def spoil_last_change(place, *, merges=False, spare="older"):
+def spoil_last_change(place, *, merges=False, spare="older", marks=False):
     """Make an engine that has flushed shard 0 at index 20, and then merges its tables or flushes
-    index 30. The end of that change becomes zeros. Returns the tables from before it."""
+    index 30. The end of that change becomes zeros. With `marks`, index 30 is marked as incomplete.
+    Returns the tables from before the change."""
     data, before = place / "data", place / "before"
 
     def flush(index):
-        state = encode_state(ShardState(applied_index=index))
+        state = encode_state(ShardState(applied_index=index, incomplete=marks and index == 30))
         engine.write([([], {state_key(0): state, b"key": b"%d" % index})])
         engine.flush()
 
@@ -78,7 +80,9 @@ def spoil_last_change(place, *, merges=False, spare="older"):
     (manifest,) = data.glob("MANIFEST-*")
     content, at = manifest.read_bytes(), (before / manifest.name).stat().st_size
     manifest.write_bytes(content[: at + 20].ljust(len(content), b"\0"))
-    if spare != "current":
+    if spare == "older manifest":
+        shutil.copy(before / "spare" / manifest.name, data / "spare")
+    elif spare != "current":
         shutil.rmtree(data / "spare")
     if spare == "older":
         shutil.copytree(before / "spare", data / "spare")
@@ -149,3 +153,11 @@ def test_a_crash_after_the_cut_leaves_no_links_to_old_tables(tmp_path, monkeypat
     monkeypatch.setattr(newest_tables, "cut_torn_tail", lambda data: found.extend(data.iterdir()))
     assert Quarantine(str(tmp_path), alone=False).avoid_rebuild(lambda: log_with(20))
     assert found and tmp_path / "data" / "older" not in found
+
+
+@pytest.mark.parametrize(
+    "spare", ["current", "older manifest", beyond("only the lost table has the mark", "older")]
+)
+def test_a_flush_stays_if_it_has_marked_a_replica_as_wrong(tmp_path, spare):
+    spoil_last_change(tmp_path, spare=spare, marks=True)
+    assert_left_alone(tmp_path, log_with(20))
