@@ -1,4 +1,4 @@
-"""`quoit repair --accept-loss` takes the cluster's record from record.json if that is the newest one left."""
+"""`quoit repair --accept-loss` completes the cluster's record from a newer record.json."""
 
 import asyncio
 import shutil
@@ -12,9 +12,10 @@ from quoit.backup.new_store import build_store
 from quoit.cli import main
 from quoit.cluster.changes import SetSettings
 from quoit.cluster.command import RECORD_KEY, record_in
-from quoit.cluster.state import ClusterState, Settings, decode_cluster
+from quoit.cluster.state import ClusterState, NodeRecord, Settings, decode_cluster
 from quoit.data.users import User
 from quoit.node.config import NodeConfig, PeerAddress
+from quoit.placement.shard_map import ShardRange
 from quoit.runtime.disk import RealDisk
 from quoit.runtime.driver import Driver
 from quoit.runtime.options import NodeOptions
@@ -89,6 +90,42 @@ def test_a_newer_file_replaces_the_record_in_the_engine(restored: Path) -> None:
     write_record(RealDisk(str(restored)), newer)
     repair_without(restored, ["log"])
     assert list(change_record(restored, 78).users) == ["bob"]
+
+
+@pytest.mark.parametrize("options", [[], ["--stop-at-gap"]])
+@pytest.mark.parametrize("parts", [["log"], ["log", "data"]])
+def test_a_split_that_the_repair_undoes_stays_out_of_the_record(
+    tmp_path: Path, parts: list[str], options: list[str]
+) -> None:
+    record = change_record(tmp_path, 77)
+    halves = (ShardRange(0, 0, 8191, (1,)), ShardRange(1, 8192, 16383, (1,)))
+    newer = msgspec.structs.replace(
+        record, version=record.version + 2, shards=halves, next_shard=2, users={"bob": User()}
+    )
+    write_record(RealDisk(str(tmp_path)), newer)
+    repair_without(tmp_path, parts, *options)
+    after = change_record(tmp_path, 78)
+    assert after.shards == record.shards
+    assert list(after.users) == ["bob"]
+
+
+def test_the_file_of_another_store_does_not_replace_the_users(restored: Path) -> None:
+    record = change_record(restored, 77)
+    nodes = (msgspec.structs.replace(record.nodes[0], since_ms=1),)
+    foreign = msgspec.structs.replace(record, version=99, nodes=nodes, users={"bob": User()})
+    write_record(RealDisk(str(restored)), foreign)
+    repair_without(restored, ["log"])
+    assert list(change_record(restored, 78).users) == ["alice"]
+
+
+def test_a_file_with_other_nodes_does_not_become_the_record(tmp_path: Path) -> None:
+    record = change_record(tmp_path, 77)
+    nodes = (*record.nodes, NodeRecord(id=2, name="n2"))
+    write_record(RealDisk(str(tmp_path)), msgspec.structs.replace(record, nodes=nodes))
+    repair_without(tmp_path, ["log", "data"])
+    for path in tmp_path.glob("record.json*"):
+        path.unlink()
+    assert [node.id for node in change_record(tmp_path, 78).nodes] == [1]
 
 
 def test_an_older_file_does_not_replace_the_record_in_the_log(restored: Path) -> None:
