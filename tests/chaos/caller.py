@@ -242,6 +242,8 @@ def run_threads(url: str, seed: str, name: str, seconds: float, book: Book) -> N
         if caller.rng.random() * FORK_EVERY < 1:
             number += 1
             fork(db, caller, seed, number)
+    # Python removes the handler when it ends, and a late alarm would then kill the process.
+    signal.setitimer(signal.ITIMER_REAL, 0)
     for other in others:
         other.join()
 
