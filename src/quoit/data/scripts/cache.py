@@ -183,8 +183,8 @@ class ScriptCache:
             self._newest_us = max(self._newest_us, moment_us)
 
     def usage_in(self, slot_low: int, slot_high: int) -> dict[bytes, Usage]:
-        """The name of a contract -> the sum for all shards that have begun within these slots. That includes
-        shards which have merged since."""
+        """Add up each contract's usage in all shards whose first slot is in this range, including those that
+        have merged since."""
         totals: dict[bytes, Usage] = {}
         for (first_slot, name), usage in self.usage.items():
             if slot_low <= first_slot <= slot_high:

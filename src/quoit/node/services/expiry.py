@@ -39,7 +39,7 @@ __all__ = ["Expiry"]
 _PERIOD_US = 100_000
 """The pause after a pass over all due entries. Until then, one step follows another without a pause."""
 _SKIP_PER_STEP, _SKIP_US_MAX = 20, 10_000_000
-"""Passes skip the entries that were seen before, for so many times as long as a step among them took."""
+"""After a step over old entries, passes skip them for 20 times its duration, up to 10 seconds."""
 _READS_PER_MS = 50
 _READS_MIN, _READS_MAX = 500, 2_500
 """A step reads this many keys for each millisecond that it comes late. So a node that is busy with clients,
