@@ -10,6 +10,7 @@ __all__ = ["SALVAGE_MUTANTS"]
 _SPARE = "node/damage/test_salvage_with_old_spare.py"
 _LOGGED = "node/damage/test_salvage_from_log.py"
 _TORN = "runtime/test_torn_manifest_with_peers.py"
+_RECORD = "cli/test_repair_record.py"
 _RESCUE = "node/damage/test_rescue_after_lost_engine.py"
 
 
@@ -266,5 +267,25 @@ SALVAGE_MUTANTS = [
         111, "a record that the spare copy has is cut off", "runtime.manifest:has_torn_tail",
         "data[:at].startswith(copy)", "True",
         _TORN, "test_a_record_stays_unless_the_spare_copy_ends_before_it",
+    ),
+    _mutant(
+        120, "a repair drops the users that only record.json has", "runtime.repaired_record:record_from_copy",
+        "if shard != META_SHARD:", "if True:",
+        _RECORD, "test_a_restored_store_keeps_its_users_and_settings",
+    ),
+    _mutant(
+        121, "a repair revives the users of an older record.json", "runtime.repaired_record:_updated",
+        " or record.version >= copy.version", "",
+        _RECORD, "test_an_older_file_does_not_replace_the_record_in_the_log",
+    ),
+    _mutant(
+        122, "a repair takes the users of another store", "runtime.repaired_record:_updated",
+        " and own.since_ms == copied.since_ms", "",
+        _RECORD, "test_the_file_of_another_store_does_not_replace_the_users",
+    ),
+    _mutant(
+        123, "a repaired record lists a split that was undone", "runtime.repaired_record:_rebuilt",
+        "if slots != first or kinds & {SPLIT, GIVE, TAKE}:", "if True:",
+        _RECORD, "test_a_split_that_the_repair_undoes_stays_out_of_the_record",
     ),
 ]  # fmt: skip

@@ -6,21 +6,18 @@ from collections.abc import Iterable
 from datetime import UTC, datetime
 from functools import partial
 
-from msgspec.structs import replace
-
 from quoit.base import limits
 from quoit.base.errors import DataLost
-from quoit.base.ids import NodeId, ShardId
+from quoit.base.ids import ShardId
 from quoit.base.seams import Disk
-from quoit.base.slots import META_DB, META_SHARD
-from quoit.cluster.command import RECORD_KEY, record_in
-from quoit.cluster.state import REMOVED, ClusterState, decode_cluster, encode_cluster
-from quoit.data.effects import Effects, decode_effects, encode_effects
-from quoit.data.record import STRING, encode_record
+from quoit.base.slots import META_SHARD
+from quoit.cluster.state import ClusterState
+from quoit.data.effects import decode_effects
 from quoit.node.config import NodeConfig
-from quoit.node.first_placement import first_places, first_shards
+from quoit.node.first_placement import first_places
 from quoit.node.inventory import stored_states
-from quoit.quorum.agreement import EFFECTS, GIVE, SPLIT, TAKE, Entry
+from quoit.quorum.agreement import EFFECTS, Entry
+from quoit.runtime.repaired_record import record_from_copy
 from quoit.shard.bridging import Bridged, bridge
 from quoit.shard.new_history import end_history, without_moment
 from quoit.shard.splitting import decode_split
@@ -61,7 +58,7 @@ def open_log(
         sole.end_history = partial(end_history, engine, states)
         sole.carry_over = without_moment
         if copy is not None:
-            sole.last_effects = partial(_record_from_copy, config, engine, sole, copy)
+            sole.last_effects = partial(record_from_copy, config, engine, sole, states, copy)
         if bridged is not None:
             sole.bridge = partial(bridge, engine, states, report=bridged)
     try:
@@ -129,60 +126,6 @@ def _states(config: NodeConfig, engine: Engine, sole: Sole) -> dict[ShardId, Sha
         if place.id in states and engine.get(state_key(place.id)) is None:
             states[place.id] = ShardState(slot_low=place.slot_low, slot_high=place.slot_high)
     return states
-
-
-def _record_from_copy(
-    config: NodeConfig,
-    engine: Engine,
-    sole: Sole,
-    copy: ClusterState,
-    shard: ShardId,
-    entries: list[Entry],
-) -> list[bytes]:
-    """Effects that complete the record from `copy`, if the meta shard would have an older one or none after
-    `entries`. With an older one, users would be lost. With none, the node would go by its copy, and could
-    never change it."""
-    if shard != META_SHARD:
-        return []
-    state, raw = decode_state(engine.get(state_key(shard))), engine.get(RECORD_KEY)
-    stamp_ms, seq = state.stamp_ms, state.seq
-    for effects in (decode_effects(one.data) for one in entries if one.kind == EFFECTS):
-        stamp_ms, seq, raw = effects.stamp_ms, effects.seq, effects.items.get(RECORD_KEY, raw)
-    if data := record_in(raw):
-        new = _updated(decode_cluster(data), copy, config.node_id)
-    else:
-        new = _rebuilt(config, engine, sole, copy)
-    if new is None:
-        return []
-    record = encode_record(STRING, seq + 1, 0, encode_cluster(new))
-    counts = {} if raw else {META_DB: 1}
-    return [encode_effects(Effects(stamp_ms, seq + 1, counts, [], {RECORD_KEY: record}, False))]
-
-
-def _updated(record: ClusterState, copy: ClusterState, node: NodeId) -> ClusterState | None:
-    """The record with the users and settings of `copy`, if that is a newer one of the same store. It keeps
-    its own shards, because the repair may undo the splits and merges that `copy` shows."""
-    own, copied = record.node(node), copy.node(node)
-    # A record does not name its store, but two stores hardly begin in the same millisecond.
-    if not (own and copied and own.since_ms == copied.since_ms) or record.version >= copy.version:
-        return None
-    return replace(record, version=copy.version, users=copy.users, settings=copy.settings)
-
-
-def _rebuilt(
-    config: NodeConfig, engine: Engine, sole: Sole, copy: ClusterState
-) -> ClusterState | None:
-    """What stands in for a record of which nothing is left, or None if `copy` has other nodes. If the repair
-    leaves only the first shards, it lists these."""
-    if [node.id for node in copy.nodes if node.state != REMOVED] != [config.node_id]:
-        return None
-    states = _states(config, engine, sole)
-    slots = {shard: (one.slot_low, one.slot_high) for shard, one in states.items()}
-    first = {place.id: (place.slot_low, place.slot_high) for place in first_places(config)}
-    kinds = {entry.kind for one in sole.remains.values() for entry in one.entries}
-    if slots != first or kinds & {SPLIT, GIVE, TAKE}:
-        return copy
-    return replace(copy, shards=first_shards(config), splits=(), merges=(), merge_epochs={})
 
 
 def _later(sole: Sole) -> int:
