@@ -34,7 +34,7 @@ def show(
 ) -> int:
     """Show the newest lines of all nodes. Example: quoit audit --last 200"""
     logs, silent = ask_each(places(admin, as_json=json), lambda node: _newest(node, last))
-    events = [event for log in logs.values() for event in log]
+    events = [event for log, _ in logs.values() for event in log]
     events = sorted(events, key=lambda event: (event["at"], event["node"], event["n"]))[-last:]
     if json:
         print_json("Audit", {"lines": events, "silent": silent})
@@ -44,6 +44,12 @@ def show(
         for name, reason in silent.items():
             print(f"quoit: the lines of {name} are missing; {reason}", file=sys.stderr)
         _name_removed(admin)
+    for node, (_, unreadable) in logs.items():
+        if unreadable:
+            lines = count(unreadable, "unreadable line")
+            print(
+                f"quoit: skipped {lines} of {node.name}; run: quoit audit verify", file=sys.stderr
+            )
     return UNHEALTHY if silent else OK
 
 
@@ -99,15 +105,18 @@ def _lines(node: Place) -> Iterator[bytes]:
         yield from _read(node, name)
 
 
-def _newest(node: Place, most: int) -> list[dict[str, Any]]:
-    found = []
+def _newest(node: Place, most: int) -> tuple[list[dict[str, Any]], int]:
+    """The node's newest events, and the number of unreadable lines among them."""
+    found, unreadable = [], 0
     for name in reversed(_files(node)):
-        for event in filter(None, map(parsed, reversed(_read(node, name)))):
-            if event["what"] not in _OWN:
+        for event in map(parsed, reversed(_read(node, name))):
+            if event is None:
+                unreadable += 1
+            elif event["what"] not in _OWN:
                 found.append(event)
                 if len(found) == most:
-                    return found
-    return found
+                    return found, unreadable
+    return found, unreadable
 
 
 def _text(event: dict[str, Any]) -> str:

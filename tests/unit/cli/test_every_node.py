@@ -75,6 +75,18 @@ def test_audit_claims_nothing_about_logs_that_it_could_not_read(
     assert "lacks the right" in said and claim not in said
 
 
+def test_audit_says_that_it_skips_an_unreadable_line(monkeypatch, capsys):
+    good = b'{"n":1,"at":1.0,"node":"n1","what":"user.add","by":"ann","hash":"00"}'
+    monkeypatch.setattr(audit, "places", lambda *_, **__: [Place(1, "n1", "a.test:7400")])
+    monkeypatch.setattr(
+        audit, "ask", lambda _, path, *__: [] if "nodes" in path else {"files": ["1"]}
+    )
+    monkeypatch.setattr(audit, "download", lambda *_: good + b"\n" + good[:20] + b"\n")
+    assert audit.main(["--admin", "a.test:7400"]) == 0
+    shown, said = capsys.readouterr()
+    assert "user.add" in shown and "skipped 1 unreadable line of n1" in said
+
+
 @pytest.mark.parametrize(
     ("error", "reason"),
     [
