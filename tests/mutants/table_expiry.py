@@ -4,6 +4,8 @@ from tests.mutants.patch import Mutant
 
 __all__ = ["EXPIRY_MUTANTS"]
 
+_TEST_SWEEP = "tests/unit/node/expiry/test_limits_of_the_sweep.py::"
+
 EXPIRY_MUTANTS = [
     Mutant(
         id="xC2",
@@ -143,6 +145,37 @@ EXPIRY_MUTANTS = [
         new="return True",
         checks="test",
         test="tests/unit/node/expiry/test_expiry.py::test_many_overdue_keys_of_a_shard_without_a_quorum_delay_no_other_shard",
+    ),
+    Mutant(
+        id="xSkipNever",
+        what="each pass goes over the deleted index entries behind an overdue key, however slow that is",
+        module="quoit.node.services.expiry",
+        function="Expiry._step",
+        old="now_us < self.skip_us",
+        new="False",
+        checks="test",
+        test=_TEST_SWEEP
+        + "test_slow_passes_behind_an_overdue_key_are_rare_and_other_keys_still_expire_at_once",
+    ),
+    Mutant(
+        id="xSkipTooLong",
+        what="after a very slow pass, missed keys wait for more than ten seconds",
+        module="quoit.node.services.expiry",
+        function="Expiry._step",
+        old="_SKIP_US_MAX",
+        new="1 << 62",
+        checks="test",
+        test=_TEST_SWEEP + "test_passes_skip_old_entries_for_at_most_ten_seconds",
+    ),
+    Mutant(
+        id="xSkipForEver",
+        what="slow steps over new index entries prolong the skipping, so missed keys are never deleted",
+        module="quoit.node.services.expiry",
+        function="Expiry._step",
+        old="if low < self.recent:",
+        new="if True:",
+        checks="test",
+        test=_TEST_SWEEP + "test_passes_return_to_old_entries_although_every_step_is_slow",
     ),
     Mutant(
         id="xFieldsInReserve",

@@ -135,6 +135,37 @@ def test_slow_passes_behind_an_overdue_key_are_rare_and_other_keys_still_expire_
     assert engine.passed == 41
 
 
+@pytest.mark.slow
+def test_passes_skip_old_entries_for_at_most_ten_seconds():
+    cluster, engine, _ = beside_a_shard_without_a_quorum(is_overdue=True)
+    cluster.members[1].expiry.sweep_us = 1 << 62
+    engine.mark_us = 30_000  # A step takes 0.6 s, and 20 times that would be 12 s.
+    cluster.pass_ms(100)
+    engine.mark_us = 0
+    cluster.pass_s(9)
+    assert engine.passed == 20
+    cluster.pass_s(1)
+    assert engine.passed > 20
+
+
+@pytest.mark.slow
+def test_passes_return_to_old_entries_although_every_step_is_slow(monkeypatch):
+    cluster, engine, _ = beside_a_shard_without_a_quorum(is_overdue=True)
+    expiry = cluster.members[1].expiry
+    expiry.sweep_us = 1 << 62
+    read_due = expiry._read_due
+
+    def slowly(*args):
+        cluster.clock.us += 20_000
+        return read_due(*args)
+
+    monkeypatch.setattr(expiry, "_read_due", slowly)
+    cluster.pass_ms(100)
+    assert engine.passed == 20
+    cluster.pass_s(1)
+    assert engine.passed > 20
+
+
 _SKIPPED = beyond("after a slow pass, the next ones skip what is overdue", 5_000)
 
 
