@@ -210,6 +210,7 @@ class _Supervisor:
 
     asked  the number of signals to stop; the second one ends everything at once
     code   the exit code
+    stdout  takes the banner. Its thread starts before the workers, which may use up all that are allowed
     """
 
     def __init__(
@@ -226,6 +227,7 @@ class _Supervisor:
             process.shut_out = self._is_shut_out(process)
         self.asked = 0
         self.code = OK
+        self.stdout = Output(sys.stdout)
         self.stop = asyncio.Event()
         self.log_format = settings.log_format
         if self.log_format == "auto":
@@ -423,7 +425,7 @@ class _Supervisor:
         view = read_view(RealDisk(configs[0].data_dir))
         if view is not None:
             text = machine_banner(view, configs, self.settings, self.protection)
-            Output(sys.stdout).write(text + "\n")
+            self.stdout.write(text + "\n")
         while not all(process.ready for process in awaited()):
             await asyncio.sleep(_POLL_S)
         logger.info("ready", workers=[process.name for process in awaited()])

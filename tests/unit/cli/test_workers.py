@@ -576,6 +576,23 @@ def test_the_supervisor_needs_no_thread_to_watch_a_worker(
     assert supervise_script(f"exit {USAGE}", monkeypatch, tmp_path) == USAGE
 
 
+def test_the_machine_becomes_ready_although_its_workers_have_taken_the_last_threads(
+    monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    """Whoever waits for the ready file or for systemd would otherwise wait for ever."""
+    worker = removed_worker(tmp_path)
+    monkeypatch.setattr(workers, "is_shut_out", lambda *args: False)
+    supervisor = workers._Supervisor([worker], worker.config, Output(io.StringIO()))
+    supervisor.processes[0].up.set()
+    banner, say_ready = Mock(return_value=""), Mock()
+    monkeypatch.setattr(workers._Process, "ready", True)
+    monkeypatch.setattr(workers, "machine_banner", banner)
+    monkeypatch.setattr(workers, "say_ready", say_ready)
+    monkeypatch.setattr(threading.Thread, "start", Mock(side_effect=RuntimeError))
+    asyncio.run(supervisor._greet())
+    assert banner.called and say_ready.called
+
+
 def test_a_worker_with_data_that_cannot_start_stops_the_whole_machine(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
