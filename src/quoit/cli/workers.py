@@ -30,7 +30,7 @@ from quoit.cli.ready import NOTIFY, remove_ready_file, say_ready, say_stopping
 from quoit.cli.securing import Protection
 from quoit.cli.shared import CONNECT, FAILED, OK
 from quoit.cli.worker_settings import Worker, remember_workers
-from quoit.runtime.disk import RealDisk
+from quoit.runtime.disk import RealDisk, survived
 from quoit.runtime.nodes_file import read_view
 from quoit.runtime.output import Output, write_now
 from quoit.runtime.paths import may_exist
@@ -421,15 +421,21 @@ class _Supervisor:
 
         while not all(process.up.is_set() for process in awaited()):
             await asyncio.sleep(_POLL_S)
-        configs = [_as_known(process.worker.config) for process in awaited()]
-        view = read_view(RealDisk(configs[0].data_dir))
-        if view is not None:
-            text = machine_banner(view, configs, self.settings, self.protection)
-            self.stdout.write(text + "\n")
+        try:
+            self._show_banner(awaited())
+        except (QuoitError, OSError) as error:  # The workers serve clients all the same.
+            logger.warning("no_banner", reason=survived(error))
         while not all(process.ready for process in awaited()):
             await asyncio.sleep(_POLL_S)
         logger.info("ready", workers=[process.name for process in awaited()])
         say_ready(self.settings.ready_file)
+
+    def _show_banner(self, processes: list[_Process]) -> None:
+        configs = [_as_known(process.worker.config) for process in processes]
+        view = read_view(RealDisk(configs[0].data_dir))
+        if view is not None:
+            text = machine_banner(view, configs, self.settings, self.protection)
+            self.stdout.write(text + "\n")
 
 
 def _as_known(config: ServeConfig) -> ServeConfig:

@@ -593,6 +593,23 @@ def test_the_machine_becomes_ready_although_its_workers_have_taken_the_last_thre
     assert banner.called and say_ready.called
 
 
+def test_the_machine_becomes_ready_although_the_file_for_its_banner_cannot_be_read(
+    monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    """The worker has read the file earlier, and goes on serving clients."""
+    config = ServeConfig(name="n1", data_dir=str(tmp_path))
+    supervisor = workers._Supervisor(
+        [Worker(config=config, words=[])], config, Output(io.StringIO())
+    )
+    supervisor.processes[0].up.set()
+    (tmp_path / "nodes.json").write_text("damaged")
+    say_ready = Mock()
+    monkeypatch.setattr(workers._Process, "ready", True)
+    monkeypatch.setattr(workers, "say_ready", say_ready)
+    asyncio.run(supervisor._greet())
+    assert say_ready.called
+
+
 def test_a_worker_with_data_that_cannot_start_stops_the_whole_machine(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
