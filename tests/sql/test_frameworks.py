@@ -336,11 +336,12 @@ def test_django_takes_the_password_from_where_it_hides_it() -> None:
 
 
 _DJANGO_MISTAKES = """
-import socket, sys, django
+import socket, sys, apsw, django
 from django.conf import settings
 silent = socket.create_server(("127.0.0.1", 0))
 PASSWORD = "ses" + "ame"
 mistakes = [("", {"timeot": 1}), ("", {"cache_mb": 0}), ("?wait=long", {})]
+mistakes += [("", {"cache_mb": float("inf")}), ("?retry=3", {})]
 databases = {
     str(number): {
         "ENGINE": "quoit.client.sql.django",
@@ -357,11 +358,15 @@ from django.views.debug import ExceptionReporter
 def debug_page(alias):
     try:
         connections[alias].ensure_connection()
-    except (TypeError, ValueError):
+    except Exception:
         return ExceptionReporter(None, *sys.exc_info()).get_traceback_html()
 
 for alias in databases:
     assert "sesame" not in debug_page(alias), alias
+apsw.connection_hooks.append(lambda sqlite: sqlite.pragma("journal_mode", "wal"))
+del connections["0"].settings_dict["OPTIONS"]["timeot"]
+page = debug_page("0")
+assert "apsw.connection_hooks, such as" in page and "sesame" not in page
 """
 
 

@@ -182,7 +182,9 @@ class DatabaseWrapper(base.DatabaseWrapper):  # type: ignore[misc]
                 **{**conn_params, "url": with_password(conn_params["url"], self.settings_dict)}
             )
             register(connection)
-        except (TypeError, ValueError) as mistake:
+        except sqlite3.Error:
+            raise  # The session has already removed the frames of the login, and the cause is useful.
+        except Exception as mistake:
             # The debug page shows the variables of all frames, and the inner ones have the password.
             raise mistake.with_traceback(None) from None
         self._owes_foreign_keys = False
