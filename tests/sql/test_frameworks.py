@@ -19,6 +19,7 @@ from sqlalchemy.orm import Session, declarative_base, scoped_session, sessionmak
 from quoit.client.sql.django.creation import DatabaseCreation
 from quoit.client.sql.sqlalchemy import Dialect
 from quoit.sql import Connection, redis_of
+from tests.known_limits import beyond
 from tests.sql.conftest import Connect, column, lose_lock
 
 _PROJECT = tomllib.loads((Path(__file__).parents[2] / "pyproject.toml").read_text())["project"]
@@ -373,6 +374,56 @@ assert "apsw.connection_hooks, such as" in page and "sesame" not in page
 @pytest.mark.slow
 def test_a_mistake_in_the_settings_of_django_does_not_show_the_password() -> None:
     _run(_DJANGO_MISTAKES)
+
+
+_DJANGO_TIME_LIMIT = """
+import signal, socket, sys, threading, django
+from django.conf import settings
+silent = socket.create_server(("127.0.0.1", 0))
+settings.configure(SECRET_KEY="x", DATABASES={"default": {
+    "ENGINE": "quoit.client.sql.django",
+    "NAME": f"redis://ada@127.0.0.1:{silent.getsockname()[1]}/shop?socket_connect_timeout=30",
+    "OPTIONS": {"password": "ses" + "ame"},
+}})
+django.setup()
+from django.db import connection
+from django.views.debug import ExceptionReporter
+from quoit.client.sql.django import base
+if IS_LATER:
+    # This leaves the login to the program's statement, as after a broken connection.
+    base.register = lambda connection: None
+
+class TooSlow(Exception):
+    pass
+
+def give_up(*_):
+    raise TooSlow
+
+def interrupt_login():
+    global accepted
+    accepted, _ = silent.accept()
+    accepted.recv(1)
+    signal.pthread_kill(threading.main_thread().ident, signal.SIGALRM)
+
+def debug_page():
+    try:
+        connection.cursor().execute("select 1")
+    except TooSlow:
+        return ExceptionReporter(None, *sys.exc_info()).get_traceback_html()
+
+signal.signal(signal.SIGALRM, give_up)
+threading.Thread(target=interrupt_login, daemon=True).start()
+assert "sesame" not in debug_page()
+"""
+_KEEPS_FRAMES = "the program's exception keeps the frames of redis-py's login"
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "is_later", [False, beyond(_KEEPS_FRAMES, True, raises=subprocess.CalledProcessError)]
+)
+def test_a_time_limit_during_the_login_does_not_show_the_password(is_later: bool) -> None:
+    _run(f"IS_LATER = {is_later}{_DJANGO_TIME_LIMIT}")
 
 
 _DJANGO_JSON = """
