@@ -19,7 +19,6 @@ from sqlalchemy.orm import Session, declarative_base, scoped_session, sessionmak
 from quoit.client.sql.django.creation import DatabaseCreation
 from quoit.client.sql.sqlalchemy import Dialect
 from quoit.sql import Connection, redis_of
-from tests.known_limits import beyond
 from tests.sql.conftest import Connect, column, lose_lock
 
 _PROJECT = tomllib.loads((Path(__file__).parents[2] / "pyproject.toml").read_text())["project"]
@@ -415,13 +414,10 @@ signal.signal(signal.SIGALRM, give_up)
 threading.Thread(target=interrupt_login, daemon=True).start()
 assert "sesame" not in debug_page()
 """
-_KEEPS_FRAMES = "the program's exception keeps the frames of redis-py's login"
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(
-    "is_later", [False, beyond(_KEEPS_FRAMES, True, raises=subprocess.CalledProcessError)]
-)
+@pytest.mark.parametrize("is_later", [False, True])
 def test_a_time_limit_during_the_login_does_not_show_the_password(is_later: bool) -> None:
     _run(f"IS_LATER = {is_later}{_DJANGO_TIME_LIMIT}")
 

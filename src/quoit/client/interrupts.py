@@ -3,13 +3,14 @@ command itself."""
 
 import signal
 from collections.abc import Iterable
+from contextlib import suppress
 from traceback import walk_stack, walk_tb
 from types import FrameType
 from typing import Any
 
 import redis
 
-__all__ = ["is_failed_login", "is_own", "raise_own", "refuse_reentry"]
+__all__ = ["hide_login", "is_failed_login", "is_own", "raise_own", "refuse_reentry"]
 
 _LIBRARIES = ("redis.", "quoit.client.", "asyncio.")
 _CONNECTIONS = ("redis.connection", "redis.asyncio.connection", "quoit.client.")
@@ -57,6 +58,18 @@ def is_failed_login(error: Exception) -> bool:
         return False
     module, name = calls[-1]
     return isinstance(error, redis.RedisError) or (module.startswith("redis.") and name in _LOGIN)
+
+
+def hide_login(error: BaseException) -> None:
+    """Drop the variables of the connections' frames that `error` and the errors before it have left. Error
+    pages show all variables, and a login has the password in some. The traceback keeps its lines."""
+    earlier: BaseException | None = error
+    while earlier is not None:
+        for frame, _ in walk_tb(earlier.__traceback__):
+            if _is_of_connections(frame):
+                with suppress(RuntimeError):  # The frame still runs.
+                    frame.clear()
+        earlier = earlier.__context__
 
 
 def refuse_reentry(caller: FrameType, *, has_doubt: bool) -> None:

@@ -20,7 +20,7 @@ import redis
 
 from quoit.client.clock import real_s
 from quoit.client.errors import OutcomeUnknown
-from quoit.client.interrupts import is_own
+from quoit.client.interrupts import hide_login, is_own
 from quoit.client.locks import reentrant_lock
 from quoit.client.sql import text
 from quoit.client.sql.cache import Conflict, Snapshot
@@ -196,6 +196,7 @@ class Session:
                 with suppress(apsw.InterruptError):
                     self._abort(give_back=_has_answered(error))
                 if translated is error:
+                    hide_login(error)
                     raise
                 # Error pages show the variables of all frames, and redis-py's login has the password in one.
                 error.__cause__ = error.__traceback__ = None
