@@ -16,6 +16,10 @@ _STOPPED = (
     "tests/client/test_age_of_pops.py::"
     "test_a_write_runs_once_if_its_program_stops_for_long_after_reconnecting"
 )
+_SPARED = (
+    "tests/unit/node/blocking/test_returns_after_outages.py::"
+    "test_erasure_spares_a_job_for_a_while_after_a_long_outage[paxos-False]"
+)
 _MORE = "tests/unit/node/receipts/test_repetitions.py::"
 _HOMES = (
     "tests/unit/node/receipts/test_homes_of_receipts.py::"
@@ -153,6 +157,26 @@ ONCE_MUTANTS = [
         checks="test",
         test="tests/unit/node/blocking/test_returns_after_outages.py"
         "::test_a_job_goes_back_after_a_write_all_shard_has_lacked_a_voter",
+    ),
+    Mutant(
+        id="xErasesAfterOutage",
+        what="erasure drops a popped job after a long outage, before its node can ask for it",
+        module=_REPLICA,
+        function="Replica.drop_replies",
+        old=" and forgetting.may_erase(now_us)",
+        new="",
+        checks="test",
+        test=_SPARED,
+    ),
+    Mutant(
+        id="xSparesForEver",
+        what="a leader never erases replies again after a long outage",
+        module="quoit.shard.forgetting",
+        function="Forgetting.may_erase",
+        old="now_us >= self._spared_us",
+        new="not self._spared_us",
+        checks="test",
+        test=_SPARED,
     ),
     Mutant(
         id="xI8empty",
