@@ -179,6 +179,17 @@ ONCE_MUTANTS = [
         test=_SPARED,
     ),
     Mutant(
+        id="xHalfErases",
+        what="a new half erases a popped job at once, although its split has waited for long",
+        module="quoit.shard.forgetting",
+        function="Forgetting.inherit",
+        old="self._spared_us = spared_us",
+        new="pass",
+        checks="test",
+        test="tests/unit/node/blocking/test_returns_from_blocked_shards.py"
+        "::test_erasure_spares_a_job_in_the_half_whose_split_has_waited_for_long",
+    ),
+    Mutant(
         id="xI8empty",
         what="a leader stops when it writes after it has dropped its marks",
         module="quoit.shard.forgetting",

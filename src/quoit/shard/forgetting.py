@@ -267,9 +267,15 @@ class Forgetting:
         """What this node knows of the age of the receipts up to `stamp_ms`, for a new half of the shard."""
         return _up_to(sorted([*self._followed, *self._marks]), stamp_ms)
 
-    def inherit(self, marks: Marks) -> None:
+    @property
+    def spared_us(self) -> int:
+        """Until when erasure leaves the replies alone, for a new half of the shard."""
+        return self._spared_us
+
+    def inherit(self, marks: Marks, spared_us: int) -> None:
         """The shard has just split off, with a copy of the receipts of which its parent knew this."""
         self._followed = marks
+        self._spared_us = spared_us
 
     def note_merge(self, added: Kept) -> None:
         """A merge adds these receipts, whose age begins now. A leader of a build up to bd7f650c may have left

@@ -58,12 +58,14 @@ class Child(msgspec.Struct):
     epoch      since when it has them. The parent's epoch may have risen again before the node looks
     deletions  what the parent knew about deleted keys, so that a WATCH survives the split
     marks      what it knew about the age of its receipts
+    spared_us  until when erasure leaves their replies alone, because the parent has had a long outage
     """
 
     place: ShardRange
     epoch: int
     deletions: Deletions
     marks: Marks
+    spared_us: int
 
 
 class StateMachine:
@@ -284,8 +286,9 @@ class StateMachine:
             # Otherwise this node learns late of the split, and its replica of the child is a leader's copy.
             groups += self._copies(split)
             groups.append(([], {state_key(split.child): encode_state(child)}))
-        marks = self.receipts.forgetting.marks(state.stamp_ms - 1)
-        self.children.append(Child(place, state.epoch, self.deletions.copy(), marks))
+        forgetting = self.receipts.forgetting
+        marks, spared_us = forgetting.marks(state.stamp_ms - 1), forgetting.spared_us
+        self.children.append(Child(place, state.epoch, self.deletions.copy(), marks, spared_us))
         self._go_on()
         self.take_slots(state.slot_low, split.at - 1)
 

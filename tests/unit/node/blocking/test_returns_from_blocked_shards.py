@@ -106,6 +106,34 @@ def test_a_repetition_without_a_receipt_waits_for_the_lock(line):
 
 @pytest.mark.only("paxos")
 def test_a_job_goes_back_after_a_split_has_waited_for_its_commit():
+    cluster, node, other = after_a_stuck_split()
+    cluster.nodes[cluster.leader(1)].replicas[1].core.transfer(node, cluster.clock.us)
+    wait(cluster, 1)
+    assert cluster.leader(1) == node
+    keep_writing(other, key_in(cluster, 1), 25)
+    assert other.ask("LLEN", "q") == b":1\r\n"
+
+
+@pytest.mark.only("paxos")
+def test_erasure_spares_a_job_in_the_half_whose_split_has_waited_for_long(monkeypatch):
+    monkeypatch.setattr(forgetting, "_OUTAGE_MS", 7_000)
+    cluster, _, other = after_a_stuck_split()
+    assert_erasure_waits(cluster, other.node.serving[1])
+
+
+def assert_erasure_waits(cluster, replica):
+    """The job goes back although the leader looks for old replies first, and erasure goes on later."""
+    assert replica.drop_replies(14_000, cluster.clock.us)
+    wait(cluster, 13)
+    assert length(cluster) == 1
+    assert replica.drop_replies(0, cluster.clock.us)
+    wait(cluster, 1)
+    assert not replica.drop_replies(0, cluster.clock.us)
+
+
+def after_a_stuck_split():
+    """A pop's reply is lost, and the split that moves its list to shard 1 waits 15 seconds for a voter.
+    Returns the cluster, the worker's node and a client of the leader."""
     cluster = make_cluster(quorum="all", pipelined_commands_min=4)
     node, away = cluster.followers()
     other = Client(cluster, cluster.leader())
@@ -127,8 +155,4 @@ def test_a_job_goes_back_after_a_split_has_waited_for_its_commit():
     cluster.start(away)
     wait(cluster, 1)
     cluster.settle()
-    cluster.nodes[cluster.leader(1)].replicas[1].core.transfer(node, cluster.clock.us)
-    wait(cluster, 1)
-    assert cluster.leader(1) == node
-    keep_writing(other, key_in(cluster, 1), 25)
-    assert other.ask("LLEN", "q") == b":1\r\n"
+    return cluster, node, other
