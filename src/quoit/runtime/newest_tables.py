@@ -24,6 +24,7 @@ from quoit.runtime.damaged_engine import (
 from quoit.runtime.disk import RealDisk, fault, is_io_error, survived
 from quoit.runtime.gaps import END, can_get
 from quoit.runtime.manifest import cut_torn_tail, has_torn_tail
+from quoit.runtime.old_states import has_ended
 from quoit.runtime.own_records import (
     is_behind,
     newest_own,
@@ -103,6 +104,7 @@ def leave_out_torn_record(data: Path, read_log: Callable[[], Recovery]) -> bool:
             has_tables = one.sizes().keys() <= set(tables)
             own = dict(one.scan(*OWN_RANGES[0]))
         recovery = read_log()
+        _ignore_old_damage(recovery, own)
         # A replica has no state record before its first flush, and then needs all of its log.
         own = {state_key(shard): encode_state(ShardState()) for shard in recovery.shards} | own
         if not (has_tables and _log_has_rest(recovery, own)):
@@ -118,6 +120,15 @@ def leave_out_torn_record(data: Path, read_log: Callable[[], Recovery]) -> bool:
         shutil.rmtree(older, ignore_errors=True)
     logger.warning("recovered", note="a torn record at the end of the manifest was cut off")
     return True
+
+
+def _ignore_old_damage(recovery: Recovery, own: dict[bytes, bytes]) -> None:
+    """Clear the marks that a log keeps for ever: that it was once damaged, and that a replica was not whole
+    when it was removed. The node handles both after a cut as after any crash."""
+    recovery.amnesia = False
+    for shard, log in recovery.shards.items():
+        if decode_state(own.get(state_key(shard))).removed and has_ended(log):
+            log.damaged = False
 
 
 def _has_marked_replica(data: Path) -> bool:

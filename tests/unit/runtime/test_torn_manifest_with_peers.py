@@ -65,7 +65,7 @@ def spoil_last_change(place, *, merges=False, spare="older", marks=False):
         engine.write([([], {state_key(0): state, b"key": b"%d" % index})])
         engine.flush()
 
-    data.mkdir()
+    data.mkdir(exist_ok=True)
     with closing(SparedEngine(str(data))) as engine:
         for key in (b"a", b"b"):
             engine.write([([], {key: b"a table that a scan of the state records does not open"})])
@@ -161,3 +161,23 @@ def test_a_crash_after_the_cut_leaves_no_links_to_old_tables(tmp_path, monkeypat
 def test_a_flush_stays_if_it_has_marked_a_replica_as_wrong(tmp_path, spare):
     spoil_last_change(tmp_path, spare=spare, marks=True)
     assert_left_alone(tmp_path, log_with(20))
+
+
+def test_a_record_is_cut_off_although_the_log_was_once_damaged(tmp_path):
+    spoil_last_change(tmp_path)
+    log = log_with(20)
+    log.amnesia = True
+    assert Quarantine(str(tmp_path), alone=False).avoid_rebuild(lambda: log)
+
+
+@pytest.mark.parametrize("has_returned", [False, True])
+def test_a_replica_that_was_removed_before_it_was_whole_causes_no_rebuild(tmp_path, has_returned):
+    """Its log stays marked as damaged, as after a move that was cancelled."""
+    with closing(SparedEngine(str(tmp_path / "data"))) as engine:
+        engine.write([([], {state_key(1): encode_state(ShardState(removed=True))})])
+        engine.flush()
+    spoil_last_change(tmp_path)
+    log = log_with(20)
+    removed = log.shards[1] = ShardRecovery.empty(1)
+    removed.compacted, removed.damaged = (7, int(has_returned)), True
+    assert Quarantine(str(tmp_path), alone=False).avoid_rebuild(lambda: log) != has_returned
