@@ -8,12 +8,14 @@ import pytest
 
 from quoit.base.slots import META_SHARD
 from quoit.cli import main
+from quoit.cluster.command import RECORD_KEY
 from quoit.data.collections.list import List
 from quoit.data.effects import Effects, decode_effects, encode_effects
 from quoit.data.keys import physical_key
+from quoit.data.record import STRING, encode_record
 from quoit.data.view import View
 from quoit.node.config import NodeConfig, PeerAddress
-from quoit.quorum.agreement import CONFIG, EFFECTS, GIVE, Entry
+from quoit.quorum.agreement import CONFIG, EFFECTS, EMPTY, GIVE, Entry
 from quoit.quorum.members import Members, encode_members
 from quoit.runtime.disk import RealDisk
 from quoit.runtime.nodes_file import view_of, write_view
@@ -22,9 +24,12 @@ from quoit.storage.engine import RocksEngine
 from quoit.storage.history_files import Chores
 from quoit.storage.log import Log
 from quoit.storage.log_format import segment_name
+from tests.known_limits import beyond
 from tests.unit.storage.helpers import write
 
 LISTS = 12
+RESTART = -1
+"""Stands for the empty entry with which the meta shard begins a new term."""
 
 
 def new_lists(name: bytes, seq: int) -> bytes:
@@ -177,6 +182,7 @@ def test_a_lost_value_that_was_renamed_behind_the_gap_vanishes_but_is_named(
         ([META_SHARD, META_SHARD], ["--stop-at-gap"], True),
         ([META_SHARD, META_SHARD], [], False),
         ([0, META_SHARD], ["--stop-at-gap"], False),
+        beyond("any later entry passes for a newer record", [META_SHARD, RESTART], [], True),
     ],
 )
 def test_the_repair_says_if_it_may_have_undone_a_change_of_a_password(
@@ -191,7 +197,13 @@ def test_the_repair_says_if_it_may_have_undone_a_change_of_a_password(
     write_view(RealDisk(str(tmp_path)), view_of(config, config.nodes))
     log, _ = Log.open(RealDisk(str(tmp_path / "log")), 1 << 20)
     for at, (shard, name) in enumerate(zip(shards, (b"lost", b"later"), strict=True)):
-        entry = Entry(shards[: at + 1].count(shard), 1, EFFECTS, new_lists(name, 100 * at))
+        if shard == RESTART:
+            write(log, ShardUpdate(META_SHARD, None, [Entry(2, 2, EMPTY, b"")], None, None))
+            continue
+        effects = decode_effects(new_lists(name, 100 * at))
+        if shard == META_SHARD:
+            effects.items[RECORD_KEY] = encode_record(STRING, effects.seq, 0, b"")
+        entry = Entry(shards[: at + 1].count(shard), 1, EFFECTS, encode_effects(effects))
         write(log, ShardUpdate(shard, None, [entry], None, None))
     log.close()
     path = tmp_path / "log" / segment_name(1)
