@@ -10,7 +10,7 @@ import pytest
 
 from quoit.backup.new_store import build_store
 from quoit.cli import main
-from quoit.cluster.changes import SetSettings
+from quoit.cluster.changes import BeginSplit, SetSettings
 from quoit.cluster.command import RECORD_KEY, record_in
 from quoit.cluster.state import ClusterState, NodeRecord, Settings, decode_cluster
 from quoit.data.users import User
@@ -21,13 +21,18 @@ from quoit.runtime.driver import Driver
 from quoit.runtime.options import NodeOptions
 from quoit.runtime.record_file import read_record, write_record
 from quoit.storage.engine import RocksEngine
+from tests.known_limits import beyond
 from tests.real.nodes import PATIENCE_S
+from tests.unit.runtime.test_driver import OK, Client, until
 
 pytestmark = pytest.mark.slow
 
 
-def change_record(directory: Path, dead_after_s: int, consensus: str = "raft") -> ClusterState:
-    """Run the node until it has changed a setting, and return the record in its engine."""
+def change_record(
+    directory: Path, dead_after_s: int, consensus: str = "raft", *, splits: bool = False
+) -> ClusterState:
+    """Run the node until it has changed a setting, and return the record in its engine. With `splits`, it
+    first writes a key and splits its shard."""
 
     async def run() -> None:
         nodes = (PeerAddress(1, "n1"),)
@@ -38,6 +43,10 @@ def change_record(directory: Path, dead_after_s: int, consensus: str = "raft") -
             cluster = driver.member.cluster
             while not (cluster.leads and cluster.is_heard):
                 await asyncio.sleep(0.005)
+            if splits:
+                assert await Client(driver).insist("SET", "a", "before the split") == OK
+                cluster.propose(BeginSplit(0, 8192), lambda outcome: None)
+                await until(lambda: len(cluster.state.shards) == 2)
             settings = msgspec.structs.replace(cluster.state.settings, dead_after_s=dead_after_s)
             outcome = asyncio.get_running_loop().create_future()
             cluster.propose(SetSettings(settings), outcome.set_result)
@@ -107,6 +116,19 @@ def test_a_split_that_the_repair_undoes_stays_out_of_the_record(
     after = change_record(tmp_path, 78)
     assert after.shards == record.shards
     assert list(after.users) == ["bob"]
+
+
+@pytest.mark.parametrize(
+    "parts", [["log", "data"], beyond("a record that the log still has keeps its shards", ["data"])]
+)
+def test_the_record_loses_a_split_behind_a_gap_in_the_shard(
+    tmp_path: Path, parts: list[str]
+) -> None:
+    change_record(tmp_path, 77, splits=True)
+    for path in tmp_path.glob("log/[0-9]*.log"):
+        path.write_bytes(path.read_bytes().replace(b"before the split", b"BEFORE THE SPLIT"))
+    repair_without(tmp_path, parts)
+    assert len(change_record(tmp_path, 78).shards) == 1
 
 
 def test_the_file_of_another_store_does_not_replace_the_users(restored: Path) -> None:
