@@ -6,6 +6,7 @@ from contextlib import closing
 
 import pytest
 
+from quoit.backup.rescue import rescue
 from quoit.base.errors import EngineDamaged
 from quoit.quorum.agreement import EFFECTS, Entry
 from quoit.runtime import newest_tables
@@ -16,7 +17,7 @@ from quoit.shard.state import ShardState, encode_state, state_key
 from quoit.storage.api import Recovery, ShardRecovery
 from quoit.storage.engine import RocksEngine
 from tests.known_limits import beyond
-from tests.unit.runtime.test_driver import OK, Client, free_ports, options, run
+from tests.unit.runtime.test_driver import OK, Client, free_ports, options, run, until
 from tests.unit.runtime.test_manifest import records
 
 pytestmark = pytest.mark.slow
@@ -46,12 +47,41 @@ def test_a_torn_record_of_the_manifest_causes_no_rebuild(tmp_path, nodes, rest):
             await asyncio.gather(*(driver.stop() for driver in drivers))
 
     run(life, "SET a 1", OK)
-    for manifest in tmp_path.glob("*/data/MANIFEST-*"):
+    tear_manifests(tmp_path, rest)
+    run(life, "GET a", b"$1\r\n1\r\n")
+
+
+def tear_manifests(place, rest):
+    """Append the first bytes of a record to each node's manifest. The `rest` is "zeros" or "missing"."""
+    for manifest in place.glob("*/data/MANIFEST-*"):
         data = manifest.read_bytes()
         record = data[records(data)[-1] :]
         written = record[:8].ljust(len(record) if rest == "zeros" else 0, b"\0")
         manifest.write_bytes(data + written)
-    run(life, "GET a", b"$1\r\n1\r\n")
+
+
+@pytest.mark.parametrize(
+    "starts", [True, beyond("only a start cuts off a torn record", False, raises=EngineDamaged)]
+)
+def test_a_directory_with_a_torn_manifest_can_be_rescued(tmp_path, starts):
+    ports = free_ports(2)
+
+    async def life(*numbers):
+        drivers = [Driver(options(tmp_path, number, ports, "rocks")) for number in numbers]
+        for driver in drivers:
+            await driver.start()
+        try:
+            if len(drivers) > 1:
+                assert await Client(drivers[0]).insist("SET", "a", "1") == OK
+                await until(lambda: drivers[0].member.cluster.state.nodes)
+        finally:
+            await asyncio.gather(*(driver.stop() for driver in drivers))
+
+    run(life, 1, 2)
+    tear_manifests(tmp_path, "zeros")
+    if starts:
+        run(life, 1)
+    assert rescue([tmp_path / "n1"], tmp_path / "new").keys == 1
 
 
 def spoil_last_change(place, *, merges=False, spare="older", marks=False):
