@@ -190,6 +190,17 @@ ONCE_MUTANTS = [
         "::test_erasure_spares_a_job_in_the_half_whose_split_has_waited_for_long",
     ),
     Mutant(
+        id="xThawedErases",
+        what="a leader that was frozen for long erases a popped job as soon as it wakes up",
+        module="quoit.node.services.long_work",
+        function="LongWork.was_away",
+        old="replica.receipts.forgetting.was_away(lost_us, now_us)",
+        new="replica.receipts.forgetting._marks.clear()",
+        checks="test",
+        test="tests/unit/node/blocking/test_returns_from_blocked_shards.py"
+        "::test_erasure_spares_a_job_after_the_only_replica_was_frozen_for_long",
+    ),
+    Mutant(
         id="xI8empty",
         what="a leader stops when it writes after it has dropped its marks",
         module="quoit.shard.forgetting",

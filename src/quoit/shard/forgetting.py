@@ -77,7 +77,7 @@ class Forgetting:
     _followed  the same for moments when it did not lead. They do not count for the receipts of blocking pops,
                because a follower cannot know whether their nodes were able to ask for them
     _stuck     (applied index, since when) if the replica waits there for a leader or for a commit
-    _spared_us  until when erasure leaves the replies alone, because the replica has been stuck for long
+    _spared_us  until when erasure leaves the replies alone, because the replica was stuck or frozen for long
     """
 
     __slots__ = (
@@ -245,18 +245,19 @@ class Forgetting:
         pops had taken (node/services/returning.py), and the first write would delete the only copy."""
         stuck = self._stuck
         if stuck is not None:
-            self.was_away(now_us - stuck[1])
-            if now_us - stuck[1] >= _OUTAGE_MS * 1000:
-                self._spared_us = now_us + FORGET_MS * 1000
+            self.was_away(now_us - stuck[1], now_us)
         if not waits:
             self._stuck = None
         elif stuck is None or stuck[0] != applied:
             self._stuck = applied, now_us
 
-    def was_away(self, lost_us: int) -> None:
-        """The replica could not answer for `lost_us`. If that was long, the leader's count begins anew."""
+    def was_away(self, lost_us: int, now_us: int) -> None:
+        """The replica could not answer for `lost_us`. If that was long, the leader's count begins anew. After
+        an outage, erasure also has to wait."""
         if lost_us >= FORGET_MS * 125:
             self._marks.clear()
+        if lost_us >= _OUTAGE_MS * 1000:
+            self._spared_us = now_us + FORGET_MS * 1000
 
     def follow(self, stamp_ms: int, now_us: int) -> None:
         """As a follower, this node has applied the entries up to this stamp, though more may come with the

@@ -89,7 +89,7 @@ class LongWork(Service):
         clients may have given up, so no command waits any longer."""
         for replica in self.shards.replicas.values():
             replica.core.was_away(lost_us, now_us)
-            replica.receipts.forgetting.was_away(lost_us)
+            replica.receipts.forgetting.was_away(lost_us, now_us)
             if not frozen:
                 replica.postpone(lost_us, now_us)
         if frozen:

@@ -121,6 +121,24 @@ def test_erasure_spares_a_job_in_the_half_whose_split_has_waited_for_long(monkey
     assert_erasure_waits(cluster, other.node.serving[1])
 
 
+def test_erasure_spares_a_job_after_the_only_replica_was_frozen_for_long(monkeypatch):
+    monkeypatch.setattr(forgetting, "_OUTAGE_MS", 7_000)
+    cluster = make_cluster(replication_factor=1)
+    leader, others = cluster.leader(), cluster.followers()
+    Client(cluster, leader).ask("RPUSH", "q", "job")
+    cluster.edit = lose_replies
+    Client(cluster, others[0]).ask("BLPOP", "q", "0")
+    cluster.edit = None
+    frozen = cluster.nodes.pop(leader)
+    wait(cluster, 15)
+    cluster.nodes[leader] = frozen
+    cluster.members[leader].long_work.was_away(15_000_000, cluster.clock.us, frozen=True)
+    for other in others:
+        cluster.disconnect(other, leader)
+        cluster.connect(other, leader)
+    assert_erasure_waits(cluster, frozen.serving[0])
+
+
 def assert_erasure_waits(cluster, replica):
     """The job goes back although the leader looks for old replies first, and erasure goes on later."""
     assert replica.drop_replies(14_000, cluster.clock.us)
