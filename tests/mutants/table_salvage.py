@@ -285,7 +285,7 @@ SALVAGE_MUTANTS = [
     ),
     _mutant(
         123, "a repaired record lists a split that was undone", "runtime.repaired_record:_rebuilt",
-        "if slots != first or kinds & {SPLIT, GIVE, TAKE}:", "if True:",
+        "_leaves_first_shards(config, sole, states)", "False",
         _RECORD, "test_a_split_that_the_repair_undoes_stays_out_of_the_record",
     ),
 ]  # fmt: skip

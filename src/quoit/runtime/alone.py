@@ -11,6 +11,7 @@ from quoit.base.errors import DataLost
 from quoit.base.ids import ShardId
 from quoit.base.seams import Disk
 from quoit.base.slots import META_SHARD
+from quoit.cluster.command import RECORD_KEY
 from quoit.cluster.state import ClusterState
 from quoit.data.effects import decode_effects
 from quoit.node.config import NodeConfig
@@ -24,7 +25,7 @@ from quoit.shard.splitting import decode_split
 from quoit.shard.state import ShardState, decode_state, state_key
 from quoit.storage.api import Engine, Recovery
 from quoit.storage.log import Log
-from quoit.storage.salvage import Sole
+from quoit.storage.salvage import Remains, Sole
 
 __all__ = ["open_log"]
 
@@ -82,7 +83,7 @@ def open_log(
         recovery.mended = f"the log was damaged: {loss}; somebody accepted that{kept}"
         # Each change of the cluster's record writes all of it, so only the newest one matters.
         record = sole.remains.get(META_SHARD)
-        if record is not None and (not record.has_end or (record.later and not later)):
+        if record is not None and not _keeps_newest_record(record, keep_later=bool(later)):
             recovery.mended += "; users, passwords and settings may be older now, so check them"
         recovery.notes = [recovery.mended]
         recovery.lost = sole.lost - later
@@ -126,6 +127,14 @@ def _states(config: NodeConfig, engine: Engine, sole: Sole) -> dict[ShardId, Sha
         if place.id in states and engine.get(state_key(place.id)) is None:
             states[place.id] = ShardState(slot_low=place.slot_low, slot_high=place.slot_high)
     return states
+
+
+def _keeps_newest_record(meta: Remains, *, keep_later: bool) -> bool:
+    """Whether the last change of the cluster's record is among the entries that the repair keeps."""
+    if not (meta.has_end and meta.later):
+        return meta.has_end
+    effects = (decode_effects(one.data) for one in _last_run(meta.later) if one.kind == EFFECTS)
+    return keep_later and any(RECORD_KEY in one.items for one in effects)
 
 
 def _later(sole: Sole) -> int:

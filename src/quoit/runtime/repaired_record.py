@@ -1,5 +1,7 @@
 """Completes the cluster's record from record.json when a repair accepts a loss (alone.py)."""
 
+from collections.abc import Iterable
+
 from msgspec.structs import replace
 
 from quoit.base.ids import NodeId, ShardId
@@ -10,6 +12,7 @@ from quoit.data.effects import Effects, decode_effects, encode_effects
 from quoit.data.record import STRING, encode_record
 from quoit.node.config import NodeConfig
 from quoit.node.first_placement import first_places, first_shards
+from quoit.placement.shard_map import ShardRange
 from quoit.quorum.agreement import EFFECTS, GIVE, SPLIT, TAKE, Entry
 from quoit.shard.state import ShardState, decode_state, state_key
 from quoit.storage.api import Engine
@@ -37,7 +40,11 @@ def record_from_copy(
     for effects in (decode_effects(one.data) for one in entries if one.kind == EFFECTS):
         stamp_ms, seq, raw = effects.stamp_ms, effects.seq, effects.items.get(RECORD_KEY, raw)
     if data := record_in(raw):
-        new = _updated(decode_cluster(data), copy, config.node_id)
+        old = decode_cluster(data)
+        new = _updated(old, copy, config.node_id)
+        is_reshaped = _slots(old.shards) != _slots(first_shards(config))
+        if is_reshaped and _is_alone(old, config) and _leaves_first_shards(config, sole, states):
+            new = _with_first_shards(new or replace(old, version=old.version + 1), config)
     else:
         new = _rebuilt(config, sole, states, copy)
     if new is None:
@@ -62,11 +69,25 @@ def _rebuilt(
 ) -> ClusterState | None:
     """What stands in for a record of which nothing is left, or None if `copy` has other nodes. If the repair
     leaves only the first shards, it lists these."""
-    if [node.id for node in copy.nodes if node.state != REMOVED] != [config.node_id]:
+    if not _is_alone(copy, config):
         return None
+    return _with_first_shards(copy, config) if _leaves_first_shards(config, sole, states) else copy
+
+
+def _is_alone(record: ClusterState, config: NodeConfig) -> bool:
+    return [node.id for node in record.nodes if node.state != REMOVED] == [config.node_id]
+
+
+def _leaves_first_shards(config: NodeConfig, sole: Sole, states: dict[ShardId, ShardState]) -> bool:
+    """Whether the node has exactly its first shards after the repair."""
     slots = {shard: (one.slot_low, one.slot_high) for shard, one in states.items()}
-    first = {place.id: (place.slot_low, place.slot_high) for place in first_places(config)}
     kinds = {entry.kind for one in sole.remains.values() for entry in one.entries}
-    if slots != first or kinds & {SPLIT, GIVE, TAKE}:
-        return copy
-    return replace(copy, shards=first_shards(config), splits=(), merges=(), merge_epochs={})
+    return slots == _slots(first_places(config)) and not kinds & {SPLIT, GIVE, TAKE}
+
+
+def _with_first_shards(record: ClusterState, config: NodeConfig) -> ClusterState:
+    return replace(record, shards=first_shards(config), splits=(), merges=(), merge_epochs={})
+
+
+def _slots(places: Iterable[ShardRange]) -> dict[ShardId, tuple[int, int]]:
+    return {place.id: (place.slot_low, place.slot_high) for place in places}

@@ -24,7 +24,6 @@ from quoit.storage.engine import RocksEngine
 from quoit.storage.history_files import Chores
 from quoit.storage.log import Log
 from quoit.storage.log_format import segment_name
-from tests.known_limits import beyond
 from tests.unit.storage.helpers import write
 
 LISTS = 12
@@ -182,7 +181,7 @@ def test_a_lost_value_that_was_renamed_behind_the_gap_vanishes_but_is_named(
         ([META_SHARD, META_SHARD], ["--stop-at-gap"], True),
         ([META_SHARD, META_SHARD], [], False),
         ([0, META_SHARD], ["--stop-at-gap"], False),
-        beyond("any later entry passes for a newer record", [META_SHARD, RESTART], [], True),
+        ([META_SHARD, RESTART], [], True),
     ],
 )
 def test_the_repair_says_if_it_may_have_undone_a_change_of_a_password(

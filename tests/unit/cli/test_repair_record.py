@@ -21,7 +21,6 @@ from quoit.runtime.driver import Driver
 from quoit.runtime.options import NodeOptions
 from quoit.runtime.record_file import read_record, write_record
 from quoit.storage.engine import RocksEngine
-from tests.known_limits import beyond
 from tests.real.nodes import PATIENCE_S
 from tests.unit.runtime.test_driver import OK, Client, until
 
@@ -118,9 +117,7 @@ def test_a_split_that_the_repair_undoes_stays_out_of_the_record(
     assert list(after.users) == ["bob"]
 
 
-@pytest.mark.parametrize(
-    "parts", [["log", "data"], beyond("a record that the log still has keeps its shards", ["data"])]
-)
+@pytest.mark.parametrize("parts", [["log", "data"], ["data"]])
 def test_the_record_loses_a_split_behind_a_gap_in_the_shard(
     tmp_path: Path, parts: list[str]
 ) -> None:
