@@ -388,6 +388,28 @@ TRANSACTION_MUTANTS = [
         test="tests/unit/node/scripts/test_order_of_scripts.py::test_a_later_script_does_not_overtake_a_flush_that_waits_for_a_lock",
     ),
     Mutant(
+        id="xEVALSHA1",
+        what="an EVALSHA overtakes the EVAL of its script in another shard",
+        module="quoit.node.dispatcher",
+        function="Dispatcher.dispatch",
+        old=" and not owner.awaits_script(shard, item)",
+        new="",
+        checks="test",
+        test="tests/unit/node/scripts/test_order_of_scripts.py"
+        "::test_a_node_knows_the_script_of_an_earlier_eval_in_the_pipeline",
+    ),
+    Mutant(
+        id="xEVALSHA2",
+        what="an EVALSHA that has waited overtakes the EVAL of its script",
+        module="quoit.node.parking",
+        function="Parking._release",
+        old="owner.awaits_script(shard, item)",
+        new="False",
+        checks="test",
+        test="tests/unit/node/scripts/test_order_of_scripts.py"
+        "::test_a_node_knows_the_script_of_an_earlier_eval_in_the_pipeline",
+    ),
+    Mutant(
         id="xSP5",
         what="a command without keys overtakes one of its pipeline that waits for a lock",
         module="quoit.shard.locks",

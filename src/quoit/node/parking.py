@@ -208,6 +208,8 @@ class Parking:
                     owner.sent()
                     commands.answer(shard, item, MOVED)
                     continue
+            if owner.awaits_script(shard, item):
+                break
             # Much later, its receipt may be forgotten. The client may have stopped reading.
             once = item.once
             is_old = once is not None and 0 < once.since_us <= now_us - _AGAIN_US_MAX

@@ -9,10 +9,12 @@ again in order.
 from typing import Protocol
 
 from quoit.base import limits
+from quoit.data.scripts.cache import digest, source_in
 from quoit.node.numbering import Counted, Numbering
 from quoit.node.rerouting import may_span
 from quoit.node.router import Router
 from quoit.shard.account import Account
+from quoit.shard.batch import EXEC
 from quoit.shard.items import Item, Watched
 from quoit.shard.receipts import Once
 
@@ -24,6 +26,8 @@ FIRST_WAITING = 1 << 39
 """The pipelines of blocking commands have ids from here on (services/waiting.py), and others smaller ones."""
 NO_LIMIT = 1 << 62
 """The `wait_us` of a pipeline that waits for leaders as long as its node allows."""
+_SCRIPTS_MAX = 1000
+"""A burst ends when it has brought this many different scripts. Some programs send a new one each time."""
 
 
 class ReplySink(Protocol):
@@ -51,6 +55,13 @@ class _Nobody:
 _NOBODY = _Nobody()
 
 
+def _scripting_commands(item: Item) -> list[list[bytes]]:
+    """The arguments of the item's commands that belong to the group `scripting`, if it uses one shard."""
+    if item.spec is EXEC:
+        return [args for _, spec, args in item.args.commands if spec.group == "scripting"]
+    return [item.args] if item.spec.first_key and item.spec.group == "scripting" else []
+
+
 class Pipeline(Account):
     """Commands that take effect in the order in which they were sent, by a client or by a part of this node.
     Its fields of Account count the commands at replicas here and at other nodes.
@@ -58,6 +69,7 @@ class Pipeline(Account):
     id         unique among the clients of this node
     burst      the number of the current burst (see the module's docstring)
     sent_to    shard -> the node that gets the commands of this burst for the shard
+    scripts    digest -> the first shard to which this burst has sent the source of that script
     answered   shard -> the id of the newest forwarded request that has a reply
     waiting    (ticket, shard, item, until_us): commands for the next burst. If the shard has no leader, a
                command is refused at `until_us + delay_us`. `until_us` is 0 until it first has to wait for a
@@ -83,8 +95,8 @@ class Pipeline(Account):
 
     __slots__ = (
         "answered", "blocked", "burst", "client", "closed", "delay_since_us", "delay_us", "given_up",
-        "gives_back", "id", "may_finish", "numbering", "pause_us", "retry_us", "sent_to", "throttled",
-        "wait_us", "waiting", "window",
+        "gives_back", "id", "may_finish", "numbering", "pause_us", "retry_us", "scripts", "sent_to",
+        "throttled", "wait_us", "waiting", "window",
     )  # fmt: skip
 
     def __init__(self, pipeline_id: int = 0) -> None:
@@ -92,6 +104,7 @@ class Pipeline(Account):
         self.id = pipeline_id
         self.burst = 0
         self.sent_to: dict[int, int] = {}
+        self.scripts: dict[bytes, int] = {}
         self.answered: dict[int, int] = {}
         self.waiting: list[tuple[int, int, Item, int]] = []
         self.delay_us = self.delay_since_us = 0
@@ -115,6 +128,24 @@ class Pipeline(Account):
         self.burst = (self.burst + 1) & 0xFFFF
         if self.sent_to:
             self.sent_to = {}
+        if self.scripts:
+            self.scripts = {}
+
+    def note_scripts(self, shard: int, item: Item) -> None:
+        """Remember the scripts whose sources the item takes to the shard."""
+        for args in _scripting_commands(item):
+            if (source := source_in(args)) is not None:
+                self.scripts.setdefault(digest(source), shard)
+                if len(self.scripts) >= _SCRIPTS_MAX:
+                    self.hold()
+
+    def awaits_script(self, shard: int, item: Item) -> bool:
+        """Whether the item has to wait for the next burst, because it calls a script whose EVAL may not have
+        run yet. All shards of a node share one cache of scripts, but their batches run in any order."""
+        return bool(self.scripts and self.under_way) and any(
+            args[0][:7].upper() == b"EVALSHA" and self.scripts.get(args[1].lower(), shard) != shard
+            for args in _scripting_commands(item)
+        )
 
     @property
     def must_park(self) -> bool:

@@ -1,15 +1,15 @@
-"""SCRIPT FLUSH keeps its place in a pipeline, although all shards of a node share one cache."""
+"""SCRIPT FLUSH and EVALSHA keep their place in a pipeline, although all shards of a node share one cache."""
 
 import pytest
 
 from quoit.base import limits
 from quoit.data.scripts.cache import digest
 from quoit.node.services.participant import Vote
-from tests.known_limits import beyond
 from tests.unit.node.harness import Client, Cluster
 from tests.unit.node.held_letters import HeldLetters, another_leaders_shard, key_in
 
 SOURCE = "return 7"
+NAME = digest(SOURCE.encode())
 
 
 @pytest.mark.parametrize("in_multi", [False, True])
@@ -81,11 +81,67 @@ def test_a_transaction_without_keys_stays_behind_a_command_that_waits_for_a_lock
     assert cluster.idle()
 
 
-@pytest.mark.parametrize("shard", [0, beyond("EVALSHA can overtake the EVAL of another shard", 1)])
-def test_a_node_knows_the_script_of_an_earlier_eval_in_the_pipeline(shard):
+def send_script(client, command, script, key, in_multi):
+    if in_multi:
+        return client.send_exec(f"{command} {script} 1 {key}")
+    return client.send(command, script, "1", key)
+
+
+@pytest.mark.parametrize("in_multi", ["", "EVAL", "EVALSHA"])
+@pytest.mark.parametrize("suffix", ["", "_RO"])
+@pytest.mark.parametrize("is_parked", [False, True])
+@pytest.mark.parametrize("shard", [0, 1])
+def test_a_node_knows_the_script_of_an_earlier_eval_in_the_pipeline(
+    shard, is_parked, suffix, in_multi
+):
     cluster = Cluster(size=1, shards=2)
     client = Client(cluster, 1)
-    key = key_in(cluster, shard)
+    key, source = key_in(cluster, shard), "return(7)"
+    name = digest(source.encode()).decode().upper()
+    if is_parked:
+        client.send_watch(key_in(cluster, 0, "free"))
     client.send("SET", key, "v")
+    client.send("SET", key_in(cluster, 0), "v")
+    send_script(client, "EVAL" + suffix, source, key_in(cluster, 0), in_multi == "EVAL")
+    call = send_script(client, "EVALSHA" + suffix, name, key, in_multi == "EVALSHA")
+    assert client.ask("SET", key, "w", "GET") == b"$1\r\nv\r\n"
+    assert client.replies[call].endswith(b":7\r\n")
+    assert cluster.idle()
+
+
+@pytest.mark.parametrize("at_leader", [False, True])
+def test_an_evalsha_does_not_overtake_an_eval_that_waits_for_a_lock(at_leader):
+    cluster = Cluster(shards=6)
+    key, other = key_in(cluster, 0), key_in(cluster, another_leaders_shard(cluster))
+    writer = Client(cluster, cluster.leader())
+    beside = key_in(cluster, next(shard for shard in writer.node.commands.serving if shard))
+    client = Client(cluster, cluster.leader() if at_leader else cluster.follower())
+    letters = HeldLetters(cluster, Vote)
+    writer.ask("MSET", key, "v", other, "v")
+    client.send("EVAL", SOURCE, "1", key)
+    call = client.send("EVALSHA", NAME, "1", beside)
+    cluster.run()
+    letters.release()
+    cluster.pass_ms(100)
+    assert client.replies[call] == b":7\r\n"
+    assert cluster.idle()
+
+
+def test_an_evalsha_waits_only_for_its_own_script_in_another_shard():
+    cluster = Cluster(size=1, shards=2)
+    client = Client(cluster, 1)
+    other = client.ask("SCRIPT", "LOAD", "return 8").split()[1]
     client.send("EVAL", SOURCE, "1", key_in(cluster, 0))
-    assert client.ask("EVALSHA", digest(SOURCE.encode()), "1", key) == b":7\r\n"
+    client.send("EVALSHA", NAME, "1", key_in(cluster, 0))
+    client.send("EVALSHA", other, "1", key_in(cluster, 1))
+    assert not client.session.waiting
+
+
+def test_a_pipeline_remembers_a_limited_number_of_scripts(monkeypatch):
+    monkeypatch.setattr("quoit.node.session._SCRIPTS_MAX", 3)
+    cluster = Cluster(size=1, shards=2)
+    client = Client(cluster, 1)
+    calls = [client.send("EVAL", f"return {number}", "1", "key") for number in range(10)]
+    assert len(client.session.scripts) == 3
+    cluster.pass_ms(100)
+    assert [client.replies[call] for call in calls] == [b":%d\r\n" % number for number in range(10)]
