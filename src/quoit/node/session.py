@@ -9,7 +9,7 @@ again in order.
 from typing import Protocol
 
 from quoit.base import limits
-from quoit.data.scripts.cache import digest, source_in
+from quoit.data.scripts.cache import digest, digests_in, source_in
 from quoit.node.numbering import Counted, Numbering
 from quoit.node.rerouting import may_span
 from quoit.node.router import Router
@@ -140,11 +140,12 @@ class Pipeline(Account):
                     self.hold()
 
     def awaits_script(self, shard: int, item: Item) -> bool:
-        """Whether the item has to wait for the next burst, because it calls a script whose EVAL may not have
+        """Whether the item has to wait for the next burst, because it names a script whose EVAL may not have
         run yet. All shards of a node share one cache of scripts, but their batches run in any order."""
         return bool(self.scripts and self.under_way) and any(
-            args[0][:7].upper() == b"EVALSHA" and self.scripts.get(args[1].lower(), shard) != shard
+            self.scripts.get(name.lower(), shard) != shard
             for args in _scripting_commands(item)
+            for name in digests_in(args)
         )
 
     @property

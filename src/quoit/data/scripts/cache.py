@@ -19,7 +19,7 @@ import msgspec
 from quoit.base import limits
 from quoit.data.slow_log import SlowLog
 
-__all__ = ["TURN_US", "ScriptCache", "Usage", "digest", "source_in"]
+__all__ = ["TURN_US", "ScriptCache", "Usage", "digest", "digests_in", "source_in"]
 
 TURN_US = 30_000
 """When long commands have run for this long in one turn, the node starts no further one."""
@@ -41,6 +41,14 @@ def source_in(args: list[bytes]) -> bytes | None:
     if name == b"SCRIPT" and len(args) == 3 and args[1].upper() == b"LOAD":
         return args[2]
     return None
+
+
+def digests_in(args: list[bytes]) -> list[bytes]:
+    """The SHA1s that a command looks up in the cache, in upper or lower case."""
+    name = args[0].upper()
+    if name in (b"EVALSHA", b"EVALSHA_RO"):
+        return args[1:2]
+    return args[2:] if name == b"SCRIPT" and args[1].upper() == b"EXISTS" else []
 
 
 class Usage(msgspec.Struct):

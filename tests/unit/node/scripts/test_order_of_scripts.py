@@ -145,3 +145,12 @@ def test_a_pipeline_remembers_a_limited_number_of_scripts(monkeypatch):
     assert len(client.session.scripts) == 3
     cluster.pass_ms(100)
     assert [client.replies[call] for call in calls] == [b":%d\r\n" % number for number in range(10)]
+
+
+@pytest.mark.parametrize("shard", [0, 1])
+def test_script_exists_in_a_multi_finds_the_script_of_an_earlier_eval(shard):
+    cluster = Cluster(size=1, shards=2)
+    client = Client(cluster, 1)
+    client.send("SET", key_in(cluster, 0), "v")
+    client.send("EVAL", SOURCE, "1", key_in(cluster, shard))
+    assert client.transact(f"SCRIPT EXISTS unknown {NAME.decode()}") == b"*1\r\n*2\r\n:0\r\n:1\r\n"
