@@ -48,6 +48,7 @@ _FIRST_S = 10.0
 _LEADER_POLL_S = 0.001
 _LOCK_POLL_S = 0.01
 _LOCK_S = 20.0
+_NO = ("", "0", "false", "no", "off")
 
 
 def main(directory: Path, idle_s: float) -> int:
@@ -126,7 +127,8 @@ def _options(directory: Path) -> NodeOptions:
         config = config_of(view, view.nodes[0])
     elif exists(directory / "workers.json"):
         raise BadRequest("it belongs to `quoit serve --workers`; connect to the workers' ports")
-    holds_level = os.environ.get("QUOIT_HOLD_LEVEL", "").lower() in ("1", "true")
+    # Nobody can undo a seal, so an unclear value holds the level.
+    holds_level = os.environ.get("QUOIT_HOLD_LEVEL", "").strip().lower() not in _NO
     # A new directory has no older release to go back to.
     if holds_level and exists(directory / "node.json"):
         config = msgspec.structs.replace(config, hold_level=True)
