@@ -10,6 +10,7 @@ import time
 import pytest
 
 import quoit
+from quoit.cli import ports
 from quoit.data.keys import physical_key
 from quoit.data.record import STRING, encode_record
 from quoit.runtime.disk import RealDisk
@@ -94,6 +95,22 @@ def test_a_background_server_holds_the_level(tmp_path, monkeypatch):
     with served(directory):
         time.sleep(8)  # It would seal the directory within this time.
     monkeypatch.setenv("QUOIT_HOLD_LEVEL", "false")
+    check_that_a_server_seals(directory)
+
+
+@pytest.mark.usefixtures("patience", "unused_ports")
+def test_the_directory_of_a_stopped_node_does_not_hold_the_level(tmp_path):
+    """This is a documented limit."""
+    directory, ready = unpack("aa8a51ee", "raft", tmp_path), tmp_path / "ready"
+    resp, admin, peer = ports._free_run(3)
+    words = f"serve --hold-level --resp-port {resp} --admin-port {admin} --peer-port {peer}".split()
+    words += ["--data-dir", str(directory), "--ready-file", str(ready)]
+    with subprocess.Popen([sys.executable, "-m", "quoit", *words]) as node:
+        try:
+            until(ready.exists, "the node")
+        finally:
+            node.terminate()
+    pass_a_day(directory)
     check_that_a_server_seals(directory)
 
 
