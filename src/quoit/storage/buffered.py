@@ -35,6 +35,8 @@ _REST_MAX = 50_000
 _DELETIONS_MAX = 10_000
 _PIECE_BYTES = 512 * 1024
 """One call of `settle` moves about this many bytes, and twice as many as were written since the last one."""
+_PIECE_RECORDS = 2000
+"""When the whole buffer has to move at once, each write to the engine has at most so many data records."""
 _STEP_RECORDS = 32
 _FEW_PART = 16
 """New keys are put in order one by one if they are at most this part of the others."""
@@ -312,11 +314,19 @@ class BufferedEngine:
         """See Engine."""
         if self._frozen is None:
             self._freeze()
-        piece: Items = {}
         # Move twice as much as was added. Otherwise each flush of a bulk load would have more than the last.
         room = _PIECE_BYTES + 2 * (self._buffered_bytes - self._seen_bytes)
         records = max(records, 2 * (len(self._data) - self._seen_records))
         self._seen_bytes, self._seen_records = self._buffered_bytes, len(self._data)
+        if not self._move_piece(records, room):
+            return False
+        self._frozen = None
+        self._frozen_keys = SortedLayer({})
+        return True
+
+    def _move_piece(self, records: int, room: int) -> bool:
+        """Move up to so many frozen records, or about `room` bytes. Return whether none is left."""
+        piece: Items = {}
         while room > 0 and (count := min(records - len(piece), self._moving_data, _STEP_RECORDS)):
             step = dict(islice(self._moving, count))
             self._moving_data -= count
@@ -329,11 +339,13 @@ class BufferedEngine:
             piece.update(self._moving)
         if piece:
             self._engine.write([([], piece)])
-        if last:
-            self._frozen = None
-            self._frozen_keys = SortedLayer({})
-            return True
-        return False
+        return last
+
+    def _move_frozen(self) -> None:
+        """Move all frozen items. A write holds the GIL, so a single large one would silence the thread that
+        tells the peers that this node is still working (runtime/beacon.py), and they would replace it."""
+        while not self._move_piece(_PIECE_RECORDS, _PIECE_BYTES):
+            pass
 
     def _freeze(self) -> None:
         self._settle_index()
@@ -372,15 +384,13 @@ class BufferedEngine:
         """Move everything now. If a sequence of `settle` calls is under way, its next call finishes it."""
         under_way = self._frozen is not None
         if under_way:
-            rest = dict(self._moving)
-            if rest:
-                self._engine.write([([], rest)])
+            self._move_frozen()
         if self._data or self._index or self._rest:
             self._freeze()
-            self._engine.write([([], dict(self._moving))])
+            self._move_frozen()
         self._frozen = {} if under_way else None
         self._frozen_keys = SortedLayer({})
-        self._moving, self._moving_data = iter(()), 0
+        self._moving = iter(())
 
     # Other methods of Engine
 

@@ -7,6 +7,7 @@ import pytest
 
 from quoit.storage.buffered import BufferedEngine
 from quoit.storage.memory import MemoryEngine
+from tests.known_limits import beyond
 
 STATE = b"!\0\0\0\1"
 ROOMY = 1 << 30
@@ -87,6 +88,41 @@ def test_a_scan_sees_everything_also_in_the_middle_of_settling():
     assert engine.settle(1)
     engine.write([([], {b"md": b"3"})])
     assert b"md" not in inner.data
+
+
+@pytest.mark.parametrize(("count", "size"), [(10_000, 1), (300, 20_000)])
+@pytest.mark.parametrize("is_settling", [False, True])
+@pytest.mark.parametrize("cause", ["scan", "range"])
+def test_the_whole_buffer_moves_in_pieces_with_the_state_last(
+    monkeypatch, cause, is_settling, count, size
+):
+    """A write holds the GIL, so the node cannot tell its peers meanwhile that it is still working."""
+    inner, engine = made()
+    records = {b"m%d" % number: b"v" * size for number in range(count)}
+    own = {STATE: b"1", b"!\0\0\0\2": b"1"}
+    engine.write([([], records), ([], own)])
+    if is_settling:
+        engine.settle(1)
+    pieces = []
+    write = inner.write
+    monkeypatch.setattr(inner, "write", lambda groups: pieces.append(groups[0][1]) or write(groups))
+    if cause == "scan":
+        engine.scan(b"m", b"n")
+    else:
+        engine.write([([(b"s", b"t")], {})])
+    assert inner.data == records | own
+    assert max(map(len, pieces)) < count // 4
+    assert own.keys() <= [piece for piece in pieces if piece][-1].keys()
+
+
+@pytest.mark.parametrize(
+    "read", ["walk", beyond("a scan waits until the whole buffer is in the engine", "scan")]
+)
+def test_reading_a_range_does_not_wait_for_other_records(read):
+    inner, engine = made()
+    engine.write([([], {b"ma": b"1", b"mz": b"1"})])
+    assert list(getattr(engine, read)(b"m", b"mb")) == [(b"ma", b"1")]
+    assert b"mz" not in inner.data
 
 
 def test_a_scan_of_the_expiry_index_leaves_records_where_they_are():
