@@ -131,6 +131,10 @@ def set_(
     json: AsJson = False,
 ) -> None:
     """Change a user's rules. Example: quoit user set shop -- '%R~prices:*' -keys"""
+    # The command would go to the wrong node, whose error would repeat the password of an address.
+    if any(rule.startswith(("--", "redis://", "rediss://")) for rule in rules):
+        fail(USAGE, "USAGE", "one of the rules is an option or an address; nothing was changed",
+             "check the spelling of options such as --url, and put them before --", as_json=json)  # fmt: skip
     server = Server(url, json, data_dir)
     _existing(server, name)
     server.write("ACL", "SETUSER", name, *rules)
