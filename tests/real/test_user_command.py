@@ -4,6 +4,7 @@ import pytest
 
 from quoit.cli.main import dispatch
 from quoit.cli.shared import USAGE
+from tests.known_limits import beyond
 from tests.real.nodes import Cluster, client_at, port_of
 
 pytestmark = [pytest.mark.real, pytest.mark.slow, pytest.mark.usefixtures("patience")]
@@ -27,3 +28,18 @@ def test_an_option_or_an_address_is_not_sent_as_a_rule(node, capsys, words):
     assert "hunter2" not in said
     assert code == USAGE
     assert "before --" in said
+
+
+@pytest.mark.parametrize(
+    "rules",
+    [">a >b <a >a", beyond("a password that the user has already keeps its age", ">a >b >a")],
+)
+def test_drop_old_keeps_the_password_that_was_set_last(node, rules):
+    with client_at(port_of(node)) as db:
+        for rule in ("reset", "on", *rules.split()):
+            db.execute_command("ACL", "SETUSER", "bank", rule)
+        url = f"redis://{node['resp']}"
+        assert dispatch(["user", "password", "bank", "--drop-old", "--url", url]) == 0
+        # This adds a hash only if the user has lost the password.
+        db.execute_command("ACL", "SETUSER", "bank", ">a")
+        assert len(db.acl_getuser("bank")["passwords"]) == 1
