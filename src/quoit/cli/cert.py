@@ -90,6 +90,8 @@ def client(
 ) -> None:
     """Print a new key and certificate with which a program logs in without a password."""
     admin = _named(context, admin)
+    if not name:
+        fail(USAGE, "USAGE", "the user's name is empty", as_json=json)
     if not secret_file:
         _print(ask_cluster(admin, "/v1/certificates", {"user": name}, as_json=json)["pem"], json)
         return

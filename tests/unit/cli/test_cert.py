@@ -52,3 +52,12 @@ def test_the_file_that_gives_nodes_their_secret_signs_certificates(
     monkeypatch.setattr(cert, "ask_cluster", lambda *_, **__: {"cluster_id": "c", "tls": tls})
     code = dispatch(["cert", "client", "shop", "--secret-file", str(file)])
     assert code == (CONFLICT if source == "other" else 0)
+
+
+def test_an_empty_name_gets_no_certificate(tmp_path, monkeypatch, capsys):
+    (tmp_path / "secret").write_text("s" * 32)
+    tls = {"enabled": True, "authorities": [Authority(b"s" * 32, "c").fingerprint]}
+    monkeypatch.setattr(cert, "ask_cluster", lambda *_, **__: {"cluster_id": "c", "tls": tls})
+    assert dispatch(["cert", "client", "", "--secret-file", str(tmp_path / "secret")]) == 2
+    shown, said = capsys.readouterr()
+    assert not shown and "name is empty" in said
