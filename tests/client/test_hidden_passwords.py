@@ -6,6 +6,7 @@ from collections.abc import Iterator
 
 import pytest
 
+import quoit
 from quoit.base.addresses import without_password
 from quoit.client import place
 
@@ -92,3 +93,9 @@ def test_text_that_follows_a_port_is_hidden(rest: str) -> None:
 def test_a_host_that_could_be_a_part_of_a_password_is_still_used(rest: str) -> None:
     """These addresses work, and nothing tells them from ones whose password is not escaped."""
     assert ("b", place.PORT) in place.parse(f"redis://{rest}").hosts
+
+
+@pytest.mark.parametrize("connect", [quoit.connect, quoit.connect_async])
+def test_the_repr_of_a_client_has_no_password(connect) -> None:
+    client = connect("rediss://ada:sesame@127.0.0.1:1?ssl_password=sesame")
+    assert "127.0.0.1" in repr(client) and "sesame" not in repr(client)

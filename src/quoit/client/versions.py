@@ -554,8 +554,25 @@ OPENS_UNDER_LOCK = redis.VERSION < (7, 2)
 need more connections, and could fail at `max_connections`."""
 
 
+_SECRETS = ("password", "username", "ssl_password", "credential_provider")
+
+
+def _without_secrets(pool: Any) -> str:
+    """The `repr` of a pool, which is a part of its client's. Releases such as 6.4 and 7.1 show the password
+    there, and so do error pages that list the variables of a command's frames."""
+    options = ",".join(
+        f"{name}={'<REDACTED>' if name in _SECRETS else value}"
+        for name, value in pool.connection_kwargs.items()
+    )
+    own, made = (f"{one.__module__}.{one.__name__}" for one in (type(pool), pool.connection_class))
+    return f"<{own}(<{made}({options})>)>"
+
+
 class PoolBase(ConnectionPool):
     """The base of synchronous pools."""
+
+    if not hasattr(ConnectionPool, "SENSITIVE_REPR_KEYS"):
+        __repr__ = _without_secrets
 
     if not hasattr(AbstractConnection, "should_reconnect"):  # since 7.0
         cache: Any = None
@@ -588,6 +605,9 @@ class PoolBase(ConnectionPool):
 
 class AsyncPoolBase(AsyncConnectionPool):
     """The base of pools for asyncio. AsyncPool provides `_successor`."""
+
+    if not hasattr(AsyncConnectionPool, "SENSITIVE_REPR_KEYS"):
+        __repr__ = _without_secrets
 
     if not TYPE_CHECKING and _CLOSING_ENDS_READS:
 
