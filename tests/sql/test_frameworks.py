@@ -422,6 +422,51 @@ def test_a_time_limit_during_the_login_does_not_show_the_password(is_later: bool
     _run(f"IS_LATER = {is_later}{_DJANGO_TIME_LIMIT}")
 
 
+_DJANGO_OTHER_LIMITS = """
+import signal, sys, django, redis
+from django.conf import settings
+database = {"ENGINE": "quoit.client.sql.django", "NAME": "memory:/shop"}
+settings.configure(SECRET_KEY="x", DATABASES={"default": database})
+django.setup()
+from django.db import connection
+from django.views.debug import ExceptionReporter
+
+def give_up(*_):
+    raise KIND("too slow")
+
+# The login has to look like a function of redis-py.
+module = {"__name__": "redis.connection", "signal": signal}
+exec("def log_in(*_, password='ses' + 'ame'): signal.raise_signal(signal.SIGALRM)", module)
+
+def refuse(*arguments):
+    raise redis.ResponseError
+
+def debug_page():
+    try:
+        connection.cursor().execute("create table t(x)")
+    except Exception as error:
+        assert str(error) == "too slow"
+        return ExceptionReporter(None, *sys.exc_info()).get_traceback_html()
+
+signal.signal(signal.SIGALRM, give_up)
+connection.ensure_connection()
+remote = connection.connection._session.shared.remote
+remote.commit = refuse
+setattr(remote, COMMAND, module["log_in"])
+assert "sesame" not in debug_page()
+"""
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("command", "kind"), [("begin", "sqlite3.OperationalError"), ("end", "RuntimeError")]
+)
+def test_a_time_limit_hides_the_password_whatever_it_raises_and_even_after_a_refusal(
+    command: str, kind: str
+) -> None:
+    _run(f"import sqlite3; COMMAND, KIND = {command!r}, {kind}{_DJANGO_OTHER_LIMITS}")
+
+
 _DJANGO_JSON = """
 import django, quoit, quoit.sql
 from django.conf import settings

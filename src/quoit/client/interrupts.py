@@ -63,8 +63,10 @@ def is_failed_login(error: Exception) -> bool:
 def hide_login(error: BaseException) -> None:
     """Drop the variables of the connections' frames that `error` and the errors before it have left. Error
     pages show all variables, and a login has the password in some. The traceback keeps its lines."""
+    seen: set[int] = set()  # The program may have linked its exceptions in a circle.
     earlier: BaseException | None = error
-    while earlier is not None:
+    while earlier is not None and id(earlier) not in seen:
+        seen.add(id(earlier))
         for frame, _ in walk_tb(earlier.__traceback__):
             if _is_of_connections(frame):
                 with suppress(RuntimeError):  # The frame still runs.

@@ -169,6 +169,14 @@ class Session:
             self.sqlite.close()
 
     def _call(self, work: Callable[[], _T]) -> _T:
+        try:
+            return self._call_in_turn(work)
+        except BaseException as error:
+            # A time limit may raise any class, and may also interrupt the cleanup after another error.
+            hide_login(error)
+            raise
+
+    def _call_in_turn(self, work: Callable[[], _T]) -> _T:
         turn = self.turn()
         if self._mutex._is_owned():
             raise sqlite3.ProgrammingError("the connection is in the middle of another statement")
@@ -196,7 +204,6 @@ class Session:
                 with suppress(apsw.InterruptError):
                     self._abort(give_back=_has_answered(error))
                 if translated is error:
-                    hide_login(error)
                     raise
                 # Error pages show the variables of all frames, and redis-py's login has the password in one.
                 error.__cause__ = error.__traceback__ = None
