@@ -342,6 +342,7 @@ silent = socket.create_server(("127.0.0.1", 0))
 PASSWORD = "ses" + "ame"
 mistakes = [("", {"timeot": 1}), ("", {"cache_mb": 0}), ("?wait=long", {})]
 mistakes += [("", {"cache_mb": float("inf")}), ("?retry=3", {})]
+mistakes += [("", {"transaction_mode": "immediat"}), ("", {"init_command": ["select 1"]})]
 databases = {
     str(number): {
         "ENGINE": "quoit.client.sql.django",

@@ -167,7 +167,11 @@ class DatabaseWrapper(base.DatabaseWrapper):  # type: ignore[misc]
     def get_connection_params(self) -> dict[str, Any]:
         if django.VERSION < (5, 1):
             raise ImproperlyConfigured("SQL in quoit needs Django 5.1 or later")
-        params = super().get_connection_params()
+        try:
+            params = super().get_connection_params()
+        except Exception as mistake:
+            # The debug page would show the password among the variables of Django's own frame.
+            raise mistake.with_traceback(None) from None
         if "transaction_mode" not in self.settings_dict["OPTIONS"]:
             self.transaction_mode = "IMMEDIATE"
         del params["uri"]
