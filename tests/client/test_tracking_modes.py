@@ -9,20 +9,15 @@ import pytest
 import redis
 
 import quoit
-from tests.known_limits import beyond
 from tests.real.nodes import PATIENCE_S
 
 cache = pytest.importorskip("redis.cache", reason="this redis-py has no cache")
 pytestmark = pytest.mark.skipif(redis.VERSION < (8, 2), reason="older caches have only one mode")
 
-_TOO_EARLY = "redis-py forgets the CLIENT CACHING before it closes the connection"
-
 
 @pytest.mark.slow
 @pytest.mark.parametrize("kind", ["memory", pytest.param("file", marks=pytest.mark.real)])
-@pytest.mark.parametrize(
-    "mode", ["plain", beyond(_TOO_EARLY, "optin"), beyond(_TOO_EARLY, "optout")]
-)
+@pytest.mark.parametrize("mode", ["plain", "optin", "optout"])
 def test_a_read_gets_its_own_reply_while_another_thread_closes_the_client(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, kind: str, mode: str
 ) -> None:
@@ -55,3 +50,19 @@ def test_a_read_gets_its_own_reply_while_another_thread_closes_the_client(
         disconnect, read, parse = connection.disconnect, connection.read_response, db.parse_response
         monkeypatch.setattr(db, "parse_response", parse_while_closing)
         assert db.get("k") == b"value"
+
+
+@pytest.mark.parametrize("mode", ["optin", "optout"])
+def test_a_read_that_was_given_up_costs_no_later_command_its_reply(
+    tmp_path: Path, mode: str
+) -> None:
+    config = cache.CacheConfig(
+        tracking_mode=cache.TrackingMode(mode), cache_predicate=lambda *_: mode == "optin"
+    )
+    with quoit.connect(f"memory:{tmp_path}", protocol=3, cache_config=config) as db:
+        connection = db.connection_pool.get_connection()
+        connection.send_command("GET", "k", keys=["k"])
+        connection.disconnect()
+        connection.send_packed_command(connection.pack_commands([("ECHO", "a"), ("ECHO", "b")]))
+        assert [connection.read_response(), connection.read_response()] == [b"a", b"b"]
+        db.connection_pool.release(connection)

@@ -1713,4 +1713,15 @@ CLIENT_MUTANTS = [
         test="tests/client/test_watch_and_pipelines.py"
         "::test_an_attempt_is_not_repeated_after_a_pipeline_that_commits_and_begins_again",
     ),
+    Mutant(
+        id="xSTALEOK",
+        what="a command loses its reply to the CLIENT CACHING of a read that was given up",
+        module="quoit.client.caching",
+        function="Caching._begin_command",
+        old="self._awaits_ok = False",
+        new="pass",
+        checks="test",
+        test="tests/client/test_tracking_modes.py"
+        "::test_a_read_that_was_given_up_costs_no_later_command_its_reply",
+    ),
 ]

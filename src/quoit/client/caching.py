@@ -157,11 +157,13 @@ class Caching(CacheProxyConnection):
     """redis-py's proxy for one of quoit's connections.
 
     _cached_db  the database whose values the cache contains
+    _awaits_ok  whether the reply to a CLIENT CACHING comes before that to the present command
     """
 
     _conn: Any
     _cache: Any
     _cached_db: Any
+    _awaits_ok = False
 
     @classmethod
     def adopt(cls, proxy: Any, lock: Any) -> None:
@@ -188,6 +190,21 @@ class Caching(CacheProxyConnection):
     def retry(self, policy: Any) -> None:
         self._conn.retry = policy
 
+    @property
+    def _pending_caching_reply(self) -> bool:
+        """redis-py 8.2 clears this before it closes the connection, so a thread that reads just then would
+        take the OK for its value. Here, only reading the OK or beginning another command clears it."""
+        return self._awaits_ok
+
+    @_pending_caching_reply.setter
+    def _pending_caching_reply(self, is_pending: bool) -> None:
+        if is_pending:
+            self._awaits_ok = True
+
+    def _read_caching_reply(self, **options: Any) -> None:
+        self._awaits_ok = False
+        super()._read_caching_reply(**options)
+
     def register_connect_callback(self, callback: Any) -> None:
         """A PubSub calls this when it has taken the connection, and gets a plain one instead. The proxy lacks
         what it needs, and would discard its messages while looking for news."""
@@ -201,6 +218,7 @@ class Caching(CacheProxyConnection):
         """A command or a pipeline begins. If this thread has the lock already, a signal handler or a
         finalizer may have interrupted a change of the cache. That change goes on in the old map, where it
         could otherwise remove a new entry from the index, so that no news would ever find it."""
+        self._awaits_ok = False
         self._conn.note_command()
         lock: Any = self._cache_lock
         if lock._is_owned():
