@@ -254,19 +254,29 @@ SALVAGE_MUTANTS = [
         "runtime/test_left_out_tables.py", "test_a_full_disk_does_not_pass_for_damage_to_the_older_tables",
     ),
     _mutant(
-        109, "a flush that the log lacks is cut off", "runtime.newest_tables:leave_out_torn_record",
+        109, "a flush that the log lacks is cut off", "runtime.newest_tables:_lacks_nothing",
         "_log_has_rest(recovery, own)", "True",
         _TORN, "test_a_flush_stays_if_the_log_cannot_repeat_it",
     ),
     _mutant(
-        110, "a merge without its inputs is cut off", "runtime.newest_tables:leave_out_torn_record",
-        "one.sizes().keys() <= set(tables)", "True",
+        110, "a merge without its inputs is cut off", "runtime.newest_tables:_lacks_nothing",
+        "engine.sizes().keys() <= set(tables)", "True",
         _TORN, "test_a_merge_stays_if_one_of_its_inputs_is_gone",
     ),
     _mutant(
         111, "a record that the spare copy has is cut off", "runtime.manifest:has_torn_tail",
         "data[:at].startswith(copy)", "True",
         _TORN, "test_a_record_stays_unless_the_spare_copy_ends_before_it",
+    ),
+    _mutant(
+        112, "a rescue ignores a flush that the log lacks", "runtime.newest_tables:before_torn_record",
+        "_lacks_nothing(one, tables, read_log())", "True",
+        _TORN, "test_a_flush_stays_if_the_log_cannot_repeat_it",
+    ),
+    _mutant(
+        113, "a rescue ignores a flush that marks a replica", "runtime.newest_tables:before_torn_record",
+        " and not _has_marked_replica(data)", "",
+        _TORN, "test_a_rescue_does_not_ignore_a_flush_that_has_marked_a_replica",
     ),
     _mutant(
         120, "a repair drops the users that only record.json has", "runtime.repaired_record:record_from_copy",

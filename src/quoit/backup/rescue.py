@@ -22,7 +22,9 @@ from quoit.runtime.descriptors import raise_limit
 from quoit.runtime.directory import DirectoryLock
 from quoit.runtime.disk import PatientDisk, RealDisk
 from quoit.runtime.manifest import check_manifest
+from quoit.runtime.newest_tables import before_torn_record
 from quoit.runtime.nodes_file import ClusterView, config_of, read_view, view_file
+from quoit.runtime.own_records import read_log
 from quoit.runtime.paths import matching, may_exist
 from quoit.runtime.quarantine import lacks_salvaged_data
 from quoit.runtime.record_file import read_record
@@ -156,10 +158,13 @@ def _open(path: Path, view: ClusterView, opened: ExitStack) -> Survivor:
             f"the data in {path} cannot be opened, because the node stopped while it was salvaging them. "
             "Start that node alone, so that it completes the salvage, and then stop it again"
         )
-    check_manifest(path / "data")
-    engine = opened.enter_context(closing(RocksEngine(str(path / "data"), read_only=True)))
+    data, log = path / "data", PatientDisk(str(path / "log"))
+    engine = opened.enter_context(before_torn_record(data, lambda: read_log(log)))
+    if engine is None:
+        check_manifest(data)
+        engine = opened.enter_context(closing(RocksEngine(str(data), read_only=True)))
     first = first_places(config_of(view, view.nodes[0]))
-    return Survivor(str(path), engine, PatientDisk(str(path / "log")), first)
+    return Survivor(str(path), engine, log, first)
 
 
 def _witnesses(survivors: list[Survivor]) -> dict[Survivor, list[Survivor]]:

@@ -5,12 +5,14 @@ out, and nothing is lost. After a power cut, disks that ignore syncs have such d
 than the newest table, that is done only if the table is of no use any more.
 
 A node with peers goes back in the same way if the last record of the manifest is torn, to avoid a rebuild.
+So does a rescue (backup/rescue.py), which only reads the directory.
 """
 
 import contextlib
 import shutil
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from pathlib import Path
+from tempfile import TemporaryDirectory
 
 import structlog
 
@@ -35,7 +37,7 @@ from quoit.shard.state import ShardState, decode_state, encode_state, state_key
 from quoit.storage.api import Recovery
 from quoit.storage.engine import RocksEngine
 
-__all__ = ["leave_out_newest", "leave_out_torn_record"]
+__all__ = ["before_torn_record", "leave_out_newest", "leave_out_torn_record"]
 
 
 logger = structlog.get_logger("quoit")
@@ -88,10 +90,7 @@ def leave_out_newest(data: Path, recovery: Recovery) -> Path | None:
 
 
 def leave_out_torn_record(data: Path, read_log: Callable[[], Recovery]) -> bool:
-    """Cut off a torn end of the manifest if that costs no data, and return whether it was cut off.
-
-    The record may have been complete once, and RocksDB will delete the tables that it has added. So the
-    engine before it must still have all its tables, and the log must go on from there."""
+    """Cut off a torn end of the manifest if that costs no data, and return whether it was cut off."""
     older = data / "older"
     try:
         if not has_torn_tail(data) or _has_marked_replica(data):
@@ -101,14 +100,8 @@ def leave_out_torn_record(data: Path, read_log: Callable[[], Recovery]) -> bool:
         tables = [table.name for table in matching(data, "*.sst")]
         link_tables(data, tables, older)
         with opened_without(data, older, []) as one:
-            has_tables = one.sizes().keys() <= set(tables)
-            own = dict(one.scan(*OWN_RANGES[0]))
-        recovery = read_log()
-        _ignore_old_damage(recovery, own)
-        # A replica has no state record before its first flush, and then needs all of its log.
-        own = {state_key(shard): encode_state(ShardState()) for shard in recovery.shards} | own
-        if not (has_tables and _log_has_rest(recovery, own)):
-            return False
+            if not _lacks_nothing(one, tables, read_log()):
+                return False
         # After the cut, no start comes here again, so the links would keep deleted data for ever.
         shutil.rmtree(older)
         RealDisk(str(data)).sync_directory()
@@ -120,6 +113,41 @@ def leave_out_torn_record(data: Path, read_log: Callable[[], Recovery]) -> bool:
         shutil.rmtree(older, ignore_errors=True)
     logger.warning("recovered", note="a torn record at the end of the manifest was cut off")
     return True
+
+
+@contextlib.contextmanager
+def before_torn_record(
+    data: Path, read_log: Callable[[], Recovery]
+) -> Iterator[RocksEngine | None]:
+    """The engine as `leave_out_torn_record` would leave it, or None if that would cut nothing off. Nothing in
+    `data` changes: a temporary directory has the shorter manifest and links to the tables."""
+    with contextlib.ExitStack() as opened:
+        engine = None
+        try:
+            if has_torn_tail(data) and not _has_marked_replica(data):
+                older = Path(opened.enter_context(TemporaryDirectory(prefix="quoit-")))
+                tables = [table.name for table in matching(data, "*.sst")]
+                for name in tables:
+                    (older / name).symlink_to(data.absolute() / name)
+                one = opened.enter_context(opened_without(data, older, []))
+                # RocksDB has read the manifest, whose names of keys should not outlast a killed process.
+                for manifest in matching(older, "MANIFEST-*"):
+                    manifest.unlink()
+                engine = one if _lacks_nothing(one, tables, read_log()) else None
+        except (EngineDamaged, OSError):
+            pass  # The caller opens `data` itself, and gets an error that names it.
+        yield engine
+
+
+def _lacks_nothing(engine: RocksEngine, tables: list[str], recovery: Recovery) -> bool:
+    """Whether the engine from before a torn record has all its tables, and the log goes on from there. The
+    record may have been complete once, and the tables that it has added are lost with it."""
+    has_tables = engine.sizes().keys() <= set(tables)
+    own = dict(engine.scan(*OWN_RANGES[0]))
+    _ignore_old_damage(recovery, own)
+    # A replica has no state record before its first flush, and then needs all of its log.
+    own = {state_key(shard): encode_state(ShardState()) for shard in recovery.shards} | own
+    return has_tables and _log_has_rest(recovery, own)
 
 
 def _ignore_old_damage(recovery: Recovery, own: dict[bytes, bytes]) -> None:

@@ -2,7 +2,9 @@
 
 import asyncio
 import shutil
+import tempfile
 from contextlib import closing
+from pathlib import Path
 
 import pytest
 
@@ -60,10 +62,14 @@ def tear_manifests(place, rest):
         manifest.write_bytes(data + written)
 
 
+def files_in(place):
+    return {path: path.is_file() and path.read_bytes() for path in place.rglob("*")}
+
+
 @pytest.mark.parametrize(
-    "starts", [True, beyond("only a start cuts off a torn record", False, raises=EngineDamaged)]
+    ("starts", "rest"), [(True, "zeros"), (False, "zeros"), (False, "missing")]
 )
-def test_a_directory_with_a_torn_manifest_can_be_rescued(tmp_path, starts):
+def test_a_directory_with_a_torn_manifest_can_be_rescued(tmp_path, monkeypatch, starts, rest):
     ports = free_ports(2)
 
     async def life(*numbers):
@@ -78,10 +84,15 @@ def test_a_directory_with_a_torn_manifest_can_be_rescued(tmp_path, starts):
             await asyncio.gather(*(driver.stop() for driver in drivers))
 
     run(life, 1, 2)
-    tear_manifests(tmp_path, "zeros")
+    tear_manifests(tmp_path, rest)
     if starts:
         run(life, 1)
-    assert rescue([tmp_path / "n1"], tmp_path / "new").keys == 1
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr(tempfile, "tempdir", tempfile.mkdtemp(dir=tmp_path))
+    before = files_in(tmp_path / "n1" / "data")
+    assert rescue([Path("n1")], tmp_path / "new").keys == 1
+    assert starts or files_in(tmp_path / "n1" / "data") == before
+    assert not files_in(Path(tempfile.gettempdir()))
 
 
 def spoil_last_change(place, *, merges=False, spare="older", marks=False):
@@ -131,12 +142,12 @@ def log_with(*starts, damaged=False):
 
 
 def assert_left_alone(place, log, *, alone=False):
-    def files():
-        return {path: path.is_file() and path.read_bytes() for path in place.rglob("*")}
-
-    before = files()
+    before = files_in(place)
+    if not alone:
+        with newest_tables.before_torn_record(place / "data", lambda: log) as engine:
+            assert engine is None
     assert not Quarantine(str(place), alone=alone).avoid_rebuild(lambda: log)
-    assert files() == before
+    assert files_in(place) == before
 
 
 @pytest.mark.parametrize("merges", [False, True])
@@ -147,6 +158,22 @@ def test_a_record_is_cut_off_if_the_log_and_the_older_tables_have_all(tmp_path, 
     assert not (tmp_path / "data" / "older").exists()
     with closing(RocksEngine(str(tmp_path / "data"))) as engine:
         assert engine.get(b"key") == b"20"
+
+
+@pytest.mark.parametrize("merges", [False, True])
+def test_a_rescue_reads_the_older_tables_and_changes_no_file(tmp_path, merges):
+    spoil_last_change(tmp_path, merges=merges)
+    before = files_in(tmp_path)
+    with newest_tables.before_torn_record(tmp_path / "data", lambda: log_with(20)) as engine:
+        assert engine.get(b"key") == b"20"
+        assert engine.get(b"a")
+    assert files_in(tmp_path) == before
+
+
+def test_a_rescue_does_not_ignore_a_flush_that_has_marked_a_replica(tmp_path):
+    spoil_last_change(tmp_path, spare="older manifest", marks=True)
+    with newest_tables.before_torn_record(tmp_path / "data", lambda: log_with(20)) as engine:
+        assert engine is None
 
 
 @pytest.mark.parametrize(
