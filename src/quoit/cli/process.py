@@ -45,6 +45,7 @@ from quoit.runtime.process import (
     sigquit_blocked,
     start_again,
 )
+from quoit.runtime.threads import NO_THREADS, got_no_thread
 
 __all__ = ["run_node"]
 
@@ -107,16 +108,21 @@ class _Process:
         if WORKER in os.environ:
             threading.Thread(target=self._end_with_owner, args=(loop,), daemon=True).start()
         loop.set_exception_handler(self._on_exception)
+        stdout = Output(sys.stdout)
         try:
             admin = await self._start(protection)
         except (QuoitError, OSError) as error:
             # Returning would wait for the threads of the half-started node. Ending at once is safe, because
             # the node has served nobody and its log can recover from a crash.
             self._end(f"the node could not start: {error}", lambda: self.driver.heals)
+        except RuntimeError as error:
+            if not got_no_thread(error):
+                raise
+            self._end(f"the node could not start: {NO_THREADS}", lambda: False)
         member = self.driver.member
         view = view_of(member.config, member.peers.nodes.values())
         text = banner(view, self.settings, protection, plain=self.driver.encryption.plain)
-        Output(sys.stdout).write(text + "\n")
+        stdout.write(text + "\n")
         started()
         ready = loop.create_task(self._announce())
         seeking = loop.create_task(self._find_others())

@@ -25,6 +25,7 @@ from quoit.runtime.directory import has_only_backups
 from quoit.runtime.foreign_data import keep_foreign_data
 from quoit.runtime.output import write_now
 from quoit.runtime.seams import RealClock
+from quoit.runtime.threads import NO_THREADS, got_no_thread
 from quoit.wire.handshake import secrets_in
 
 __all__ = ["main"]
@@ -163,4 +164,10 @@ def _warn(text: str) -> None:
 
 def main(argv: list[str]) -> int:
     """Run the command and return its exit code."""
-    return run_app(app, argv, "serve")
+    try:
+        return run_app(app, argv, "serve")
+    except RuntimeError as error:
+        if not got_no_thread(error):
+            raise
+        write_now(sys.stderr, f"quoit: the node could not start: {NO_THREADS}\n")
+        return FAILED

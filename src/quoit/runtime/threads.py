@@ -7,9 +7,19 @@ from collections.abc import Callable
 from concurrent.futures import Future, ThreadPoolExecutor
 from typing import TypeVar
 
-__all__ = ["in_daemon_thread", "started_thread"]
+__all__ = ["NO_THREADS", "got_no_thread", "in_daemon_thread", "started_thread"]
+
+NO_THREADS = (
+    "the system allows no more threads; raise `ulimit -u` or the container's `pids.max`, or stop other "
+    "programs of this user"
+)
 
 _Result = TypeVar("_Result")
+
+
+def got_no_thread(error: RuntimeError) -> bool:
+    """Whether `error` says that a thread could not start. Python has no class for that."""
+    return str(error) == "can't start new thread"
 
 
 def started_thread(name: str) -> ThreadPoolExecutor:
