@@ -175,6 +175,7 @@ def sentence(status: dict[str, Any]) -> tuple[bool, str]:
         runs = "it runs" if len(away) == 1 else "they run"
         names, enough = ", ".join(peer["name"] for peer in away), _who_is_enough(status, away)
         text += f" Bring back {names} with the same data{enough}; if {runs}, check the network."
+        text += " Send a frozen node SIGCONT, or restart it if it still hangs."
         up = {peer["id"] for peer in peers if answers(peer)}
         if any(2 * len(up.intersection(one["replicas"])) <= len(one["replicas"]) for one in shards):
             text += (

@@ -47,6 +47,11 @@ def test_without_a_quorum_the_nodes_to_bring_back_are_named() -> None:
     )
 
 
+def test_without_a_quorum_the_advice_covers_a_frozen_node() -> None:
+    text = status.sentence(_status("live", "down", "frozen", leader=0))[1]
+    assert text.index("SIGCONT") < text.index("quoit rescue")
+
+
 def test_a_majority_that_elects_nobody_is_told_to_bring_back_the_other_voter() -> None:
     """A node does not know that the replica of a peer is damaged, so it counts that peer's vote."""
     found = _status("live", "live", "down", "down", leader=0)
