@@ -26,11 +26,6 @@ def building() -> Iterator[None]:
 
 def print_next(directory: str, *, needed_tls: bool, was_encrypted: bool) -> None:
     """Say which protection the new store lacks, and how to start it."""
-    if needed_tls:
-        print(
-            "the old store refused connections without TLS, and this one accepts them; when it has"
-        )
-        print("certificates, run: quoit settings plain off")
     if was_encrypted:
         print("the new directory is not encrypted")
     try:
@@ -39,3 +34,7 @@ def print_next(directory: str, *, needed_tls: bool, was_encrypted: bool) -> None
         print("the new directory has replaced the current one, so enter it again:")
         print('  cd "$PWD"')
     print(f"  quoit serve --data-dir {shlex.quote(expanded(directory))}")
+    if needed_tls:
+        print("unlike the old store, this one accepts connections without TLS")
+        print("when it runs and has certificates, refuse them again:")
+        print("  quoit settings plain off")
