@@ -72,7 +72,8 @@ def _advice(node: ServeConfig, though: str) -> str:
         f"{first} replace the node: run `quoit settings rebalance off`, `quoit serve --join ANY_NODE`, "
         "`quoit node decommission OLD_NODE` and `quoit settings rebalance on` "
         "(docs/how-to/change-a-cluster.md). That needs a majority of the nodes with their data. "
-        "Leave node_id and peers out of the new node's settings. To join a node on another machine, get a "
+        "Leave node_id and peers out of the new node's settings; set its ports and zone there instead. "
+        "To join a node on another machine, get a "
         f"token there with `quoit node token`. To create a new store{though}: --if-empty create"
     )
 

@@ -182,7 +182,7 @@ def _advice_about(silent: dict[str, Any], status: dict[str, Any]) -> str:
         "  With `auto_join`, just start it with an empty directory in that case. Otherwise:\n"
         "  1. Run `quoit settings rebalance off`.\n"
         "  2. Unless you have a new node, join one (`quoit node token`) with an empty directory.\n"
-        "     Leave node_id and peers out of its settings.\n"
+        "     Leave node_id and peers out of its settings; set its ports and zone there instead.\n"
         f"  3. Then {finish}"
     )
 

@@ -237,7 +237,7 @@ def test_status_says_what_to_do_about_a_node_that_does_not_answer(
     # A fourth node would split the data, although one of the four is dead.
     assert said.index("rebalance off") < said.index("node token") < said.index("rebalance on")
     # With the old node's number, the new one is refused. With only `peers`, it takes node 1's ports.
-    assert "Leave node_id and peers out" in said
+    assert "Leave node_id and peers out" in said and "set its ports and zone" in said
     # A node with `auto_join` refuses a token, and would get no data while `rebalance` is off.
     assert "With `auto_join`, just start it" in said.partition("rebalance off")[0]
     assert not warnings(_status("live", "live", "live"))
