@@ -169,6 +169,17 @@ ONCE_MUTANTS = [
         test=_SPARED,
     ),
     Mutant(
+        id="xErasesInStuckMerge",
+        what="erasure drops a popped job while a merge waits for its taker, and nobody can ask for it",
+        module=_REPLICA,
+        function="Replica.drop_replies",
+        old="self.state.given is not None",
+        new="False",
+        checks="test",
+        test="tests/unit/node/blocking/test_returns_from_blocked_shards.py"
+        "::test_a_job_goes_back_after_a_merge_has_waited_for_its_taker",
+    ),
+    Mutant(
         id="xSparesForEver",
         what="a leader never erases replies again after a long outage",
         module="quoit.shard.forgetting",

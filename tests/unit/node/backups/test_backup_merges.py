@@ -25,6 +25,15 @@ def give(cluster, giver, taker, *, marks=False):
     assert replica.state.given
 
 
+def drop_given_replies(cluster, giver):
+    """Drop the replies of a shard that has given its slots away, as leaders up to fa51fcca do."""
+    replica, now_us = cluster.nodes[1].replicas[giver], cluster.clock.now_us()
+    old = replica.receipts.forgetting.without_replies(replica.now_ms())
+    assert old
+    assert replica.propose_own(old, {}, replica.now_ms(), now_us)
+    cluster.run()
+
+
 def take(cluster, taker):
     cluster.members[1].splitting.offer_us = 0
     cluster.pass_ms(100)

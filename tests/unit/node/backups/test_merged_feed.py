@@ -7,7 +7,7 @@ from quoit.backup.place import open_place
 from quoit.cluster.state import ClusterState
 from quoit.node.numbering import Claim, Counted
 from quoit.node.services.history import LOG
-from tests.unit.node.backups.test_backup_merges import give, take
+from tests.unit.node.backups.test_backup_merges import drop_given_replies, give, take
 from tests.unit.node.backups.test_feed import Consumer, write
 from tests.unit.node.backups.test_history import back_up, end, restorable, state
 from tests.unit.node.harness import Client, Cluster
@@ -25,8 +25,7 @@ def test_an_id_between_two_entries_behind_the_end_of_a_shard_is_not_gone(monkeyp
     give(cluster, 1, 0, marks=True)
     client.ask("SET", "b", "in the taker")
     consumer.read_all()
-    assert cluster.nodes[1].replicas[1].drop_replies(0, cluster.clock.now_us())
-    cluster.run()
+    drop_given_replies(cluster, 1)
     take(cluster, 0)
     monkeypatch.setattr(ClusterState, "has_ended", lambda _, shard: shard == 1)
     end(cluster, 1)

@@ -139,6 +139,35 @@ def test_erasure_spares_a_job_after_the_only_replica_was_frozen_for_long(monkeyp
     assert_erasure_waits(cluster, frozen.serving[0])
 
 
+@pytest.mark.parametrize("erases", [False, True])
+def test_a_job_goes_back_after_a_merge_has_waited_for_its_taker(monkeypatch, erases):
+    monkeypatch.setattr(forgetting, "_OUTAGE_MS", 7_000)
+    cluster = make_cluster(shards=2, replication_factor=1)
+    taker, giver = cluster.leader(0), cluster.leader(1)
+    (node,) = set(cluster.nodes) - {taker, giver}
+    queue, replica = key_in(cluster, 1, "q"), cluster.nodes[giver].replicas[1]
+    Client(cluster, giver).ask("RPUSH", queue, "job")
+    cluster.edit = lose_replies
+    Client(cluster, node).ask("BLPOP", queue, "0")
+    splitting = cluster.members[giver].splitting
+    splitting.offer_us = cluster.clock.us + 1_000_000
+    assert splitting.give(1, 0, replica.state.epoch) == ""
+    cluster.pass_ms(100)
+    assert replica.state.given
+    cluster.stop(taker)
+    cluster.edit = None
+    wait(cluster, 15)
+    if erases:
+        assert replica.drop_replies(14_000, cluster.clock.us)
+        wait(cluster, 1)
+    cluster.start(taker)
+    wait(cluster, 13)
+    assert length(cluster, queue) == 1
+    assert cluster.nodes[taker].replicas[0].drop_replies(0, cluster.clock.us)
+    wait(cluster, 1)
+    assert not cluster.nodes[taker].replicas[0].drop_replies(0, cluster.clock.us)
+
+
 def assert_erasure_waits(cluster, replica):
     """The job goes back although the leader looks for old replies first, and erasure goes on later."""
     assert replica.drop_replies(14_000, cluster.clock.us)

@@ -6,7 +6,7 @@ import pytest
 from quoit.base import limits
 from quoit.node.numbering import Claim, Counted
 from quoit.shard.receipts import receipts_range
-from tests.unit.node.backups.test_backup_merges import give
+from tests.unit.node.backups.test_backup_merges import drop_given_replies, give
 from tests.unit.node.disk.test_room_for_splits import ONE
 from tests.unit.node.harness import Client, Cluster
 from tests.unit.node.receipts.test_merged_receipts import increment
@@ -89,8 +89,7 @@ def test_a_merge_waits_for_room_if_dropped_replies_have_enlarged_its_receipts(mo
     give(cluster, 1, 0)
     node, client = cluster.nodes[1], Client(cluster, 1)
     if drops:
-        assert node.replicas[1].drop_replies(0, cluster.clock.now_us())
-        cluster.run()
+        drop_given_replies(cluster, 1)
     node.disk.log.reserve()
     cluster.disks[1].free_bytes = lambda: node.disk.space.engine_bytes
     cluster.pass_ms(100)

@@ -7,7 +7,7 @@ from quoit.node.numbering import Claim, Counted
 from quoit.node.services import waiting
 from quoit.shard import forgetting
 from quoit.storage.log import Log
-from tests.unit.node.backups.test_backup_merges import give, take
+from tests.unit.node.backups.test_backup_merges import drop_given_replies, give, take
 from tests.unit.node.harness import Client, Cluster
 from tests.unit.node.receipts.test_receipts import count, lose_replies
 from tests.unit.node.splits.test_splitting import merge, split
@@ -25,8 +25,7 @@ def test_a_merge_ends_although_dropped_replies_have_made_the_shard_too_large(mon
     for number in range(20):
         increment(cluster, number, again=0)
     give(cluster, 1, 0)
-    assert cluster.nodes[1].replicas[1].drop_replies(0, cluster.clock.now_us())
-    cluster.run()
+    drop_given_replies(cluster, 1)
     take(cluster, 0)
     assert increment(cluster, 0, again=1).startswith(b"-UNKNOWN this was applied")
     assert Client(cluster, 1).ask("GET", "a") == b"$2\r\n20\r\n"
