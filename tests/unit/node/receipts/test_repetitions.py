@@ -172,7 +172,7 @@ def test_a_receipt_outlives_the_deletion_of_the_one_before(monkeypatch):
     """Its place was not used for a long time, and the next batch deletes old receipts."""
     monkeypatch.setattr(forgetting, "FORGET_MS", 200)
     # With so short a life, the wait for the commit would look like an outage.
-    monkeypatch.setattr(forgetting.Forgetting, "was_away", lambda self, lost_us: None)
+    monkeypatch.setattr(forgetting.Forgetting, "was_away", lambda *_: None)
     cluster = Cluster()
     leader = cluster.leader()
     first, second = (Client(cluster, number) for number in (leader, cluster.follower()))
