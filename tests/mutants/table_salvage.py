@@ -10,6 +10,7 @@ __all__ = ["SALVAGE_MUTANTS"]
 _SPARE = "node/damage/test_salvage_with_old_spare.py"
 _LOGGED = "node/damage/test_salvage_from_log.py"
 _TORN = "runtime/test_torn_manifest_with_peers.py"
+_HALVES = "cli/test_repair_before_splits.py"
 _RECORD = "cli/test_repair_record.py"
 _RESCUE = "node/damage/test_rescue_after_lost_engine.py"
 
@@ -279,7 +280,7 @@ SALVAGE_MUTANTS = [
         _TORN, "test_a_rescue_does_not_ignore_a_flush_that_has_marked_a_replica",
     ),
     _mutant(
-        120, "a repair drops the users that only record.json has", "runtime.repaired_record:record_from_copy",
+        120, "a repair drops the users of record.json", "runtime.repaired_record:record_after_loss",
         "if shard != META_SHARD:", "if True:",
         _RECORD, "test_a_restored_store_keeps_its_users_and_settings",
     ),
@@ -294,8 +295,18 @@ SALVAGE_MUTANTS = [
         _RECORD, "test_the_file_of_another_store_does_not_replace_the_users",
     ),
     _mutant(
-        123, "a repaired record lists a split that was undone", "runtime.repaired_record:_rebuilt",
-        "_leaves_first_shards(config, sole, states)", "False",
+        123, "a repaired record lists a split that was undone", "runtime.repaired_record:record_after_loss",
+        "_is_alone(new, node) and", "False and",
         _RECORD, "test_a_split_that_the_repair_undoes_stays_out_of_the_record",
+    ),
+    _mutant(
+        124, "a repair drops the writes to a new half", "storage.salvage:salvage",
+        " | _begin_halves(tails, sole)", "",
+        _HALVES, "test_a_shard_without_a_gap_keeps_its_writes",
+    ),
+    _mutant(
+        125, "a split after a repair takes the id of a shard", "runtime.repaired_record:_with_slots",
+        "max(record.next_shard, max(slots) + 1)", "record.next_shard",
+        _HALVES, "test_splits_after_a_repair_leave_no_slots_without_a_shard",
     ),
 ]  # fmt: skip

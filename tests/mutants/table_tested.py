@@ -480,7 +480,7 @@ TESTED_MUTANTS = [
         new="",
         checks="test",
         test="tests/unit/node/damage/test_older_than_split.py"
-        "::test_the_node_changes_nothing_if_the_log_has_only_a_part_of_the_new_shard",
+        "::test_the_new_shard_gets_back_the_entries_that_the_log_has_shed",
     ),
     Mutant(
         id="xRNO1",

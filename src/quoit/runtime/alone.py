@@ -18,7 +18,7 @@ from quoit.node.config import NodeConfig
 from quoit.node.first_placement import first_places
 from quoit.node.inventory import stored_states
 from quoit.quorum.agreement import EFFECTS, Entry
-from quoit.runtime.repaired_record import record_from_copy
+from quoit.runtime.repaired_record import record_after_loss
 from quoit.shard.bridging import Bridged, bridge
 from quoit.shard.new_history import end_history, without_moment
 from quoit.shard.splitting import decode_split
@@ -58,8 +58,7 @@ def open_log(
         states = _states(config, engine, sole)
         sole.end_history = partial(end_history, engine, states)
         sole.carry_over = without_moment
-        if copy is not None:
-            sole.last_effects = partial(record_from_copy, config, engine, sole, states, copy)
+        sole.last_effects = partial(record_after_loss, config.node_id, engine, sole, states, copy)
         if bridged is not None:
             sole.bridge = partial(bridge, engine, states, report=bridged)
     try:

@@ -99,6 +99,7 @@ def salvage(disk: Disk, mark: Mark, found: Found, sole: Sole) -> Found:
         return found
     slack = found.slack or int(sole.is_gone)
     tails = _Salvage(disk, mark, found, sole).run()
+    kept = sole.applied.keys() | sole.removed | _begin_halves(tails, sole)
     if any(tail.has_voters() for tail in tails.values()):
         return found
     sole.lost = sum(tail.lost for tail in tails.values()) + slack
@@ -117,7 +118,7 @@ def salvage(disk: Disk, mark: Mark, found: Found, sole: Sole) -> Found:
             tail.entries = [sole.carry_over(entry) for entry in tail.entries]
         # The engine is older than the splits that created the other shards. If the log knew them, they
         # would wait for ever for a leader to send their data, instead of beginning with their splits.
-        tails = {one: tails[one] for one in tails if one in sole.applied or one in sole.removed}
+        tails = {one: tails[one] for one in tails if one in kept}
     scans: dict[ShardId, ShardScan] = {}
     unproven: list[form.Item] = []
     for shard, tail in sorted(tails.items()):
@@ -157,6 +158,23 @@ def entries_after(
     ends = dict.fromkeys(shards, (1 << 62, 0))
     tails = _Salvage(disk, mark, found, Sole(node, ends | applied)).run()
     return {shard: tails[shard].entries for shard in applied}
+
+
+def _begin_halves(tails: dict[ShardId, "_Tail"], sole: Sole) -> set[ShardId]:
+    """Let the new halves that the engine lacks keep their entries if their splits are kept, and return them.
+    None does so after a merge or with other voters, because its entries could then rest on missing ones."""
+    entries = [entry for tail in tails.values() for entry in tail.entries + tail.later]
+    if sole.has_peers or sole.shared or any(one.kind in (CONFIG, GIVE, TAKE) for one in entries):
+        return set()
+    unknown = tails.keys() - sole.applied.keys() - sole.removed
+    halves = set()
+    for shard in sorted(tails):  # A half has a greater id than its parent.
+        if shard in sole.applied or shard in halves:
+            splits = [entry for entry in tails[shard].entries if entry.kind == SPLIT]
+            for half in unknown & {sole.child_of(entry.data) for entry in splits}:
+                tails[half].begin_half()
+                halves.add(half)
+    return halves
 
 
 def _remains(tails: dict[ShardId, "_Tail"], sole: Sole, slack: int) -> dict[ShardId, Remains]:
@@ -258,6 +276,14 @@ class _Tail:
     def lost(self) -> int:
         """How many entries may be missing."""
         return max(0, max(self.reach, self.owed) - self.last)
+
+    def begin_half(self) -> None:
+        """The shard's first entry stands for its data at a split, which will be applied again."""
+        readable, self.entries, self.later = self.entries + self.later, [], []
+        self.applied = (1, 1)
+        for entry in readable:
+            if entry.index > self.last:
+                (self.entries if entry.index == self.last + 1 else self.later).append(entry)
 
     def extend(self, effects: list[bytes]) -> None:
         """Go on with these effects instead of the later entries."""

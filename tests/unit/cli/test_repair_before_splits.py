@@ -13,7 +13,6 @@ from quoit.cluster.changes import BeginSplit, Change, SetSettings
 from quoit.node.config import NodeConfig, PeerAddress
 from quoit.runtime.driver import Driver
 from quoit.runtime.options import NodeOptions
-from tests.known_limits import beyond
 from tests.real.nodes import PATIENCE_S
 from tests.unit.runtime.test_driver import OK, Client, until
 
@@ -65,7 +64,7 @@ def repair_without_data(directory: Path, *, has_gap: bool) -> None:
 
 @pytest.mark.parametrize(
     ("key", "has_gap"),
-    [(LOWER, True), (UPPER, False), beyond("a repair drops the log of a new half", UPPER, True)],
+    [(LOWER, True), (UPPER, False), (UPPER, True)],
 )
 def test_a_shard_without_a_gap_keeps_its_writes(tmp_path: Path, key: str, has_gap: bool) -> None:
     async def write(driver: Driver) -> None:
@@ -81,9 +80,7 @@ def test_a_shard_without_a_gap_keeps_its_writes(tmp_path: Path, key: str, has_ga
     live(tmp_path, read)
 
 
-@pytest.mark.parametrize(
-    "has_gap", [False, beyond("the record gives a new half the id of an existing shard", True)]
-)
+@pytest.mark.parametrize("has_gap", [False, True])
 def test_splits_after_a_repair_leave_no_slots_without_a_shard(
     tmp_path: Path, has_gap: bool
 ) -> None:
@@ -105,3 +102,21 @@ def test_splits_after_a_repair_leave_no_slots_without_a_shard(
     live(tmp_path, split_twice)
     repair_without_data(tmp_path, has_gap=has_gap)
     live(tmp_path, split_again)
+
+
+def test_a_new_half_keeps_what_came_before_its_own_gap(tmp_path: Path) -> None:
+    async def write(driver: Driver) -> None:
+        await split(driver, 0, 8192)
+        for value in ("1", "damaged value", "3"):
+            assert await Client(driver).insist("SET", UPPER, value) == OK
+
+    async def read(driver: Driver) -> None:
+        assert await Client(driver).insist("GET", UPPER) == b"$1\r\n1\r\n"
+
+    live(tmp_path, write)
+    (path,) = tmp_path.glob("log/[0-9]*.log")
+    path.write_bytes(path.read_bytes().replace(b"damaged value", b"DAMAGED VALUE"))
+    shutil.rmtree(tmp_path / "data")
+    assert main.dispatch(["repair", str(tmp_path)]) != 0
+    assert main.dispatch(["repair", str(tmp_path), "--accept-loss"]) == 0
+    live(tmp_path, read)

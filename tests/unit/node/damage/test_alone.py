@@ -365,7 +365,7 @@ def test_shards_that_lose_their_other_voters_one_by_one_share_flushes():
         assert node.disk.compaction.durable[shard] >= replica.state.config_index > 0
 
 
-def test_a_store_whose_data_are_older_than_a_split_serves_all_slots_after_the_repair():
+def test_a_store_whose_data_are_older_than_a_split_serves_all_slots():
     """`cp -r` of a running store can make such a copy."""
     store = Store(random.Random(1))
     store.config = store.cluster.members[1].config
@@ -374,9 +374,6 @@ def test_a_store_whose_data_are_older_than_a_split_serves_all_slots_after_the_re
     split(store.cluster)
     store.kill()
     store.cluster.engines[1] = older
-    with pytest.raises(DataLost):
-        store.start()
-    store.accept_loss()
     store.start()
     store.cluster.pass_ms(1_000)
     assert sorted(store.cluster.nodes[1].serving) == [0, 1]

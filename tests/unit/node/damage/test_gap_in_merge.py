@@ -1,5 +1,5 @@
-"""A repair can keep a merge in the cluster's record and undo it in the shards, or the other way round. These
-tests show the limits that docs/explanation/storage-and-damage.md states."""
+"""A repair that gives up a part of a merge. Some tests show the limits that
+docs/explanation/storage-and-damage.md states."""
 
 from functools import partial
 
@@ -41,15 +41,15 @@ def repaired_merge(monkeypatch, lost):
     return cluster
 
 
-@pytest.mark.parametrize(("lost", "in_record", "in_status"), [([0], 2, 1), ([2, 3], 1, 2)])
-def test_the_record_and_the_shards_disagree_but_all_keys_are_served(
+@pytest.mark.parametrize(("lost", "in_record", "in_status"), [([0], 2, 1), ([2, 3], 3, 3)])
+def test_all_keys_are_served_and_a_split_ends_if_the_shards_have_not_merged(
     monkeypatch, lost, in_record, in_status
 ):
     cluster = repaired_merge(monkeypatch, lost)
     member = cluster.members[1]
     member.cluster.propose(BeginSplit(0, 4096), lambda outcome: None)
     cluster.pass_s(4)
-    assert member.cluster.state.splits
+    assert bool(member.cluster.state.splits) == (in_record != in_status)
     assert len(member.cluster.state.shards) == in_record
     assert len(member.status().shards) == in_status
     assert not member.status().unserved

@@ -5,7 +5,6 @@ from functools import partial
 
 import pytest
 
-from quoit.base.errors import DataLost
 from quoit.base.slots import slot_of
 from quoit.cluster.changes import BeginSplit
 from quoit.quorum.agreement import SnapshotMeta
@@ -49,8 +48,8 @@ def test_the_log_brings_both_halves_back(monkeypatch, is_deleted):
 
 
 @pytest.mark.parametrize("is_last_record", [False, True])
-def test_the_node_changes_nothing_if_the_log_has_only_a_part_of_the_new_shard(is_last_record):
-    """Its newest writes are only in the log, and are still there when somebody brings the engine back."""
+def test_the_new_shard_gets_back_the_entries_that_the_log_has_shed(is_last_record):
+    """They are still in the segment. The newest ones stay there when somebody brings the engine back."""
     cluster = Cluster(1, log_tail_entries=10)
     split(cluster)
     upper = [key for key in KEYS if slot_of(key.encode()) >= HALF]
@@ -66,13 +65,14 @@ def test_the_node_changes_nothing_if_the_log_has_only_a_part_of_the_new_shard(is
     cluster.stop(1)
     cluster.disks[1].kill()
     real, cluster.engines[1] = cluster.engines[1].crash(0), MemoryEngine(crashable=True)
-    with pytest.raises(DataLost):
+    for engine in (cluster.engines[1], real):
+        cluster.engines[1] = engine
         cluster.start(1)
-    cluster.engines[1] = real
-    cluster.start(1)
-    cluster.settle()
-    values = {Client(cluster, 1).ask("GET", key) for key in upper}
-    assert values == {b"$1\r\n1\r\n" if is_last_record else b"$1\r\n2\r\n"}
+        cluster.settle()
+        values = {Client(cluster, 1).ask("GET", key) for key in upper}
+        assert values == {b"$1\r\n1\r\n" if is_last_record else b"$1\r\n2\r\n"}
+        cluster.stop(1)
+        cluster.disks[1].kill()
 
 
 def test_a_log_that_no_split_can_claim_does_not_stay_in_memory():
