@@ -1,6 +1,7 @@
 """What a signal handler of the program does while a command is under way: it raises an exception, or runs a
 command itself."""
 
+import inspect
 import signal
 from collections.abc import Iterable
 from contextlib import suppress
@@ -18,6 +19,7 @@ _LOGIN = ("connect", "connect_check_health", "on_connect", "on_connect_check_hea
 """The methods in which releases of redis-py call a credential provider or a `redis_connect_func`."""
 _COMMAND = ("execute_command", "_execute_command")
 """The methods in which releases of redis-py run a client's command on their variable `conn`."""
+_OF_TASKS = inspect.CO_COROUTINE | inspect.CO_ASYNC_GENERATOR
 
 
 def raise_own(error: BaseException) -> None:
@@ -68,7 +70,8 @@ def hide_login(error: BaseException) -> None:
     while earlier is not None and id(earlier) not in seen:
         seen.add(id(earlier))
         for frame, _ in walk_tb(earlier.__traceback__):
-            if _is_of_connections(frame):
+            # Tasks can share an exception. Clearing the frame of one that is suspended would end it.
+            if _is_of_connections(frame) and not frame.f_code.co_flags & _OF_TASKS:
                 with suppress(RuntimeError):  # The frame still runs.
                     frame.clear()
         earlier = earlier.__context__

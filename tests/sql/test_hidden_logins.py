@@ -1,0 +1,47 @@
+"""After an error, the driver drops the variables of frames that may have the password. Nothing else may
+suffer from that."""
+
+import asyncio
+import sqlite3
+from contextlib import suppress
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+import quoit
+import quoit.sql
+
+
+@pytest.mark.slow
+def test_a_failed_statement_does_not_end_other_tasks_that_have_got_the_same_exception(
+    con: quoit.sql.Connection, tmp_path: Path
+) -> None:
+    """While the first job handles the exception, the second one still waits for its UNWATCH."""
+
+    async def run() -> list[str]:
+        both = asyncio.Barrier(3)
+
+        async def fetch() -> None:
+            await both.wait()
+            raise LookupError
+
+        async def writes(tx: Any) -> None:
+            await both.wait()
+            await rates
+
+        async def job(id: int) -> str:
+            try:
+                await quoit.once(db, id, writes)
+            except LookupError:
+                with suppress(sqlite3.IntegrityError):
+                    con.execute("insert into t values (1), (1)")
+            return "ended"
+
+        async with quoit.connect_async(f"file:{tmp_path}?idle_s=1&wait=120") as db:
+            await db.ping()
+            rates = asyncio.create_task(fetch())
+            async with asyncio.timeout(60):
+                return await asyncio.gather(job(1), job(2))
+
+    assert asyncio.run(run()) == ["ended", "ended"]
