@@ -2,7 +2,10 @@
 suffer from that."""
 
 import asyncio
+import signal
 import sqlite3
+import sys
+from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
 from typing import Any
@@ -11,6 +14,23 @@ import pytest
 
 import quoit
 import quoit.sql
+
+
+class TooSlow(RuntimeError):
+    pass
+
+
+@pytest.fixture
+def time_limit() -> Iterator[None]:
+    """Lets SIGUSR1 raise TooSlow."""
+
+    def give_up(*_: object) -> None:
+        raise TooSlow
+
+    before = signal.signal(signal.SIGUSR1, give_up)
+    yield
+    sys.setprofile(None)
+    signal.signal(signal.SIGUSR1, before)
 
 
 @pytest.mark.slow
@@ -45,3 +65,15 @@ def test_a_failed_statement_does_not_end_other_tasks_that_have_got_the_same_exce
                 return await asyncio.gather(job(1), job(2))
 
     assert asyncio.run(run()) == ["ended", "ended"]
+
+
+def test_a_time_limit_is_not_lost_while_frames_are_cleared(
+    con: quoit.sql.Connection, time_limit: None
+) -> None:
+    def expire(frame: Any, event: str, function: Any) -> None:
+        if event == "c_return" and function.__qualname__ == "frame.clear":
+            signal.raise_signal(signal.SIGUSR1)
+
+    with pytest.raises(TooSlow):
+        sys.setprofile(expire)
+        con.execute("insert into t values (1), (1)")

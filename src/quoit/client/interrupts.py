@@ -4,7 +4,6 @@ command itself."""
 import inspect
 import signal
 from collections.abc import Iterable
-from contextlib import suppress
 from traceback import walk_stack, walk_tb
 from types import FrameType
 from typing import Any
@@ -72,8 +71,7 @@ def hide_login(error: BaseException) -> None:
         for frame, _ in walk_tb(earlier.__traceback__):
             # Tasks can share an exception. Clearing the frame of one that is suspended would end it.
             if _is_of_connections(frame) and not frame.f_code.co_flags & _OF_TASKS:
-                with suppress(RuntimeError):  # The frame still runs.
-                    frame.clear()
+                _clear(frame)
         earlier = earlier.__context__
 
 
@@ -92,6 +90,16 @@ def refuse_reentry(caller: FrameType, *, has_doubt: bool) -> None:
                 "was sent. In signal handlers and finalizers, use a client with a pool"
             )
         logs_in = logs_in or (frame.f_code.co_name in _LOGIN and _is_of_connections(frame))
+
+
+def _clear(frame: FrameType) -> None:
+    """Drop the variables of a frame, unless it still runs."""
+    try:
+        frame.clear()
+    except RuntimeError as error:
+        # A signal handler may raise this class, too. Only then does the error come from a further frame.
+        if error.__traceback__ is not None and error.__traceback__.tb_next is not None:
+            raise
 
 
 def _is_of_connections(frame: FrameType) -> bool:
