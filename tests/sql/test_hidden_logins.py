@@ -3,14 +3,18 @@ suffer from that."""
 
 import asyncio
 import signal
+import socket
 import sqlite3
+import ssl
 import sys
 from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
+from traceback import walk_tb
 from typing import Any
 
 import pytest
+import redis
 
 import quoit
 import quoit.sql
@@ -77,3 +81,24 @@ def test_a_time_limit_is_not_lost_while_frames_are_cleared(
     with pytest.raises(TooSlow):
         sys.setprofile(expire)
         con.execute("insert into t values (1), (1)")
+
+
+@pytest.mark.parametrize("step", ["AbstractConnection.__init__", "SSLSocket.sendall"])
+def test_no_frame_of_an_interrupted_login_has_the_password(
+    time_limit: None, monkeypatch: pytest.MonkeyPatch, step: str
+) -> None:
+    """Wrappers of redis-py have it while the pool creates a connection, and `ssl` while it sends."""
+    # The socket is never connected, because the time limit comes before it sends.
+    with ssl.create_default_context().wrap_socket(socket.socket(), server_hostname="node") as sock:
+        monkeypatch.setattr(redis.Connection, "_connect", lambda _: sock)
+        con = quoit.sql.connect(quoit.connect("redis://ada:sesame@127.0.0.1:1"), "shop")
+
+        def expire(frame: Any, event: str, argument: object) -> None:
+            if event == "call" and frame.f_code.co_qualname == step:
+                signal.raise_signal(signal.SIGUSR1)
+
+        with pytest.raises(TooSlow) as caught:
+            sys.setprofile(expire)
+            con.execute("select 1")
+    for frame, _ in walk_tb(caught.tb.tb_next):
+        assert "sesame" not in repr(frame.f_locals), frame

@@ -62,7 +62,7 @@ def is_failed_login(error: Exception) -> bool:
 
 
 def hide_login(error: BaseException) -> None:
-    """Drop the variables of the connections' frames that `error` and the errors before it have left. Error
+    """Drop the variables of the libraries' frames that `error` and the errors before it have left. Error
     pages show all variables, and a login has the password in some. The traceback keeps its lines."""
     seen: set[int] = set()  # The program may have linked its exceptions in a circle.
     earlier: BaseException | None = error
@@ -70,7 +70,7 @@ def hide_login(error: BaseException) -> None:
         seen.add(id(earlier))
         for frame, _ in walk_tb(earlier.__traceback__):
             # Tasks can share an exception. Clearing the frame of one that is suspended would end it.
-            if _is_of_connections(frame) and not frame.f_code.co_flags & _OF_TASKS:
+            if _may_have_password(frame) and not frame.f_code.co_flags & _OF_TASKS:
                 _clear(frame)
         earlier = earlier.__context__
 
@@ -90,6 +90,12 @@ def refuse_reentry(caller: FrameType, *, has_doubt: bool) -> None:
                 "was sent. In signal handlers and finalizers, use a client with a pool"
             )
         logs_in = logs_in or (frame.f_code.co_name in _LOGIN and _is_of_connections(frame))
+
+
+def _may_have_password(frame: FrameType) -> bool:
+    """Whether this frame runs a module through which a login passes."""
+    module: str = frame.f_globals.get("__name__", "")
+    return module.startswith(("redis.", "quoit.client.")) or module == "ssl"
 
 
 def _clear(frame: FrameType) -> None:
