@@ -93,6 +93,8 @@ Where it deviates from Redis 7.2, on purpose:
   - After EVAL or EVAL_RO, other nodes may still answer NOSCRIPT. SCRIPT LOAD reaches all leaders. SCRIPT
     FLUSH reaches only these, so a write-all follower may go on answering EVALSHA_RO.
     In a cluster, begin a pipeline with SCRIPT LOAD if its calls of a new script go to different shards.
+  - In a pipeline, an EVALSHA for another node waits for an earlier EVAL of its script in another shard.
+    So a pipeline that keeps switching between the two is slow in a cluster.
   - A node that leads no shard keeps the scripts that it has forwarded with EVAL, even after SCRIPT FLUSH. An
     EVALSHA in a MULTI, or of a user with limited rights, then runs such a script and loads it at the leader.
     If the first call in the MULTI has invalid arguments, the later ones can get NOSCRIPT. For a forwarded

@@ -208,7 +208,7 @@ class Parking:
                     owner.sent()
                     commands.answer(shard, item, MOVED)
                     continue
-            if owner.awaits_script(shard, item):
+            if commands.awaits_script(owner, shard, item):
                 break
             # Much later, its receipt may be forgotten. The client may have stopped reading.
             once = item.once

@@ -6,6 +6,7 @@ the rest of the burst, too. Refused commands wait at the client's own node, and 
 again in order.
 """
 
+from collections.abc import Container
 from typing import Protocol
 
 from quoit.base import limits
@@ -139,13 +140,14 @@ class Pipeline(Account):
                 if len(self.scripts) >= _SCRIPTS_MAX:
                     self.hold()
 
-    def awaits_script(self, shard: int, item: Item) -> bool:
+    def awaits_script(self, shard: int, item: Item, known: Container[bytes]) -> bool:
         """Whether the item has to wait for the next burst, because it names a script whose EVAL may not have
-        run yet. All shards of a node share one cache of scripts, but their batches run in any order."""
-        return bool(self.scripts and self.under_way) and any(
-            self.scripts.get(name.lower(), shard) != shard
+        run yet. All shards of a node share one cache of scripts, but their batches run in any order.
+        `known` has the digests of scripts that the shard's leader has already."""
+        return bool(self.under_way) and any(
+            self.scripts.get(name, shard) != shard and name not in known
             for args in _scripting_commands(item)
-            for name in digests_in(args)
+            for name in map(bytes.lower, digests_in(args))
         )
 
     @property

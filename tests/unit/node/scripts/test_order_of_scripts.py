@@ -5,6 +5,7 @@ import pytest
 from quoit.base import limits
 from quoit.data.scripts.cache import digest
 from quoit.node.services.participant import Vote
+from tests.known_limits import beyond
 from tests.unit.node.harness import Client, Cluster
 from tests.unit.node.held_letters import HeldLetters, another_leaders_shard, key_in
 
@@ -154,3 +155,29 @@ def test_script_exists_in_a_multi_finds_the_script_of_an_earlier_eval(shard):
     client.send("SET", key_in(cluster, 0), "v")
     client.send("EVAL", SOURCE, "1", key_in(cluster, shard))
     assert client.transact(f"SCRIPT EXISTS unknown {NAME.decode()}") == b"*1\r\n*2\r\n:0\r\n:1\r\n"
+
+
+@pytest.mark.parametrize(
+    "at_leader", [True, beyond("a node does not know which scripts another one has", False)]
+)
+def test_an_evalsha_does_not_wait_for_a_script_that_its_leader_has(at_leader):
+    cluster = Cluster(shards=6)
+    serving = cluster.nodes[cluster.leader()].commands.serving
+    beside = key_in(cluster, next(shard for shard in serving if shard))
+    client = Client(cluster, cluster.leader() if at_leader else cluster.follower())
+    client.ask("SCRIPT", "LOAD", SOURCE)
+    client.send("EVAL", SOURCE, "1", key_in(cluster, 0))
+    client.send("EVALSHA", NAME, "1", beside)
+    assert not client.session.waiting
+
+
+def test_a_pipeline_waits_only_once_for_a_new_script():
+    cluster = Cluster(size=1, shards=2)
+    client = Client(cluster, 1)
+    for _ in range(20):
+        client.send("EVAL", SOURCE, "1", key_in(cluster, 0))
+        client.send("EVALSHA", NAME, "1", key_in(cluster, 1))
+    first = client.session.burst
+    cluster.run()
+    assert list(client.replies.values()) == [b":7\r\n"] * 40
+    assert client.session.burst == first + 1
