@@ -95,6 +95,7 @@ Where it deviates from Redis 7.2, on purpose:
     In a cluster, begin a pipeline with SCRIPT LOAD if its calls of a new script go to different shards.
   - In a pipeline, an EVALSHA for another node waits for an earlier EVAL of its script in another shard.
     So a pipeline that keeps switching between the two is slow in a cluster.
+    An EVALSHA, or a SCRIPT EXISTS in a MULTI, can already find the script of a later EVAL in another shard.
   - A node that leads no shard keeps the scripts that it has forwarded with EVAL, even after SCRIPT FLUSH. An
     EVALSHA in a MULTI, or of a user with limited rights, then runs such a script and loads it at the leader.
     If the first call in the MULTI has invalid arguments, the later ones can get NOSCRIPT. For a forwarded

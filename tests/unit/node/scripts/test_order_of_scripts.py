@@ -181,3 +181,13 @@ def test_a_pipeline_waits_only_once_for_a_new_script():
     cluster.run()
     assert list(client.replies.values()) == [b":7\r\n"] * 40
     assert client.session.burst == first + 1
+
+
+@pytest.mark.parametrize("shard", [1, beyond("the batches of shards run in any order", 0)])
+def test_an_evalsha_does_not_find_the_script_of_a_later_eval(shard):
+    cluster = Cluster(size=1, shards=2)
+    client = Client(cluster, 1)
+    client.send("SET", key_in(cluster, 0), "v")
+    call = client.send("EVALSHA", NAME, "1", key_in(cluster, 1))
+    client.ask("EVAL", SOURCE, "1", key_in(cluster, shard))
+    assert client.replies[call].startswith(b"-NOSCRIPT")
