@@ -336,7 +336,7 @@ def test_django_takes_the_password_from_where_it_hides_it() -> None:
 
 
 _DJANGO_MISTAKES = """
-import socket, sys, apsw, django
+import socket, sqlite3, sys, apsw, django
 from django.conf import settings
 silent = socket.create_server(("127.0.0.1", 0))
 PASSWORD = "ses" + "ame"
@@ -368,6 +368,12 @@ apsw.connection_hooks.append(lambda sqlite: sqlite.pragma("journal_mode", "wal")
 del connections["0"].settings_dict["OPTIONS"]["timeot"]
 page = debug_page("0")
 assert "apsw.connection_hooks, such as" in page and "sesame" not in page
+
+def give_up(_):
+    raise sqlite3.OperationalError("too slow")
+
+apsw.connection_hooks[:] = [give_up]
+assert "sesame" not in debug_page("0")
 """
 
 

@@ -181,14 +181,15 @@ class DatabaseWrapper(base.DatabaseWrapper):  # type: ignore[misc]
 
     @async_unsafe  # type: ignore[untyped-decorator]
     def get_new_connection(self, conn_params: dict[str, Any]) -> dbapi.Connection:
+        connection = None
         try:
             connection = dbapi.connect(
                 **{**conn_params, "url": with_password(conn_params["url"], self.settings_dict)}
             )
             register(connection)
-        except sqlite3.Error:
-            raise  # The session has already removed the frames of the login, and the cause is useful.
         except Exception as mistake:
+            if connection is not None and isinstance(mistake, sqlite3.Error):
+                raise  # The session has already removed the frames of the login, and the cause is useful.
             # The debug page shows the variables of all frames, and the inner ones have the password.
             raise mistake.with_traceback(None) from None
         self._owes_foreign_keys = False
