@@ -306,7 +306,7 @@ SALVAGE_MUTANTS = [
     ),
     _mutant(
         125, "a split after a repair takes the id of a shard", "runtime.repaired_record:_with_slots",
-        "max(record.next_shard, max(slots) + 1)", "record.next_shard",
+        "if slots == {", "if len(slots) > 1 or slots == {",
         _HALVES, "test_splits_after_a_repair_leave_no_slots_without_a_shard",
     ),
 ]  # fmt: skip

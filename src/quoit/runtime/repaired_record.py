@@ -4,7 +4,8 @@ settings of record.json if these are newer, and the shards that the repair leave
 from msgspec.structs import replace
 
 from quoit.base.ids import NodeId, ShardId
-from quoit.base.slots import META_DB, META_SHARD, SLOTS
+from quoit.base.limits import SLOTS
+from quoit.base.slots import META_DB, META_SHARD
 from quoit.cluster.command import RECORD_KEY, record_in
 from quoit.cluster.state import REMOVED, ClusterState, decode_cluster, encode_cluster
 from quoit.data.effects import Effects, decode_effects, encode_effects
