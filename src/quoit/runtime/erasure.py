@@ -58,6 +58,7 @@ _FOLLOWERS_S = 30.0
 _ATTEMPTS = 16
 """A round that fails is repeated after this part of `erase_after_days`."""
 _BEHIND = "a replica is behind, so it may not know of some deletions"
+_MERGING = "a merge of shards has not ended, and old replies stay until it has"
 _EXPIRED = (
     "some expired keys or fields are not deleted yet; after damage to the disk, delete the hashes for which "
     "HLEN answers LOST"
@@ -173,7 +174,10 @@ class Erasure:
         if not await self._until(
             lambda: has_caught_up() and not self._has_expired_keys(), _CATCH_UP_S
         ):
-            missing = _EXPIRED if has_caught_up() else _BEHIND
+            if self._has_given_replies():
+                missing = _MERGING
+            else:
+                missing = _EXPIRED if has_caught_up() else _BEHIND
         await self._prune_index()
         if not disk.space.has_room:
             raise _Unfinished("the disk is full")
@@ -238,7 +242,16 @@ class Erasure:
                 return False
             if core.term_at(replica.state.applied_index) != core.term:
                 return False
-        return not self._drop_replies()
+        return not (self._drop_replies() or self._has_given_replies())
+
+    def _has_given_replies(self) -> bool:
+        """Whether a shard that has given its slots away has old replies here. Its leader keeps them for as
+        long as the merge takes, so a follower cannot leave them to its next round."""
+        return any(
+            replica.receipts.forgetting.without_replies(replica.now_ms() - _REPLY_MS)
+            for replica in self._member.shards.replicas.values()
+            if replica.state.given is not None
+        )
 
     def _has_reached(self, goals: dict[int, float]) -> bool:
         """Whether the replicas here have applied as much as their leaders had in this round. A follower's

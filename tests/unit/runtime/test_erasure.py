@@ -21,6 +21,7 @@ from quoit.gateways.resp.gateway import RespGateway, RespSettings
 from quoit.node.services import expiry, snapshots
 from quoit.node.services.expiry import Expiry
 from quoit.node.services.history import LOG, Question
+from quoit.node.services.splitting import Splitting
 from quoit.node.space import Space
 from quoit.runtime import erasure
 from quoit.runtime.directory import DirectoryLock
@@ -28,7 +29,7 @@ from quoit.runtime.disk import RealDisk
 from quoit.runtime.driver import Driver
 from quoit.runtime.seams import RealClock
 from quoit.shard.history_clock import HISTORY_LEVEL
-from quoit.shard.receipts import LEVEL, Once
+from quoit.shard.receipts import LEVEL, Once, receipts_range
 from quoit.storage import rocks
 from quoit.storage.engine import RocksEngine
 from tests.known_limits import beyond
@@ -168,6 +169,51 @@ def test_a_node_without_a_majority_erases_what_it_knows_to_be_deleted(tmp_path, 
         assert not files_with(left.options.data_dir, word)
         for driver in drivers:
             await driver.stop(0)
+
+    asyncio.run(main())
+
+
+@pytest.mark.slow
+def test_no_round_counts_while_a_stuck_merge_keeps_a_deleted_value(tmp_path, later, monkeypatch):
+    word = secrets.token_urlsafe(36)
+    monkeypatch.setattr(erasure, "_CATCH_UP_S", 3.0)
+    monkeypatch.setattr(Splitting, "_take", lambda self, offer: None)
+
+    async def main():
+        ports = free_ports(3)
+        settings = {"shards": 2, "election_timeout_us": 1_000_000}
+        drivers = [Driver(options(tmp_path, n, ports, "rocks", **settings)) for n in (1, 2, 3)]
+        for driver in drivers:
+            await driver.start()
+
+        def have_reply():
+            receipts = [one.member.disk.engine.scan(*receipts_range(1)) for one in drivers]
+            return all(any(word.encode() in value for _, value in pairs) for pairs in receipts)
+
+        def have_given():
+            for one in drivers:
+                if (replica := one.node.serving.get(1)) is not None:
+                    one.runner.run(one.member.splitting.give, 1, 0, replica.state.epoch)
+            return all(one.node.replicas[1].state.given for one in drivers)
+
+        try:
+            # Only a write that another node forwards gets a receipt.
+            while not have_reply():
+                await until(lambda: any(1 in one.node.serving for one in drivers))
+                client = Client(next(one for one in drivers if 1 not in one.node.serving))
+                await client.ask("SET", "a", word)
+                await client.ask("GETDEL", "a")
+                await asyncio.sleep(0.1)
+            await until(have_given)
+            before_ms = drivers[0].clock.wall_ms()
+            later(4)
+            rounds = [one.erasure for one in drivers]
+            await until(lambda: all(one.problem or one.begun_ms > before_ms for one in rounds))
+            assert have_reply()
+            assert [one.problem for one in rounds if "merge" not in one.problem] == []
+        finally:
+            for driver in drivers:
+                await driver.stop(0)
 
     asyncio.run(main())
 
