@@ -355,13 +355,13 @@ def _is_stranded(state: ClusterState, seen: Observed) -> bool:
 
 def _stays_cancelled(state: ClusterState, seen: Observed) -> bool:
     """Whether the newest job was cancelled by hand, and since then no decommission was requested and no node
-    with replicas has died or was removed."""
+    with replicas has died or was removed. Observers do not count, because no replica moves for them."""
     last = state.jobs[-1] if state.jobs else None
     if last is None or last.state != "cancelled" or last.reason.startswith(SUPERSEDED):
         return False
     voters = {node for shard in state.shards for node in members_now(state, shard, seen).voters}
     for node in state.nodes:
-        is_leaving = node.state == DECOMMISSIONING
+        is_leaving = node.state == DECOMMISSIONING and not node.observer
         is_lost = node.state in (DEAD, REMOVED) and node.id in voters
         if (is_leaving or is_lost) and node.since_ms > last.ended_ms:
             return False

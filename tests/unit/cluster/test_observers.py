@@ -8,10 +8,11 @@ from quoit.base.slots import META_SHARD
 from quoit.cli.status import sentence
 from quoit.cluster import changes
 from quoit.cluster.changes import BeginMerge, BeginSplit, Join, NodeSeen, SetSettings, SetState
-from quoit.cluster.decide import decide, preferred_leader, undecided
+from quoit.cluster.decide import decide, is_due, preferred_leader, undecided
 from quoit.cluster.membership import Request
 from quoit.cluster.observed import fingerprint
 from quoit.cluster.observers import wanted_observers
+from quoit.cluster.planning import begin_plan, cancel_job
 from quoit.cluster.splits import growth
 from quoit.cluster.state import NodeRecord, Settings
 from quoit.gateways.admin.health import leaderless
@@ -63,6 +64,17 @@ def test_an_observer_is_no_reason_for_a_plan_or_a_split():
     assert growth(state, look(state)) is None
     joining = after(state, Join(NodeRecord(id=5, name="n5", observer=True)))
     assert undecided(joining, look(joining)) == ""
+
+
+@pytest.mark.parametrize("leaving", ["decommissioning", "removed"])
+def test_an_observer_that_leaves_does_not_resume_a_cancelled_decommission(leaving):
+    state = after(replace(record(nodes=4), level=9), Join(replace(FAR, id=5, name="n5")))
+    state = after(after(state, NodeSeen(state.node(5))), SetState(3, "decommissioning"))
+    seen = look(state)
+    state = after(state, begin_plan(state, seen))
+    state = after(state, cancel_job(state, seen, 1, "cancelled by request"))
+    assert not is_due(after(state, SetState(5, leaving), now_ms=2000), seen)
+    assert is_due(after(state, SetState(3, "decommissioning"), now_ms=2000), seen)
 
 
 def test_an_observer_cannot_replace_the_last_node_but_can_be_declared_dead_by_it():
