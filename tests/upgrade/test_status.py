@@ -1,7 +1,8 @@
-"""What a node reports about a shard that another release leads."""
+"""What a node reports while its peers run another release."""
 
 import pytest
 
+from tests.known_limits import beyond
 from tests.upgrade.releases import cluster_of, next_release, released
 
 
@@ -54,3 +55,19 @@ def test_a_write_all_follower_of_86ac28cd_is_ready_although_its_reads_wait():
     cluster.release()
     cluster.pass_ms(3000)
     assert cluster.client(3).ask("GET", "key") == b"$5\r\nvalue\r\n"
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "first", ["aa8a51ee", beyond("only nodes that block the next rise are named", "6bffdb3")]
+)
+def test_the_status_names_older_nodes_in_a_second_upgrade(first):
+    """If the cluster began with 6bffdb3, the level of its first upgrade has not risen yet."""
+    old = released("aa8a51ee")
+    cluster = cluster_of(dict.fromkeys((1, 2, 3), released(first)), way_back_us=1 << 40)
+    cluster.pass_ms(3000)
+    for number in (1, 2, 3):
+        cluster.replace(number, old)
+    cluster.replace(1, next_release(old.protocol))
+    cluster.pass_ms(6000)
+    assert list(cluster.members[1].status().upgrade.held_by) == ["n2", "n3"]
