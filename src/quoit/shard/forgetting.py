@@ -279,8 +279,9 @@ class Forgetting:
         self._spared_us = spared_us
 
     def note_merge(self, added: Kept) -> None:
-        """A merge adds these receipts, whose age begins now. A leader of a build up to bd7f650c may have left
-        them the stamps of a shard whose time is behind."""
+        """A merge brings these receipts, whose age begins now. Those that this shard had already keep their
+        old stamps. A leader of a build up to bd7f650c may also have left others the stamps of a shard whose
+        time is behind."""
         stamps = [stamp_of(receipt) for receipt in added.values() if receipt is not None]
         if stamps:
             self._marks = _up_to(self._marks, min(stamps) - 1)

@@ -403,6 +403,17 @@ class Receipts:
                 added[key] = receipt
         return added
 
+    def shared_with(self, others: Iterable[tuple[bytes, bytes]]) -> Kept:
+        """This shard's own copies of another one's receipts. They come from a split, and `merge` leaves them
+        their old stamps."""
+        shared: Kept = {}
+        for other, receipt in others:
+            key = self._prefix + other[len(self._prefix) :]
+            own = self._applied.get(key)
+            if own is not None and _age(own) == _age(receipt):
+                shared[key] = own
+        return shared
+
 
 def renewed(records: Iterable[tuple[bytes, bytes]], now_ms: int) -> list[tuple[bytes, bytes]]:
     """Receipts as if their writes had run at the time `now_ms`."""

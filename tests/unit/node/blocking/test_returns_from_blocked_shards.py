@@ -7,9 +7,11 @@ from quoit.node.numbering import Claim, Counted
 from quoit.node.services import returning
 from quoit.node.services.participant import End
 from quoit.shard import forgetting
+from tests.known_limits import beyond
 from tests.unit.node.blocking.test_late_returns import length, lose_replies, wait
 from tests.unit.node.harness import Client, Cluster
 from tests.unit.node.held_letters import HeldLetters, another_leaders_shard, key_in
+from tests.unit.node.splits.test_splitting import split
 
 pytestmark = pytest.mark.slow
 _SPEED = 10
@@ -166,6 +168,41 @@ def test_a_job_goes_back_after_a_merge_has_waited_for_its_taker(monkeypatch, era
     assert cluster.nodes[taker].replicas[0].drop_replies(0, cluster.clock.us)
     wait(cluster, 1)
     assert not cluster.nodes[taker].replicas[0].drop_replies(0, cluster.clock.us)
+
+
+@pytest.mark.parametrize(
+    "taker_does",
+    ["nothing", "writes", beyond("a merge keeps the taker's copy without its reply", "erases")],
+)
+def test_a_job_goes_back_after_a_merge_whose_taker_has_a_copy_of_the_receipt(taker_does):
+    cluster = make_cluster()
+    other, node = Client(cluster, cluster.leader()), cluster.follower()
+    other.ask("RPUSH", "q", "job")
+    cluster.edit = lose_replies
+    Client(cluster, node).ask("BLPOP", "q", "0")
+    split(cluster)
+    taker, giver = other.node.serving[0], other.node.serving[1]
+    splitting = cluster.members[other.number].splitting
+    splitting.offer_us = 1 << 62
+    assert splitting.give(1, 0, giver.state.epoch) == ""
+    cluster.pass_ms(100)
+    assert giver.state.given
+    cluster.edit = None
+    if taker_does == "writes":
+        other.ask("INCR", key_in(cluster, 0))
+    wait(cluster, 15)
+    if taker_does == "erases":
+        taker.drop_replies(14_000, cluster.clock.us)
+        wait(cluster, 1)
+    splitting.offer_us = 0
+    for _ in range(100):
+        cluster.pass_ms(10)
+        if taker.state.taken:
+            break
+    if taker_does == "writes":
+        other.ask("INCR", key_in(cluster, 0))
+    wait(cluster, 13)
+    assert length(cluster) == 1
 
 
 def assert_erasure_waits(cluster, replica):
