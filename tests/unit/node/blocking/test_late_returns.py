@@ -14,6 +14,7 @@ from quoit.node.services.participant import Vote
 from quoit.shard import forgetting
 from quoit.wire.handshake import PROTOCOL
 from tests.contracts.shop import library
+from tests.known_limits import beyond
 from tests.unit.node.disk.test_full_disk import fill
 from tests.unit.node.harness import Client, Cluster
 from tests.unit.node.held_letters import HeldLetters, another_leaders_shard, key_in
@@ -334,3 +335,21 @@ def test_pops_that_have_failed_leave_later_jobs_in_order():
         producer.ask("RPUSH", "q", "a", "b")
     wait(cluster, 2)
     assert producer.ask("LRANGE", "q", "0", "-1").split()[2::2] == [b"a", b"b"]
+
+
+@pytest.mark.parametrize(
+    "first", ["hang-up", beyond("a reply that is ready does not go back", "reply")]
+)
+def test_a_job_goes_back_if_its_reply_and_the_hang_up_arrive_in_one_turn(first):
+    cluster = Cluster()
+    leader, worker = cluster.leader(), Client(cluster, cluster.follower())
+    Client(cluster, leader).ask("RPUSH", "q", "job")
+    cluster.slow.add((leader, worker.number))
+    worker.ask("BLPOP", "q", "0")
+    cluster.release()
+    if first == "reply":
+        while cluster.frames:
+            cluster.deliver(*cluster.frames.pop(0))
+    worker.node.commands.close_session(worker.session)
+    wait(cluster, 1)
+    assert length(cluster) == 1
