@@ -136,7 +136,13 @@ def before_torn_record(
                 engine = one if _lacks_nothing(one, tables, read_log()) else None
         except (EngineDamaged, OSError):
             pass  # The caller opens `data` itself, and gets an error that names it.
-        yield engine
+        try:
+            yield engine
+        except (EngineDamaged, DiskFault) as error:
+            if engine is not None:
+                # RocksDB names the link, which does not show whose table is damaged.
+                error.args = (str(error).replace(str(older), str(data)),)
+            raise
 
 
 def _lacks_nothing(engine: RocksEngine, tables: list[str], recovery: Recovery) -> bool:

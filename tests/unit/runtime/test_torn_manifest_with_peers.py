@@ -170,6 +170,16 @@ def test_a_rescue_reads_the_older_tables_and_changes_no_file(tmp_path, merges):
     assert files_in(tmp_path) == before
 
 
+def test_a_rescue_names_the_directory_of_a_damaged_table(tmp_path):
+    """People have to know which one to leave out."""
+    _, table, _ = sorted(spoil_last_change(tmp_path))
+    table.write_bytes(b"spoiled" + table.read_bytes()[7:])
+    reading = newest_tables.before_torn_record(tmp_path / "data", lambda: log_with(20))
+    with pytest.raises(EngineDamaged) as raised, reading as engine:
+        engine.get(b"b")
+    assert str(table) in str(raised.value)
+
+
 def test_a_rescue_does_not_ignore_a_flush_that_has_marked_a_replica(tmp_path):
     spoil_last_change(tmp_path, spare="older manifest", marks=True)
     with newest_tables.before_torn_record(tmp_path / "data", lambda: log_with(20)) as engine:
