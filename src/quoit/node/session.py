@@ -70,7 +70,8 @@ class Pipeline(Account):
     id         unique among the clients of this node
     burst      the number of the current burst (see the module's docstring)
     sent_to    shard -> the node that gets the commands of this burst for the shard
-    scripts    digest -> the first shard to which this burst has sent the source of that script
+    scripts    digest -> the shard to which this burst has sent the source of that script, or None if it
+               has sent it to several
     answered   shard -> the id of the newest forwarded request that has a reply
     waiting    (ticket, shard, item, until_us): commands for the next burst. If the shard has no leader, a
                command is refused at `until_us + delay_us`. `until_us` is 0 until it first has to wait for a
@@ -105,7 +106,7 @@ class Pipeline(Account):
         self.id = pipeline_id
         self.burst = 0
         self.sent_to: dict[int, int] = {}
-        self.scripts: dict[bytes, int] = {}
+        self.scripts: dict[bytes, int | None] = {}
         self.answered: dict[int, int] = {}
         self.waiting: list[tuple[int, int, Item, int]] = []
         self.delay_us = self.delay_since_us = 0
@@ -136,7 +137,10 @@ class Pipeline(Account):
         """Remember the scripts whose sources the item takes to the shard."""
         for args in _scripting_commands(item):
             if (source := source_in(args)) is not None:
-                self.scripts.setdefault(digest(source), shard)
+                name = digest(source)
+                if self.scripts.setdefault(name, shard) != shard:
+                    # The first EVAL may never run, as in a transaction whose watched key has changed.
+                    self.scripts[name] = None
                 if len(self.scripts) >= _SCRIPTS_MAX:
                     self.hold()
 

@@ -191,3 +191,15 @@ def test_an_evalsha_does_not_find_the_script_of_a_later_eval(shard):
     call = client.send("EVALSHA", NAME, "1", key_in(cluster, 1))
     client.ask("EVAL", SOURCE, "1", key_in(cluster, shard))
     assert client.replies[call].startswith(b"-NOSCRIPT")
+
+
+def test_an_evalsha_waits_for_a_second_eval_if_the_first_does_not_run():
+    cluster = Cluster(size=1, shards=2)
+    client = Client(cluster, 1)
+    key, source = key_in(cluster, 0), "return(7)"
+    client.watch(key.encode())
+    Client(cluster, 1).ask("SET", key, "changed")
+    aborted = client.send_exec(f"EVAL {source} 1 {key}")
+    client.send("EVAL", source, "1", key_in(cluster, 1))
+    assert client.ask("EVALSHA", digest(source.encode()), "1", key) == b":7\r\n"
+    assert client.replies[aborted] == b"*-1\r\n"
