@@ -32,3 +32,21 @@ def test_a_flushed_key_of_the_same_batch_keeps_its_place(client, flushed):
     client.send("SET", flushed, "old")
     client.ask("EVAL", "redis.call('FLUSHDB') redis.call('MSET', 'a', 'new', 'b', 'new')", "0")
     assert client.ask("GET", "order") == IN_ORDER
+
+
+@pytest.mark.parametrize("has_expired", [False, True])
+@pytest.mark.parametrize(
+    "command",
+    [("EVAL", "redis.call('SET', 'a', 2) redis.call('GET', 'b')", "0"), ("DEL", "a", "b")],
+    ids=["script", "deletion"],
+)
+def test_an_expired_key_does_not_let_one_contract_call_another(command, has_expired):
+    client = Client(Cluster(size=1), 1)
+    client.ask("SET", "a", "1")
+    if has_expired:
+        client.ask("SET", "b", "old", "PX", "5000")
+    load(client, library("a", "redis.call('SET', 'b', 'derived')", "derive"))
+    load(client, library("b", "return {err='REFUSED only for contracts'}", "protect"))
+    client.cluster.clock.wall_shift_ms = 6_000
+    assert client.ask(*command)[:1] != b"-"
+    assert client.ask("GET", "b") == b"$7\r\nderived\r\n"

@@ -136,6 +136,10 @@ class View(Layers):
                 found.append(physical)
         return found
 
+    def deleted_among(self, written: list[bytes]) -> set[bytes]:
+        """Those engine keys from `written` that are deleted now."""
+        return {physical for physical in written if self._overlay[physical] is None}
+
     def values_before(self, written: list[bytes]) -> Iterator[tuple[bytes, bytes | bool]]:
         """(engine key, what `value` returned when the command began), once for each key. The value is also
         False if the key was lost, and if the command has flushed its database. All values together may not

@@ -142,15 +142,20 @@ class Contracts:
         scripts = context.scripts
         db, rights, used_us = context.db, context.rights, scripts.used_us
         began_us = scripts.now_us() - ran_us
+        deleted = view.deleted_among(due)
         context.rights = None
         view.is_locked = self.is_locked
         try:
             for physical, old in view.values_before(due):
+                if old is False and physical in deleted:
+                    # The key has only expired, or a script has created and deleted it. If an earlier
+                    # contract has written it since, that calls no further contract.
+                    continue
                 context.db, key = split_physical(physical)
                 for contract in self._matching(view, key):
                     new = view.value(physical)
                     if old is False and new is False:
-                        # The key has only expired, or a script has created and deleted it.
+                        # The new key has expired at once, or an earlier contract has deleted it.
                         break
                     scripts.used_us = used_us + scripts.now_us() - began_us
                     if scripts.used_us > scripts.run_us_max:
