@@ -223,3 +223,38 @@ def test_a_connect_callback_can_use_its_client_but_a_handler_that_interrupts_it_
         signal.signal(signal.SIGUSR1, usual)
     assert node.asked == [[b"SET", b"outer", b"1"]] * 2
     assert [b"CLIENT", b"SETNAME", b"mine"] in node.greetings
+
+
+@pytest.mark.real
+@pytest.mark.slow
+@pytest.mark.skipif(redis.VERSION < (6, 2), reason="the cache needs a newer release")
+@pytest.mark.parametrize(("name", "reply"), [("GET", b"1"), ("INCR", 2)])
+@pytest.mark.parametrize("is_sending", [True, False])
+def test_a_command_does_not_return_the_failed_read_of_a_handler(
+    is_sending, name, reply, tmp_path, monkeypatch
+):
+    """The handler's read cannot connect while the command is being sent. Later it meets a wrong type."""
+    from redis.cache import CacheConfig
+
+    def interrupted(*args, **options):
+        monkeypatch.undo()
+        usual(*args, **options)
+        with pytest.raises(redis.ConnectionError if is_sending else redis.ResponseError):
+            db.get("text" if is_sending else "list")
+
+    step = (socket.socket, "sendall") if is_sending else (Careful, "send_command")
+    usual = getattr(*step)
+    with quoit.connect(
+        f"file:{tmp_path}?idle_s=1",
+        protocol=3,
+        cache_config=CacheConfig(),
+        single_connection_client=True,
+        retry=Retry(NoBackoff(), 3),
+    ) as db:
+        db.mset({"count": 1, "text": "of the handler"})
+        db.rpush("list", "element")
+        # The command may wait for a reply that the handler has discarded.
+        db.connection.socket_timeout = 1
+        monkeypatch.setattr(*step, interrupted)
+        with suppress(quoit.OutcomeUnknown):
+            assert db.execute_command(name, "count", keys=["count"]) == reply

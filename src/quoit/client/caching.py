@@ -246,7 +246,7 @@ class Caching(CacheProxyConnection):
                 options["keys"] = keys = tuple(options["keys"])
                 if _can_follow(args, keys, self._conn.encoder):
                     args = cache_words(args)
-                    super().send_command(*args, **cache_options(args, options))
+                    self._send_read(args, cache_options(args, options))
                     return
             self._process_pending_invalidations()
         # redis-py would hold the pool's lock while it logs in and sends, so all threads would wait. In
@@ -255,6 +255,24 @@ class Caching(CacheProxyConnection):
         # Since 8.2, an interrupted read may have put a cached value aside for the next reply.
         self._pending_cache_hit: Any = _NO_HIT
         self._conn.send_command(*args, **options)
+
+    def _send_read(self, words: tuple[Any, ...], options: dict[str, Any]) -> None:
+        """Let redis-py answer a read from the cache, or send it. It remembers the read even if that fails.
+        A command that a signal handler has interrupted would then send the handler's read (`unsent` in
+        news.py), and return its value."""
+        try:
+            super().send_command(*words, **options)
+        except BaseException:
+            self._current_command_cache_key = None
+            raise
+
+    def read_response(self, *args: Any, **options: Any) -> Any:
+        """Forget a read that fails, as in `_send_read`. redis-py does so by itself since 8.2."""
+        try:
+            return super().read_response(*args, **options)
+        except BaseException:
+            self._current_command_cache_key = None
+            raise
 
     def send_packed_command(self, command: Any, check_health: bool = True) -> None:
         self._begin_command()
