@@ -280,3 +280,24 @@ def test_a_pop_that_is_closed_during_an_unrelated_command_is_in_doubt_too(
             may_go_on.set()
 
     asyncio.run(main())
+
+
+@pytest.mark.skipif(
+    isinstance(getattr(redis.Redis(), "single_connection_lock", None), type(threading.Lock())),
+    reason="in this release of redis-py, such a handler waits for the client's lock for ever",
+)
+@pytest.mark.parametrize("inner", [["GET"], ["INCR"], ["INCR", "GET"]])
+def test_a_write_whose_reply_a_handler_has_discarded_is_in_doubt(
+    name: str, inner: list[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def interrupted(*args: Any, **options: Any) -> Any:
+        monkeypatch.undo()
+        for command in inner:
+            db.execute_command(command, "other")
+        return db.parse_response(*args, **options)
+
+    with quoit.connect(f"memory:{name}", single_connection_client=True) as db:
+        monkeypatch.setattr(db, "parse_response", interrupted)
+        with pytest.raises(quoit.OutcomeUnknown):
+            db.incr("count")
+        assert db.get("count") == b"1"

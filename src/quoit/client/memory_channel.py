@@ -34,6 +34,7 @@ __all__ = ["LOST", "SILENT", "Channel", "Common", "is_news"]
 _MAYBE = "maybe applied"
 """The beginning of the errors for commands that were run, and whose reply is gone."""
 LOST = f"{_MAYBE}: the connection was closed before the reply"
+_TAKEN = f"{_MAYBE}: there is no reply"
 SILENT = "the store has sent nothing within the time-out"
 _PARSER_BYTES = 64 * 1024
 """The parser gets no further replies while it has this much, because hiredis moves its unparsed bytes after
@@ -223,7 +224,7 @@ class Channel:
     def _no_reply(self) -> redis.ConnectionError:
         if not self.pipe.closed:
             # A signal handler may have used the same connection between a command and its reply.
-            return redis.ConnectionError(f"{_MAYBE}: there is no reply")
+            return redis.ConnectionError(_TAKEN)
         if self.owes:
             # The rest of a pipeline that has waited runs after `send` has returned.
             self.progress = "cut"
@@ -302,6 +303,7 @@ class Common:
     _was_bound  whether the connection was closed after WATCH or MULTI, and the program has not learned that
     _choice  the database and the channel's `outer` at that moment, until the pool gets the connection back
     _sent    the names of the commands that were sent last
+    _interrupted  what `_sent` was when another command last began before its replies were read
     _monitor_s  how long a monitor waits for the next command, as in rule.py, or None for no limit
     """
 
@@ -311,6 +313,7 @@ class Common:
     _was_bound = False
     _choice: tuple[int, int] | None = None
     _sent: Sequence[Any] = ()
+    _interrupted: Sequence[Any] = ()
 
     def __init__(self, **options: Any) -> None:
         options.pop("parser_class", None)  # The replies go directly to the reader of hiredis.
@@ -347,6 +350,9 @@ class Common:
         pipeline whose first writes may have been applied. Raise DataError if the store could not read a
         transaction, as rule.py does. A WatchError would make the program send the same one for ever."""
         names, text = list(self._sent), str(error)
+        if text == _TAKEN:
+            # A signal handler that has taken the reply has also replaced `_sent`.
+            names += self._interrupted
         is_partial = len(names) > 1 and kind_of_pipeline(names) is Sent.PIPELINE
         has_written = any(kind_of(name) not in HARMLESS for name in names)
         if has_written and (is_partial or text.startswith(_MAYBE)):
@@ -358,6 +364,8 @@ class Common:
         """Call this before sending. No pool checks the connection of a single client or of a pipeline that
         watches keys, so it may still have the reply to an interrupted command."""
         is_stale = self._begins and channel.owes > 0 and not self._sends_ahead(channel)
+        if is_stale:
+            self._interrupted = self._sent
         must = is_stale and channel.discard_replies(self)
         self._begins = self._retry.is_of_client = False
         return must
