@@ -220,14 +220,22 @@ def _decide_without_job(state: ClusterState, seen: Observed, out: Decision) -> N
 
 
 def _needs_operator(state: ClusterState, seen: Observed) -> bool:
-    """Whether a failed job should say that nodes are lacking: a node is being decommissioned, or its time to
-    return is over. One that is dead sooner makes way for its successor (`auto_join`), or was taken back."""
+    """Whether a failed job should say that nodes are lacking: a shard's voter is being decommissioned, or its
+    time to return is over. One that is dead sooner makes way for its successor (`auto_join`), or was taken
+    back."""
     limit_us = state.settings.dead_after_s * 1_000_000
+    voters = _voters(state, seen)
     return any(
         node.state == DECOMMISSIONING
         or (node.state == DEAD and seen.away_us.get(node.id, 0) >= limit_us)
         for node in state.nodes
+        if node.id in voters
     )
+
+
+def _voters(state: ClusterState, seen: Observed) -> set[int]:
+    """The nodes that vote in some shard other than the meta shard."""
+    return {node for shard in state.shards for node in members_now(state, shard, seen).voters}
 
 
 def _finish_move(
@@ -359,7 +367,7 @@ def _stays_cancelled(state: ClusterState, seen: Observed) -> bool:
     last = state.jobs[-1] if state.jobs else None
     if last is None or last.state != "cancelled" or last.reason.startswith(SUPERSEDED):
         return False
-    voters = {node for shard in state.shards for node in members_now(state, shard, seen).voters}
+    voters = _voters(state, seen)
     for node in state.nodes:
         is_leaving = node.state == DECOMMISSIONING and not node.observer
         is_lost = node.state in (DEAD, REMOVED) and node.id in voters

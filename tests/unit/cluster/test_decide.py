@@ -749,3 +749,17 @@ def test_no_job_fails_while_a_node_makes_way_for_its_successor(states):
     state = after(after(state, Join(new)), NodeSeen(new))
     state = after(state, decide(state, replace(seen, connected=frozenset({1, 2, 4}))).change)
     assert [(step.add, step.remove) for step in state.running().steps] == [(4, 3)] * 4
+
+
+@pytest.mark.parametrize("observer", [False, True])
+@pytest.mark.parametrize("other", ["dead", "decommissioning"])
+def test_a_node_without_replicas_fails_no_job_while_another_makes_way(other, observer):
+    empty = NodeRecord(id=4, name="n4", observer=observer)
+    state = after(after(replace(record(nodes=3), level=9), Join(empty)), NodeSeen(empty))
+    seen = look(
+        state, connected=frozenset({1, 2}), away_us={3: 20_000_000, 4: 10**9}, empty={4: False}
+    )
+    state = after(after(state, SetState(4, other)), SetState(3, "dead"))
+    assert not after(state, decide(state, seen).change).jobs
+    late = replace(seen, away_us={3: 10**9, 4: 10**9})
+    assert after(state, decide(state, late).change).jobs[-1].state == "failed"
