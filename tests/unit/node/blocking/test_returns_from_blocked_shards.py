@@ -205,6 +205,39 @@ def test_a_job_goes_back_after_a_merge_whose_taker_has_a_copy_of_the_receipt(tak
     assert length(cluster) == 1
 
 
+@pytest.mark.parametrize(
+    "has_pin", [False, beyond("a merge keeps the taker's pinned copy without its reply", True)]
+)
+def test_a_job_goes_back_after_a_merge_whose_taker_has_kept_writing(has_pin):
+    cluster = make_cluster()
+    other, worker = Client(cluster, cluster.leader()), Client(cluster, cluster.follower())
+    other.ask("RPUSH", "q", "job")
+    cluster.edit = lose_replies
+    if has_pin:
+        # The pop is lost on its way, so its repetition runs.
+        cluster.slow.add((worker.number, other.number))
+    worker.ask("BLPOP", "q", "0")
+    if has_pin:
+        cluster.disconnect(worker.number, other.number)
+        cluster.release()
+        cluster.connect(worker.number, other.number)
+        cluster.pass_ms(300)
+    assert length(cluster) == 0
+    split(cluster)
+    taker, giver = other.node.serving[0], other.node.serving[1]
+    splitting = cluster.members[other.number].splitting
+    splitting.offer_us = 1 << 62
+    assert splitting.give(1, 0, giver.state.epoch) == ""
+    cluster.pass_ms(100)
+    assert giver.state.given
+    cluster.edit = None
+    keep_writing(other, key_in(cluster, 0), 17)
+    splitting.offer_us = 0
+    wait(cluster, 13)
+    assert taker.state.taken
+    assert length(cluster) == 1
+
+
 def assert_erasure_waits(cluster, replica):
     """The job goes back although the leader looks for old replies first, and erasure goes on later."""
     assert replica.drop_replies(14_000, cluster.clock.us)
