@@ -282,10 +282,13 @@ def test_a_pop_that_is_closed_during_an_unrelated_command_is_in_doubt_too(
     asyncio.run(main())
 
 
-@pytest.mark.skipif(
+_NEEDS_REENTRY = pytest.mark.skipif(
     isinstance(getattr(redis.Redis(), "single_connection_lock", None), type(threading.Lock())),
     reason="in this release of redis-py, such a handler waits for the client's lock for ever",
 )
+
+
+@_NEEDS_REENTRY
 @pytest.mark.parametrize("inner", [["GET"], ["INCR"], ["INCR", "GET"]])
 def test_a_write_whose_reply_a_handler_has_discarded_is_in_doubt(
     name: str, inner: list[str], monkeypatch: pytest.MonkeyPatch
@@ -301,3 +304,41 @@ def test_a_write_whose_reply_a_handler_has_discarded_is_in_doubt(
         with pytest.raises(quoit.OutcomeUnknown):
             db.incr("count")
         assert db.get("count") == b"1"
+
+
+@_NEEDS_REENTRY
+@pytest.mark.parametrize("steps", ["get close", "close get", "close get close"])
+def test_a_write_is_in_doubt_if_a_handler_reads_and_closes_the_client(
+    name: str, steps: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def interrupted(*args: Any, **options: Any) -> Any:
+        monkeypatch.undo()
+        for step in steps.split():
+            if step == "get":
+                db.get("other")
+            else:
+                db.close()
+        return db.parse_response(*args, **options)
+
+    with quoit.connect(f"memory:{name}", single_connection_client=True) as db:
+        monkeypatch.setattr(db, "parse_response", interrupted)
+        with pytest.raises(quoit.OutcomeUnknown):
+            db.incr("count")
+        assert db.get("count") == b"1"
+
+
+def test_an_earlier_write_puts_no_read_in_doubt(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    def close(*args: Any, **options: Any) -> Any:
+        monkeypatch.undo()
+        db.close()
+        db.close()
+        return db.parse_response(*args, **options)
+
+    with quoit.connect(f"memory:{name}") as db:
+        monkeypatch.setattr(db, "parse_response", close)
+        with pytest.raises(quoit.OutcomeUnknown):
+            db.incr("count")
+        monkeypatch.setattr(db, "parse_response", close)
+        with pytest.raises(redis.ConnectionError) as caught:
+            db.get("count")
+        assert not isinstance(caught.value, quoit.OutcomeUnknown)

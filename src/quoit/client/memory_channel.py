@@ -303,14 +303,17 @@ class Common:
     _was_bound  whether the connection was closed after WATCH or MULTI, and the program has not learned that
     _choice  the database and the channel's `outer` at that moment, until the pool gets the connection back
     _sent    the names of the commands that were sent last
-    _interrupted  what `_sent` was when another command last began before its replies were read
+    _interrupted  what `_sent` was when another command last began, or the connection was last closed, before
+             its replies were read
+    _was_answered  whether the connection was closed after all replies to `_sent` were read. Only an
+             interrupted command can miss one then
     _monitor_s  how long a monitor waits for the next command, as in rule.py, or None for no limit
     """
 
     db: Any
     _policy: type[SingleAttempt | AsyncSingleAttempt]
     _begins = False
-    _was_bound = False
+    _was_bound = _was_answered = False
     _choice: tuple[int, int] | None = None
     _sent: Sequence[Any] = ()
     _interrupted: Sequence[Any] = ()
@@ -350,7 +353,7 @@ class Common:
         pipeline whose first writes may have been applied. Raise DataError if the store could not read a
         transaction, as rule.py does. A WatchError would make the program send the same one for ever."""
         names, text = list(self._sent), str(error)
-        if text == _TAKEN:
+        if text == _TAKEN or (text == LOST and self._was_answered):
             # A signal handler that has taken the reply has also replaced `_sent`.
             names += self._interrupted
         is_partial = len(names) > 1 and kind_of_pipeline(names) is Sent.PIPELINE
@@ -368,6 +371,7 @@ class Common:
             self._interrupted = self._sent
         must = is_stale and channel.discard_replies(self)
         self._begins = self._retry.is_of_client = False
+        self._was_answered = False
         return must
 
     def _sends_ahead(self, channel: Channel) -> bool:
@@ -379,8 +383,11 @@ class Common:
 
     def _keep_state(self, channel: Channel | None) -> None:
         """Let the next connection use the database that the client has selected on this one, as in
-        careful.py. Also remember whether a transaction ends with this one."""
+        careful.py. Also remember whether a transaction or an unanswered command ends with this one."""
         if channel is not None and channel.ready:
+            self._was_answered = not channel.owes
+            if channel.owes:
+                self._interrupted = self._sent
             self.db = channel.lasting_db()
             self._was_bound = channel.needs_transaction()
             is_intact = channel.in_transaction() and not channel.pipe.closed
