@@ -13,7 +13,7 @@ import redis
 
 import quoit
 from quoit.base.errors import InvariantViolated
-from quoit.client.store import store_named
+from quoit.client.store import Store, store_named
 
 Connect = Callable[..., Any]
 
@@ -342,3 +342,24 @@ def test_an_earlier_write_puts_no_read_in_doubt(name: str, monkeypatch: pytest.M
         with pytest.raises(redis.ConnectionError) as caught:
             db.get("count")
         assert not isinstance(caught.value, quoit.OutcomeUnknown)
+
+
+@_NEEDS_REENTRY
+def test_a_read_whose_reply_a_delayed_handler_has_discarded_is_not_in_doubt(
+    name: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def interrupted(*args: Any) -> Any:
+        monkeypatch.undo()
+        signal.raise_signal(signal.SIGUSR1)
+        return Store.feed(*args)
+
+    usual = signal.signal(signal.SIGUSR1, lambda *_: db.get("other"))
+    try:
+        with quoit.connect(f"memory:{name}", single_connection_client=True) as db:
+            db.incr("count")
+            monkeypatch.setattr(Store, "feed", interrupted)
+            with pytest.raises(redis.ConnectionError) as caught:
+                db.get("count")
+            assert not isinstance(caught.value, quoit.OutcomeUnknown)
+    finally:
+        signal.signal(signal.SIGUSR1, usual)

@@ -84,6 +84,8 @@ class MemoryConnection(Common, NewsReader, AbstractConnection):
 
     def _send_words(self, words: tuple[Any, ...]) -> None:
         self._send(self._command_packer.pack(*words))
+        # Delayed signal handlers run next, and must not take an earlier write for the interrupted command.
+        self._sent = words[:1]
 
     def _open_channel(self) -> Channel:
         """The channel of a connection that was open a moment ago."""
