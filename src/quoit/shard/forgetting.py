@@ -75,7 +75,8 @@ class Forgetting:
                to that time are at least as old. The shard's time can jump, for instance when another node
                begins to lead, so it cannot say how old a receipt is
     _followed  the same for moments when it did not lead. They do not count for the receipts of blocking pops,
-               because a follower cannot know whether their nodes were able to ask for them
+               because a follower cannot know whether their nodes were able to ask for them. A split or a
+               merge can put a leader's marks here, too
     _stuck     (applied index, since when) if the replica waits there for a leader or for a commit
     _spared_us  until when erasure leaves the replies alone, because the replica was stuck or frozen for long
     """
@@ -266,7 +267,8 @@ class Forgetting:
 
     def marks(self, stamp_ms: int) -> Marks:
         """What this node knows of the age of the receipts up to `stamp_ms`, for a new half of the shard."""
-        return _up_to(sorted([*self._followed, *self._marks]), stamp_ms)
+        # After `renew_pops`, a moment can be in both. Its copies must not displace older marks.
+        return _up_to(dict(sorted([*self._followed, *self._marks])).items(), stamp_ms)
 
     @property
     def spared_us(self) -> int:
@@ -279,13 +281,21 @@ class Forgetting:
         self._spared_us = spared_us
 
     def note_merge(self, added: Kept) -> None:
-        """A merge brings these receipts, whose age begins now. Those that this shard had already keep their
-        old stamps. A leader of a build up to bd7f650c may also have left others the stamps of a shard whose
-        time is behind."""
+        """A merge adds these receipts, whose age begins now. A leader of a build up to bd7f650c may have left
+        them the stamps of a shard whose time is behind."""
         stamps = [stamp_of(receipt) for receipt in added.values() if receipt is not None]
         if stamps:
             self._marks = _up_to(self._marks, min(stamps) - 1)
             self._followed = _up_to(self._followed, min(stamps) - 1)
+
+    def renew_pops(self, shared: Mapping[bytes, bytes], stamp_ms: int) -> None:
+        """Both shards of a merge have these receipts, and nobody could ask for them between GIVE and TAKE.
+        So the count for pops begins anew. Other receipts up to `stamp_ms` keep their age, or none would go
+        while the shard keeps splitting and merging."""
+        stamps = [stamp_of(one) for one in shared.values() if one.startswith(_POPPED, HEAD_SIZE)]
+        if stamps:
+            self._followed = self.marks(stamp_ms)
+            self._marks = _up_to(self._marks, min(stamps) - 1)
 
     def trust_wall_clock(self, wall_ms: int, now_us: int) -> None:
         """Let receipts go at once that are long outdated by the wall clock. This is for a node that has just

@@ -403,10 +403,10 @@ class Receipts:
                 added[key] = receipt
         return added
 
-    def shared_with(self, others: Iterable[tuple[bytes, bytes]]) -> Kept:
+    def shared_with(self, others: Iterable[tuple[bytes, bytes]]) -> dict[bytes, bytes]:
         """This shard's own copies of another one's receipts. They come from a split, and `merge` leaves them
         their old stamps."""
-        shared: Kept = {}
+        shared: dict[bytes, bytes] = {}
         for other, receipt in others:
             key = self._prefix + other[len(self._prefix) :]
             own = self._applied.get(key)

@@ -330,6 +330,8 @@ class StateMachine:
             "nothing runs around a merge, and the shards are neighbours",
             shard=self.id, giver=take.giver,
         )  # fmt: skip
+        shared = self.receipts.shared_with(take.receipts)
+        self.receipts.forgetting.renew_pops(shared, state.stamp_ms - 1)
         state.taken = (*state.taken, take.giver)
         state.epoch = max(state.epoch, take.epoch) + 1
         state.stamp_ms = max(state.stamp_ms, take.stamp_ms)
@@ -344,10 +346,9 @@ class StateMachine:
         groups.append(self._clearing(take))
         groups.append(([], {**records, **index_keys(records)}))
         receipts = self.receipts.merge(take.receipts)
-        shared = self.receipts.shared_with(take.receipts)
         groups.append(([], receipts))
         self.receipts.apply(receipts)
-        self.receipts.forgetting.note_merge(receipts | shared)
+        self.receipts.forgetting.note_merge(receipts)
         self.deletions.reset(state.seq)
         self._go_on()
         self.take_slots(state.slot_low, take.slot_high)

@@ -1,9 +1,11 @@
-"""Receipts that a merge brings stay for their two minutes, whatever their stamps are."""
+"""Receipts that a merge brings stay for their two minutes, whatever their stamps are. Others still go."""
 
 import pytest
 
+from quoit.node.node import Node
 from quoit.shard import forgetting, retiming
-from quoit.shard.receipts import renewed
+from quoit.shard.receipts import receipts_range, renewed
+from tests.known_limits import beyond
 from tests.unit.node.expiry.test_clock_errors import HOUR_MS, Cluster
 from tests.unit.node.harness import Client
 from tests.unit.node.held_letters import key_in
@@ -31,3 +33,35 @@ def test_a_write_counts_once_if_a_merge_has_left_its_receipt_an_early_stamp(monk
     cluster.move_leader()
     Client(cluster, cluster.leader()).ask("SET", lower, "v")
     assert connection(cluster, 1, again=1).ask("INCR", upper) == b":1\r\n"
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("pop", "writers"),
+    [
+        ("LPOP q", "ab"),
+        beyond("each merge renews the receipts of pops that both shards have", "BLPOP q 0", "ab"),
+        beyond("an idle half brings back what the other has forgotten", "LPOP q", "b"),
+    ],
+)
+def test_a_receipt_goes_although_its_shard_keeps_splitting_and_merging(monkeypatch, pop, writers):
+    monkeypatch.setattr(Node, "check", lambda node: None)
+    monkeypatch.setattr(forgetting, "FORGET_MS", FORGET_MS)
+    cluster = Cluster()
+    other = Client(cluster, cluster.leader())
+    other.ask("RPUSH", "q", "job", "secret")
+    worker = Client(cluster, cluster.follower())
+    assert b"job" in worker.ask("BLPOP", "q", "0")
+    assert b"secret" in connection(cluster, other.number).ask(*pop.split())
+    for child in range(1, 13):
+        split(cluster, child=child)
+        for _ in range(4):
+            for key in writers:  # The upper half has "a", and the lower one "b".
+                other.ask("INCR", key)
+            cluster.pass_ms(FORGET_MS // 16, tick_ms=50)
+        giver = other.node.serving[child]
+        assert cluster.members[other.number].splitting.give(child, 0, giver.state.epoch) == ""
+        cluster.pass_ms(300)
+        assert child in other.node.serving[0].state.taken
+    kept = cluster.engines[other.number].scan(*receipts_range(0))
+    assert not any(b"secret" in receipt for _, receipt in kept)
