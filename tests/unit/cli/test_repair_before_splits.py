@@ -13,6 +13,7 @@ from quoit.cluster.changes import BeginSplit, Change, SetSettings
 from quoit.node.config import NodeConfig, PeerAddress
 from quoit.runtime.driver import Driver
 from quoit.runtime.options import NodeOptions
+from tests.known_limits import beyond
 from tests.real.nodes import PATIENCE_S
 from tests.unit.runtime.test_driver import OK, Client, until
 
@@ -120,3 +121,26 @@ def test_a_new_half_keeps_what_came_before_its_own_gap(tmp_path: Path) -> None:
     assert main.dispatch(["repair", str(tmp_path)]) != 0
     assert main.dispatch(["repair", str(tmp_path), "--accept-loss"]) == 0
     live(tmp_path, read)
+
+
+@pytest.mark.parametrize(
+    "has_started", [True, beyond("a rescue does not apply the log of a new half", False)]
+)
+def test_a_rescue_after_a_repair_has_all_slots(tmp_path: Path, has_started: bool) -> None:
+    """docs/how-to/rescue.md states this limit."""
+    source = tmp_path / "source"
+
+    async def write(driver: Driver) -> None:
+        await change_setting(driver)
+        await split(driver, 0, 8192)
+        assert await Client(driver).insist("SET", UPPER, "1") == OK
+
+    async def read(driver: Driver) -> None:
+        assert await Client(driver).insist("GET", UPPER) == b"$1\r\n1\r\n"
+
+    source.mkdir()
+    live(source, write)
+    repair_without_data(source, has_gap=True)
+    if has_started:
+        live(source, read)
+    assert main.dispatch(["rescue", str(source), "--into", str(tmp_path / "rescued")]) == 0
