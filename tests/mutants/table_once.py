@@ -148,6 +148,28 @@ ONCE_MUTANTS = [
         "::test_a_write_counts_once_if_a_merge_has_left_its_receipt_an_early_stamp",
     ),
     Mutant(
+        id="xSharedPopIsOld",
+        what="a merge leaves its old age to the receipt of a pop that both shards have",
+        module="quoit.shard.forgetting",
+        function="Forgetting.renew_pops",
+        old="if stamps:",
+        new="if False:",
+        checks="test",
+        test="tests/unit/node/blocking/test_returns_from_blocked_shards.py"
+        "::test_a_job_goes_back_after_a_merge_whose_taker_has_a_copy_of_the_receipt[raft-writes]",
+    ),
+    Mutant(
+        id="xMergeRenewsAll",
+        what="a shard that keeps splitting and merging forgets nothing once it has the receipt of a pop",
+        module="quoit.shard.forgetting",
+        function="Forgetting.renew_pops",
+        old="self._followed = self.marks(stamp_ms)",
+        new="pass",
+        checks="test",
+        test="tests/unit/node/receipts/test_age_after_a_merge.py"
+        "::test_a_receipt_goes_although_its_shard_keeps_splitting_and_merging[raft-LPOP q-ab]",
+    ),
+    Mutant(
         id="xI8o",
         what="an outage makes a pop's receipt old before its node can ask for it",
         module="quoit.shard.forgetting",
