@@ -546,9 +546,7 @@ def test_a_node_that_hears_only_observers_may_be_the_one_that_is_cut_off(tab):
     frame.shards = large_frame(4, 2, down=(1, 2)).shards
     for node in frame.nodes[3:]:
         node.observer = True
-    assert (
-        "may be cut off. Send a frozen node" in tab("say(prepare(given).truth.advice);", frame)[0]
-    )
+    assert "they may be frozen, or" in tab("say(prepare(given).truth.advice);", frame)[0]
 
 
 @pytest.mark.slow

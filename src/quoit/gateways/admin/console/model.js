@@ -153,7 +153,7 @@ function truth(f) {
         : f.all ? `${some(cut.length, f, 'accepts', 'accept')} no writes.` : `${some(cut.length, f, 'has', 'have')} no leader.`,
       rest: f.all ? `${away}With write-all, a write needs every replica. Most reads go on.`
         : `${away}${keys} be read or written through ${me}.${record}`,
-      advice: remedy(cut) + (alone ? ` If they are running, check the network: ${me} may be cut off. Send a frozen node SIGCONT.` : '')
+      advice: remedy(cut) + (alone ? ` If they are running, they may be frozen, or ${me} may be cut off.` : '')
         + (f.all || !cut.some((s) => s.gone.length) ? '' : ' If a shard has lost its majority for good, see quoit rescue --help.'),
     };
   }
