@@ -102,3 +102,13 @@ def test_no_frame_of_an_interrupted_login_has_the_password(
             con.execute("select 1")
     for frame, _ in walk_tb(caught.tb.tb_next):
         assert "sesame" not in repr(frame.f_locals), frame
+
+
+def test_a_statement_keeps_its_error_after_one_from_code_without_a_module(
+    con: quoit.sql.Connection,
+) -> None:
+    try:
+        exec("raise LookupError", {"__name__": None})
+    except LookupError:
+        with pytest.raises(sqlite3.IntegrityError):
+            con.execute("insert into t values (1), (1)")

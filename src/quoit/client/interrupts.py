@@ -94,7 +94,7 @@ def refuse_reentry(caller: FrameType, *, has_doubt: bool) -> None:
 
 def _may_have_password(frame: FrameType) -> bool:
     """Whether this frame runs a module through which a login passes."""
-    module: str = frame.f_globals.get("__name__", "")
+    module = str(frame.f_globals.get("__name__"))  # Generated code may have None there.
     return module.startswith(("redis.", "quoit.client.")) or module == "ssl"
 
 
