@@ -458,6 +458,18 @@ def test_a_pooled_client_can_send_a_transaction_as_single_commands(name: str) ->
     assert db.get("k") == b"v"
 
 
+def test_an_exception_behind_a_reply_ends_the_transaction_of_a_pooled_client() -> None:
+    def interrupt(*_: object, **__: object) -> None:
+        raise KeyboardInterrupt
+
+    db = quoit.connect("memory:")
+    db.set("k", "v")
+    db.set_response_callback("MULTI", interrupt)
+    with pytest.raises(KeyboardInterrupt):
+        db.execute_command("MULTI")
+    assert db.get("k") == b"v"
+
+
 _FORKED = """
 import ctypes, os
 import quoit, redis

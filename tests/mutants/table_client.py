@@ -274,7 +274,8 @@ CLIENT_MUTANTS = [
         old="        or (self.left and self.in_transaction())\n",
         new="",
         checks="test",
-        test=_TEST_MEMORY + "test_a_pooled_client_can_send_a_transaction_as_single_commands",
+        test=_TEST_MEMORY
+        + "test_an_exception_behind_a_reply_ends_the_transaction_of_a_pooled_client",
     ),
     Mutant(
         id="xA4",
