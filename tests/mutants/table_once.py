@@ -159,6 +159,17 @@ ONCE_MUTANTS = [
         "::test_a_job_goes_back_after_a_merge_whose_taker_has_a_copy_of_the_receipt[raft-writes]",
     ),
     Mutant(
+        id="xMergeKeepsStripped",
+        what="a merge keeps the taker's copy of a pop's receipt without its reply",
+        module="quoit.node.services.splitting",
+        function="Splitting._restores_replies",
+        old="return bool(restored) and",
+        new="return False and",
+        checks="test",
+        test="tests/unit/node/blocking/test_returns_from_blocked_shards.py"
+        "::test_a_job_goes_back_after_a_merge_whose_taker_has_kept_writing[raft-True]",
+    ),
+    Mutant(
         id="xMergeRenewsAll",
         what="a shard that keeps splitting and merging forgets nothing once it has the receipt of a pop",
         module="quoit.shard.forgetting",

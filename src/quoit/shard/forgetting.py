@@ -29,7 +29,7 @@ from quoit.shard.receipt_format import (
     with_reply,
 )
 
-__all__ = ["FORGET_MS", "Forgetting", "Marks"]
+__all__ = ["FORGET_MS", "Forgetting", "Marks", "has_lost_job"]
 
 FORGET_MS = 120_000
 """How long receipts are kept if nothing follows in their place. Repetitions come much earlier."""
@@ -315,6 +315,12 @@ class Forgetting:
         that it saw, but their stamps are above `stamp_ms`, the last applied one."""
         self._marks = _up_to(self._marks, stamp_ms)
         self._next_ms = 0
+
+
+def has_lost_job(copy: bytes, receipt: bytes) -> bool:
+    """Whether `receipt` may have what a blocking pop took, and `copy` has dropped that reply as too old."""
+    own, other = (Holders.split(one[HEAD_SIZE:])[1] for one in (copy, receipt))
+    return own == TOO_OLD and other not in _WITHOUT_DATA and receipt.startswith(_POPPED, HEAD_SIZE)
 
 
 def _add_mark(marks: Marks, stamp_ms: int, now_us: int) -> None:

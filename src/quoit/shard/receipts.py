@@ -17,14 +17,14 @@ who has got it (holders.py). Below level 9, only the memory of the leader does. 
 blocking command sends the next one at once, so these commands have places of their own (node/numbering.py).
 
 A split gives both halves all receipts, and only one of them goes on changing each. A merge keeps the newer
-one.
+one. Of two equal ones it keeps the taker's, which first gets a pop's reply back if it has dropped it.
 """
 
 from collections.abc import Container, Iterable, Sequence
 
 import msgspec
 
-from quoit.shard.forgetting import Forgetting
+from quoit.shard.forgetting import Forgetting, has_lost_job
 from quoit.shard.holders import UNNAMED, Holders
 from quoit.shard.receipt_format import (
     BLOCKING_PLACES,
@@ -413,6 +413,17 @@ class Receipts:
             if own is not None and _age(own) == _age(receipt):
                 shared[key] = own
         return shared
+
+    def restored(self, others: Iterable[tuple[bytes, bytes]], now_ms: int) -> Kept:
+        """Those of another shard's receipts of pops whose copies in this one have lost their replies. `merge`
+        would keep these copies, so the leader replaces them first."""
+        found = []
+        for other, receipt in others:
+            key = self._prefix + other[len(self._prefix) :]
+            own = self._applied.get(key)
+            if own is not None and _age(own) == _age(receipt) and has_lost_job(own, receipt):
+                found.append((key, receipt))
+        return dict(renewed(found, now_ms))
 
 
 def renewed(records: Iterable[tuple[bytes, bytes]], now_ms: int) -> list[tuple[bytes, bytes]]:

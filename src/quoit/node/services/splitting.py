@@ -446,6 +446,8 @@ class Splitting(Service):
             and core.members == state.members
             and core.takes_proposals()
         )
+        if ready and split.take is not None and self._restores_replies(replica, split.take, now_us):
+            return
         data = self._entry(replica, split) if ready else None
         if data is not None:
             self.disk.space.claim(len(data))
@@ -465,6 +467,13 @@ class Splitting(Service):
             if split.kind == GIVE and self._estate(replica) is None:
                 # It has grown. The next request gets that as its answer.
                 self.splits.pop(replica.id, None)
+
+    def _restores_replies(self, replica: Replica, take: Take, now_us: int) -> bool:
+        """Propose to give back to the taker's receipts the replies that only the giver still has. They may be
+        the only copies of jobs. Returns whether there is such an entry, for which TAKE has to wait."""
+        now_ms = replica.now_ms()
+        restored = replica.receipts.restored(take.receipts, now_ms)
+        return bool(restored) and replica.propose_own(restored, {}, now_ms, now_us)
 
     def _unlock(self, replica: Replica, split: Running) -> None:
         """Let the shard's commands go on."""

@@ -7,7 +7,6 @@ from quoit.node.numbering import Claim, Counted
 from quoit.node.services import returning
 from quoit.node.services.participant import End
 from quoit.shard import forgetting
-from tests.known_limits import beyond
 from tests.unit.node.blocking.test_late_returns import length, lose_replies, wait
 from tests.unit.node.harness import Client, Cluster
 from tests.unit.node.held_letters import HeldLetters, another_leaders_shard, key_in
@@ -170,10 +169,7 @@ def test_a_job_goes_back_after_a_merge_has_waited_for_its_taker(monkeypatch, era
     assert not cluster.nodes[taker].replicas[0].drop_replies(0, cluster.clock.us)
 
 
-@pytest.mark.parametrize(
-    "taker_does",
-    ["nothing", "writes", beyond("a merge keeps the taker's copy without its reply", "erases")],
-)
+@pytest.mark.parametrize("taker_does", ["nothing", "writes", "erases"])
 def test_a_job_goes_back_after_a_merge_whose_taker_has_a_copy_of_the_receipt(taker_does):
     cluster = make_cluster()
     other, node = Client(cluster, cluster.leader()), cluster.follower()
@@ -205,9 +201,7 @@ def test_a_job_goes_back_after_a_merge_whose_taker_has_a_copy_of_the_receipt(tak
     assert length(cluster) == 1
 
 
-@pytest.mark.parametrize(
-    "has_pin", [False, beyond("a merge keeps the taker's pinned copy without its reply", True)]
-)
+@pytest.mark.parametrize("has_pin", [False, True])
 def test_a_job_goes_back_after_a_merge_whose_taker_has_kept_writing(has_pin):
     cluster = make_cluster()
     other, worker = Client(cluster, cluster.leader()), Client(cluster, cluster.follower())
