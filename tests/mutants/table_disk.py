@@ -575,6 +575,16 @@ DISK_MUTANTS = [
         test=_TEST_BUFFERED + "test_a_snapshot_keeps_index_entries_whose_deletion_was_buffered",
     ),
     Mutant(
+        id="xE50",
+        what="the applied index reaches the engine without the records of a failed write",
+        module="quoit.storage.buffered",
+        function="BufferedEngine._move_piece",
+        old="chain(piece.items(), self._moving), data_before",
+        new="self._moving, self._moving_data",
+        checks="test",
+        test=_TEST_BUFFERED + "test_the_records_of_a_failed_write_stay_in_the_buffer",
+    ),
+    Mutant(
         id="xE12",
         what="a node without followers keeps its old log on a full disk",
         module=_DISK,

@@ -325,8 +325,10 @@ class BufferedEngine:
         return True
 
     def _move_piece(self, records: int, room: int) -> bool:
-        """Move up to so many frozen records, or about `room` bytes. Return whether none is left."""
+        """Move up to so many frozen records, or about `room` bytes. Return whether none is left. If the write
+        fails, they remain to be moved."""
         piece: Items = {}
+        data_before = self._moving_data
         while room > 0 and (count := min(records - len(piece), self._moving_data, _STEP_RECORDS)):
             step = dict(islice(self._moving, count))
             self._moving_data -= count
@@ -337,8 +339,13 @@ class BufferedEngine:
             # The node's own records come last, so that their applied index never exceeds the data. They move
             # together, because a split changes the records of two shards.
             piece.update(self._moving)
-        if piece:
-            self._engine.write([([], piece)])
+        try:
+            if piece:
+                self._engine.write([([], piece)])
+        except Exception:
+            # A node that stops may still move the rest. Its applied index would then cover missing data.
+            self._moving, self._moving_data = chain(piece.items(), self._moving), data_before
+            raise
         return last
 
     def _move_frozen(self) -> None:
@@ -370,8 +377,8 @@ class BufferedEngine:
 
     def _settle_index(self) -> None:
         if self._index:
+            self._engine.write([([], self._index)])
             index, self._index = self._index, {}
-            self._engine.write([([], index)])
             self._note_index(index)
 
     def _note_index(self, items: Items) -> None:

@@ -256,6 +256,34 @@ def test_a_reply_that_cannot_be_handed_over_stops_the_node(tmp_path):
     run(main)
 
 
+def test_a_write_to_the_engine_that_fails_during_a_stop_loses_no_keys(tmp_path):
+    """The server of a `file:` store completes its stop even then, and flushes the engine."""
+    keys = [f"k{number}" for number in range(3000)]
+
+    async def main():
+        driver = Driver(options(tmp_path, engine="rocks"))
+        await driver.start()
+        pairs = [word for key in keys for word in (key, "1")]
+        assert await Client(driver).ask("MSET", *pairs) == OK
+        inner = driver.directory.engine._engine
+
+        def fail(groups):
+            del inner.write
+            raise DiskFault("no luck with the disk")
+
+        inner.write = fail
+        driver.node.disk.compaction.want_flush()
+        await driver.stop()
+        assert "no luck with the disk" in driver.failed.result()
+        driver = Driver(options(tmp_path, engine="rocks"))
+        await driver.start()
+        found = await Client(driver).ask("EXISTS", *keys)
+        await driver.stop()
+        assert found == b":3000\r\n"
+
+    run(main)
+
+
 def test_a_flush_that_fails_stops_the_node(tmp_path):
     async def main():
         driver = Driver(options(tmp_path))

@@ -5,6 +5,7 @@ import random
 
 import pytest
 
+from quoit.base.errors import DiskFault
 from quoit.storage.buffered import BufferedEngine
 from quoit.storage.memory import MemoryEngine
 from tests.known_limits import beyond
@@ -123,6 +124,28 @@ def test_reading_a_range_does_not_wait_for_other_records(read):
     engine.write([([], {b"ma": b"1", b"mz": b"1"})])
     assert list(getattr(engine, read)(b"m", b"mb")) == [(b"ma", b"1")]
     assert b"mz" not in inner.data
+
+
+@pytest.mark.parametrize("failing", range(4))
+@pytest.mark.parametrize("cause", ["settle", "scan"])
+def test_the_records_of_a_failed_write_stay_in_the_buffer(monkeypatch, cause, failing):
+    """The four writes are the expiry index and three pieces, the last of them with the state record."""
+    inner, engine = made()
+    records = {b"m%d" % number: b"v" for number in range(5000)}
+    engine.write([([], records), ([], {b"x1": b""}), ([], {STATE: b"1"})])
+    write, calls = inner.write, itertools.count()
+
+    def fail_once(groups):
+        if next(calls) == failing:
+            raise DiskFault("no luck with the disk")
+        write(groups)
+        assert STATE not in inner.data or inner.data.keys() >= records.keys()
+
+    monkeypatch.setattr(inner, "write", fail_once)
+    with pytest.raises(DiskFault):
+        settle(engine, 2000) if cause == "settle" else engine.scan(b"m", b"n")
+    settle(engine, 1)
+    assert inner.data == records | {b"x1": b"", STATE: b"1"}
 
 
 def test_a_scan_of_the_expiry_index_leaves_records_where_they_are():
