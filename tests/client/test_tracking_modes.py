@@ -66,3 +66,47 @@ def test_a_read_that_was_given_up_costs_no_later_command_its_reply(
         connection.send_packed_command(connection.pack_commands([("ECHO", "a"), ("ECHO", "b")]))
         assert [connection.read_response(), connection.read_response()] == [b"a", b"b"]
         db.connection_pool.release(connection)
+
+
+def _close_before_the_reply(db: redis.Redis, monkeypatch: pytest.MonkeyPatch) -> None:
+    def close(*args: Any, **options: Any) -> Any:
+        monkeypatch.undo()
+        db.close()
+        return db.parse_response(*args, **options)
+
+    monkeypatch.setattr(db, "parse_response", close)
+
+
+@pytest.mark.parametrize("value", [b"secret", b"OK"])
+@pytest.mark.parametrize("mode", ["plain", "optin"])
+def test_a_read_in_memory_is_sent_again_if_its_client_was_closed_before_the_reply(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, mode: str, value: bytes
+) -> None:
+    predicate = None if mode == "plain" else lambda *_: True
+    config = cache.CacheConfig(tracking_mode=cache.TrackingMode(mode), cache_predicate=predicate)
+    with quoit.connect(f"memory:{tmp_path}", protocol=3, cache_config=config) as db:
+        db.set("k", value)
+        _close_before_the_reply(db, monkeypatch)
+        assert db.get("k") == value
+        db.set("k", "newer")
+        assert db.get("k") == b"newer"
+
+
+def test_a_handler_never_takes_a_missing_reply_for_ok(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def interrupted(*args: Any, **options: Any) -> Any:
+        monkeypatch.undo()
+        _close_before_the_reply(db, monkeypatch)
+        with pytest.raises(quoit.OutcomeUnknown):
+            db.set("other", 1)
+        raise KeyboardInterrupt
+
+    config = cache.CacheConfig(
+        tracking_mode=cache.TrackingMode.OPTIN, cache_predicate=lambda *_: True
+    )
+    options = {"protocol": 3, "cache_config": config, "single_connection_client": True}
+    with quoit.connect(f"memory:{tmp_path}", **options) as db:
+        monkeypatch.setattr(db.connection._conn, "read_response", interrupted)
+        with pytest.raises(KeyboardInterrupt):
+            db.get("k")

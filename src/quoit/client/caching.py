@@ -203,7 +203,11 @@ class Caching(CacheProxyConnection):
 
     def _read_caching_reply(self, **options: Any) -> None:
         self._awaits_ok = False
-        super()._read_caching_reply(**options)
+        try:
+            self._conn.reads_ok = True
+            super()._read_caching_reply(**options)
+        finally:
+            self._conn.reads_ok = False
 
     def register_connect_callback(self, callback: Any) -> None:
         """A PubSub calls this when it has taken the connection, and gets a plain one instead. The proxy lacks
@@ -219,6 +223,7 @@ class Caching(CacheProxyConnection):
         finalizer may have interrupted a change of the cache. That change goes on in the old map, where it
         could otherwise remove a new entry from the index, so that no news would ever find it."""
         self._awaits_ok = False
+        self._conn.reads_ok = False
         self._conn.note_command()
         lock: Any = self._cache_lock
         if lock._is_owned():

@@ -193,6 +193,9 @@ class MemoryConnection(Common, NewsReader, AbstractConnection):
             try:
                 reply = self._read(decode, disconnect_on_error, options.get("timeout", ...))
             except redis.ConnectionError as error:
+                if self.reads_ok and not (self._logs_in or options.get("push_request")):
+                    # The read's own reply is missing, too. Sent again now, it would be taken for this one.
+                    return b"OK"
                 # A login or a search for news would take the reply to the cache's read for its own.
                 words = None if self._logs_in or options.get("push_request") else self.unsent()
                 if words is None:

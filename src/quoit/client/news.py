@@ -22,10 +22,11 @@ class NewsReader(ConnectionBase):
 
     has_cache  whether the connection belongs to redis-py's cache (caching.py)
     reads_news  whether the thread that holds the cache's lock is reading its news
+    reads_ok  whether the cache is reading the reply to the CLIENT CACHING before the present read
     _cache_lock  what other threads hold while they read its news, if it does
     """
 
-    has_cache = reads_news = False
+    has_cache = reads_news = reads_ok = False
 
     def serve_cache(self, lock: Any) -> None:
         """Note that the connection belongs to the cache, and let exceptions pass its parser. Newer parsers
