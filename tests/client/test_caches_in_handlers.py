@@ -105,3 +105,21 @@ def test_nobody_else_gets_the_reply_of_a_handler_that_interrupts_the_news(
         with db.client() as first, db.client() as second:
             for client in (first, second, reader):
                 assert client.echo("own") == b"own"
+
+
+def test_a_single_client_keeps_no_value_that_a_handler_has_just_replaced(
+    quoit_memory: MemoryStore, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def write_first(entries: Any, entry: Any) -> Any:
+        if entry.status is cache.CacheEntryStatus.VALID:
+            monkeypatch.undo()
+            _write(db)
+        return keep(entries, entry)
+
+    keep = cache.DefaultCache.set
+    options = {"protocol": 3, "cache_config": cache.CacheConfig(), "single_connection_client": True}
+    with quoit_memory.client(**options) as db:
+        db.set("k", "old")
+        monkeypatch.setattr(cache.DefaultCache, "set", write_first)
+        assert db.get("k") == b"old"
+        assert db.get("k") == b"of the handler"

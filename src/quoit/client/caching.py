@@ -158,12 +158,14 @@ class Caching(CacheProxyConnection):
 
     _cached_db  the database whose values the cache contains
     _awaits_ok  whether the reply to a CLIENT CACHING comes before that to the present command
+    _commands   how many commands and pipelines have begun
     """
 
     _conn: Any
     _cache: Any
     _cached_db: Any
     _awaits_ok = False
+    _commands = 0
 
     @classmethod
     def adopt(cls, proxy: Any, lock: Any) -> None:
@@ -224,6 +226,7 @@ class Caching(CacheProxyConnection):
         could otherwise remove a new entry from the index, so that no news would ever find it."""
         self._awaits_ok = False
         self._conn.reads_ok = False
+        self._commands += 1
         self._conn.note_command()
         lock: Any = self._cache_lock
         if lock._is_owned():
@@ -273,11 +276,17 @@ class Caching(CacheProxyConnection):
 
     def read_response(self, *args: Any, **options: Any) -> Any:
         """Forget a read that fails, as in `_send_read`. redis-py does so by itself since 8.2."""
+        commands = self._commands
         try:
             return super().read_response(*args, **options)
         except BaseException:
             self._current_command_cache_key = None
             raise
+        finally:
+            if self._commands != commands:
+                # A signal handler has used this connection, and may have read the news about the reply before
+                # the cache kept it.
+                self._conn.forget_cached()
 
     def send_packed_command(self, command: Any, check_health: bool = True) -> None:
         self._begin_command()
