@@ -9,10 +9,13 @@ import pytest
 import redis
 
 import quoit
+from tests.known_limits import beyond
 from tests.real.nodes import PATIENCE_S
 
 cache = pytest.importorskip("redis.cache", reason="this redis-py has no cache")
 pytestmark = pytest.mark.skipif(redis.VERSION < (8, 2), reason="older caches have only one mode")
+
+_LOST_HIT = "closing discards the cached value, and the connection judges by its previous command"
 
 
 @pytest.mark.slow
@@ -110,3 +113,17 @@ def test_a_handler_never_takes_a_missing_reply_for_ok(
         monkeypatch.setattr(db.connection._conn, "read_response", interrupted)
         with pytest.raises(KeyboardInterrupt):
             db.get("k")
+
+
+@pytest.mark.parametrize("previous", ["GET", beyond(_LOST_HIT, "INCR")])
+def test_a_cached_read_is_not_in_doubt_if_its_client_is_closed(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, previous: str
+) -> None:
+    with quoit.connect(f"memory:{tmp_path}", protocol=3, cache_config=cache.CacheConfig()) as db:
+        db.set("k", "value")
+        db.get("k")
+        db.execute_command(previous, "other")
+        _close_before_the_reply(db, monkeypatch)
+        with pytest.raises(redis.ConnectionError) as caught:
+            db.get("k")
+        assert not isinstance(caught.value, quoit.OutcomeUnknown)
