@@ -808,19 +808,24 @@ import sys
 from pathlib import Path
 from quoit.base.errors import DiskFault
 from quoit.client.directory_server import main
+from quoit.node.node import Node
 from quoit.runtime.upkeep import Upkeep
 
 def close(*_):
     raise DiskFault("a flush failed: Disk quota exceeded")
 
-Upkeep.close = close
+if sys.argv[2] == "flush":
+    Upkeep.close = close
+else:
+    Node.begin_stop = close
 sys.exit(main(Path(sys.argv[1]), 1000))
 """
 
 
 @pytest.mark.slow
-def test_a_server_logs_an_error_of_its_last_flush(directory: Path) -> None:
-    command = [sys.executable, "-c", FAILS_TO_FLUSH, str(directory)]
+@pytest.mark.parametrize("step", ["flush", "turn"])
+def test_a_server_logs_an_error_of_its_last_steps(directory: Path, step: str) -> None:
+    command = [sys.executable, "-c", FAILS_TO_FLUSH, str(directory), step]
     with subprocess.Popen(command, stderr=subprocess.PIPE) as server:
         try:
             until((directory / "sock").exists)

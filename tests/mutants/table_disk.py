@@ -585,6 +585,17 @@ DISK_MUTANTS = [
         test=_TEST_BUFFERED + "test_the_records_of_a_failed_write_stay_in_the_buffer",
     ),
     Mutant(
+        id="xE51",
+        what="a node that has failed stores its state in memory when it stops",
+        module="quoit.runtime.driver",
+        function="Driver.fail",
+        old="self.upkeep.distrust()",
+        new="pass",
+        checks="test",
+        test="tests/unit/runtime/test_driver.py"
+        "::test_a_node_that_has_failed_does_not_store_its_state_when_it_stops",
+    ),
+    Mutant(
         id="xE12",
         what="a node without followers keeps its old log on a full disk",
         module=_DISK,

@@ -16,7 +16,7 @@ from typing import TextIO, cast
 import msgspec
 import structlog
 
-from quoit.base.errors import BadRequest, EngineDamaged, QuoitError
+from quoit.base.errors import BadRequest, DiskFault, EngineDamaged, QuoitError
 from quoit.base.slots import META_SHARD
 from quoit.client.server_log import REASON_MARK
 from quoit.gateways.resp.gateway import RespGateway, settings_of_process
@@ -203,6 +203,8 @@ async def _serve(options: NodeOptions, lock: DirectoryLock, idle_s: float, outpu
         # No client reads the standard output any more.
         output.write(f"the server could not end cleanly: {error}\n")
         raise
+    if driver.failed.done():
+        raise DiskFault(driver.failed.result())  # The driver has logged it.
 
 
 def _has_work(driver: Driver) -> bool:

@@ -27,6 +27,7 @@ class Upkeep:
     lacks_room  is called if a flush has to wait for room on the disk
     fail     is called with a message and the error if the engine can no longer be used
     compacted  is called after each compaction
+    _is_trusted  whether `close` may write what is only in memory
     _compactor  the thread that compacts and erases, so that flushes need not wait for that
     _compacting  the newest compaction
     _compacts_again  whether something was deleted since it began
@@ -54,6 +55,7 @@ class Upkeep:
         self._compactor = started_thread("quoit-compact")
         self._compacting: asyncio.Future[None] | None = None
         self._compacts_again = False
+        self._is_trusted = True
         self._lock = Lock()
 
     def flush(self, token: int) -> None:
@@ -124,14 +126,19 @@ class Upkeep:
             # A flush may be under way in that thread.
             self._executor.submit(self._engine.flush).result(_SAVE_S)
 
+    def distrust(self) -> None:
+        """The node has failed, so its state in memory may be wrong. `close` leaves the rest to the log."""
+        self._is_trusted = False
+
     def close(self, damaged: Callable[[EngineDamaged], object]) -> None:
         """Write everything to the disk, so that the next start has no entries to apply again, and close the
         engine. Calls `damaged` if the next start has to repair it."""
         self._compactor.shutdown(wait=False)
         try:
-            self._empty_buffer()
-            with suppress(DiskFull):
-                self._engine.flush()
+            if self._is_trusted:
+                self._empty_buffer()
+                with suppress(DiskFull):
+                    self._engine.flush()
         except EngineDamaged as error:
             damaged(error)
         if self._lock.locked():

@@ -257,7 +257,7 @@ def test_a_reply_that_cannot_be_handed_over_stops_the_node(tmp_path):
 
 
 def test_a_write_to_the_engine_that_fails_during_a_stop_loses_no_keys(tmp_path):
-    """The server of a `file:` store completes its stop even then, and flushes the engine."""
+    """The server of a `file:` store completes its stop even then."""
     keys = [f"k{number}" for number in range(3000)]
 
     async def main():
@@ -280,6 +280,25 @@ def test_a_write_to_the_engine_that_fails_during_a_stop_loses_no_keys(tmp_path):
         found = await Client(driver).ask("EXISTS", *keys)
         await driver.stop()
         assert found == b":3000\r\n"
+
+    run(main)
+
+
+def test_a_node_that_has_failed_does_not_store_its_state_when_it_stops(tmp_path):
+    async def main():
+        driver = Driver(options(tmp_path, engine="rocks"))
+        await driver.start()
+        assert await Client(driver).ask("SET", "key", "value") == OK
+        engine = driver.directory.engine
+        (physical,) = [key for key, _ in engine.walk(b"m", b"n") if key.endswith(b"key")]
+        engine.write([([], {physical: None})])
+        driver.crash(ValueError("a bug has changed the data in memory"))
+        await driver.stop()
+        driver = Driver(options(tmp_path, engine="rocks"))
+        await driver.start()
+        found = await Client(driver).ask("GET", "key")
+        await driver.stop()
+        assert found == b"$5\r\nvalue\r\n"
 
     run(main)
 
