@@ -36,6 +36,7 @@ from quoit.runtime.disk import survived
 from quoit.runtime.opening import DataDirectory
 from quoit.runtime.paths import exists, matching
 from quoit.runtime.upkeep import Upkeep
+from quoit.shard.forgetting import FORGET_MS
 from quoit.shard.history_clock import HISTORY_LEVEL
 from quoit.storage.log_format import segment_number
 from quoit.storage.small_file import read_file, replace_file
@@ -169,6 +170,8 @@ class Erasure:
         def has_caught_up() -> bool:
             return self._is_current() and self._has_reached(goals)
 
+        # A round is often due right after a long freeze. Giving up would keep the replies for hours.
+        await self._until(self._may_drop_replies, FORGET_MS / 1000)
         # A shard without a leader must not keep the data of all others on the disk.
         missing = ""
         if not await self._until(
@@ -283,6 +286,11 @@ class Erasure:
         found = []
         self._runner.run(lambda: found.append(self._member.expiry.has_expired(before_ms)))
         return any(found)
+
+    def _may_drop_replies(self) -> bool:
+        """False while a replica here spares its replies, as it does for a while after a long outage."""
+        now_us, replicas = self._member.clock.now_us(), self._member.shards.replicas
+        return all(one.receipts.forgetting.may_erase(now_us) for one in replicas.values())
 
     def _drop_replies(self) -> bool:
         """Let the leaders here drop old replies. Returns whether any of them still has some."""

@@ -28,6 +28,7 @@ from quoit.runtime.directory import DirectoryLock
 from quoit.runtime.disk import RealDisk
 from quoit.runtime.driver import Driver
 from quoit.runtime.seams import RealClock
+from quoit.shard import forgetting
 from quoit.shard.history_clock import HISTORY_LEVEL
 from quoit.shard.receipts import LEVEL, Once, receipts_range
 from quoit.storage import rocks
@@ -280,6 +281,36 @@ def test_an_old_receipt_loses_its_reply_but_its_write_does_not_run_again(tmp_pat
         assert receipts.answer(again, [], None)[0].startswith(b"-UNKNOWN this was applied")
         assert not files_with(tmp_path, word)
         await driver.stop()
+
+    asyncio.run(main())
+
+
+@pytest.mark.slow
+def test_a_round_after_a_long_freeze_waits_until_it_may_drop_replies(tmp_path, later, monkeypatch):
+    word = secrets.token_urlsafe(36)
+    # As in real operation, the replies are spared for twice as long as the replicas get to catch up.
+    monkeypatch.setattr(erasure, "_CATCH_UP_S", 2.0)
+    monkeypatch.setattr(forgetting, "FORGET_MS", 4000)
+    frozen_us, now_us = [], RealClock.now_us
+    monkeypatch.setattr(RealClock, "now_us", lambda self: now_us(self) + sum(frozen_us))
+
+    async def main():
+        driver = Driver(options(tmp_path, engine="rocks"))
+        await driver.start()
+        await driver.serve_directory(RespGateway(RespSettings()))
+        await until(lambda: driver.commands.level >= LEVEL)
+        store = quoit.connect_async(f"file:{tmp_path}/n1")
+        await store.set("a", word)
+        await store.getdel("a")
+        await store.aclose()
+        before_ms = driver.clock.wall_ms()
+        frozen_us.append(4 * DAY_MS * 1000)
+        later(4)
+        try:
+            await erased(driver, before_ms)
+        finally:
+            await driver.stop()
+        assert not files_with(tmp_path, word)
 
     asyncio.run(main())
 
