@@ -17,7 +17,7 @@ def node(tmp_path_factory):
 
 
 @pytest.mark.parametrize(
-    "words", ["-- -keys --url={}", "-- -keys --url {}", "+get --ulr={}", "+get {}"]
+    "words", ["-- -keys --url={}", "-- -keys --url {}", "+get --ulr={}", "+get {}", "+get url={}"]
 )
 def test_an_option_or_an_address_is_not_sent_as_a_rule(node, capsys, words):
     with client_at(port_of(node)) as db:

@@ -1,5 +1,6 @@
 """`quoit user` adds, changes and removes the users of a cluster. It sends ACL commands to the client port."""
 
+import re
 import secrets
 from typing import Annotated, Any
 
@@ -132,7 +133,7 @@ def set_(
 ) -> None:
     """Change a user's rules. Example: quoit user set shop -- '%R~prices:*' -keys"""
     # The command would go to the wrong node, whose error would repeat the password of an address.
-    if any(rule.startswith(("--", "redis://", "rediss://")) for rule in rules):
+    if any(re.match(r"--|(-?\w+=)?\w+://", rule) for rule in rules):
         fail(USAGE, "USAGE", "one of the rules is an option or an address; nothing was changed",
              "check the spelling of options such as --url, and put them before --", as_json=json)  # fmt: skip
     server = Server(url, json, data_dir)
