@@ -17,6 +17,9 @@ from quoit.cluster.state import DEAD, JOINING, LIVE, ClusterState, Settings
 
 __all__ = ["Event", "Narrator", "leaderless"]
 
+_STALE_S = 3.0
+"""For so long after a freeze, a node may still believe in the leaders that it knew before."""
+
 
 class Event(msgspec.Struct, gc=False):
     """Something that happened.
@@ -66,6 +69,7 @@ _SEEN = {
 class Narrator:
     """_last      the previous frame, or None
     _began     the time of the first frame
+    _thawed    the time of the last frame that followed a freeze of this node
     _mapped    the last frame in which the shard of each slot was known
     _settings  the cluster's settings at that time; None until there is a record
     _leaders   shard -> its last leader that was not 0
@@ -79,6 +83,7 @@ class Narrator:
     def __init__(self) -> None:
         self._last: Frame | None = None
         self._began = 0.0
+        self._thawed = float("-inf")
         self._mapped: Frame | None = None
         self._settings: Settings | None = None
         self._leaders: dict[int, int] = {}
@@ -89,11 +94,14 @@ class Narrator:
         self._differed = 0
         self._t = 0.0
 
-    def tell(self, frame: Frame, state: ClusterState) -> list[Event]:
-        """The events since the last call. The first call tells who leads, and what is wrong already."""
+    def tell(self, frame: Frame, state: ClusterState, *, after_gap: bool = False) -> list[Event]:
+        """The events since the last call. The first call tells who leads, and what is wrong already.
+        `after_gap` means that the node has not watched the cluster since the last call."""
         last, self._t = self._last, frame.t
         if last is None:
             self._began = frame.t
+        elif after_gap:
+            self._thawed = frame.t
         self._names.update((node.id, node.name) for node in frame.nodes)
         events = [*self._nodes(last, frame), *self._disks(frame), *self._pauses(frame)]
         if all(shard.id >= 0 for shard in frame.shards):
@@ -258,10 +266,12 @@ class Narrator:
         elif most and not lost:
             name, seconds = self._name(frame.asked), max(1, round(frame.t - since))
             if since == self._began:
-                took = f"{name} started during the outage and saw its last {seconds} s"
+                took = f"; {name} started during the outage and saw its last {seconds} s"
+            elif 0 <= since - self._thawed <= _STALE_S:
+                took = ""  # The outage may have begun at any time during the freeze.
             else:
-                took = f"{count(most, 'shard')} had none for up to {seconds} s"
-            yield self._event("note", "good", f"all shards have a leader again; {took}")
+                took = f"; {count(most, 'shard')} had none for up to {seconds} s"
+            yield self._event("note", "good", f"all shards have a leader again{took}")
         self._lost = (since, max(most, lost)) if lost else None
         if frame.record != (last is None or last.record):
             level, has = ("good", "a leader again") if frame.record else ("warn", "no leader")

@@ -185,6 +185,11 @@ class Chronicler:
         member = self._member
         return max(_IDLE_S, len(member.shards.router.all_shards) / 40, len(member.peers.nodes) / 2)
 
+    @property
+    def _has_gap(self) -> bool:
+        """Whether samples are missing, because the node has just started or was frozen."""
+        return self._age("sample") > 2 * self._idle_s
+
     async def _run(self) -> None:
         failed = False
         while True:
@@ -239,7 +244,7 @@ class Chronicler:
         is_well = not down and frame.record and all(shard.leader for shard in frame.shards)
         self._began = self._began or is_well or status.uptime_ms >= _SETTLE_S * 1000
         if self._began:
-            events = self._narrator.tell(frame, self._member.cluster.state)
+            events = self._narrator.tell(frame, self._member.cluster.state, after_gap=self._has_gap)
             records: list[Record] = [*events, *self._samples(frame, lost, down)]
             is_moving = any(job.state == "running" for job in frame.jobs)
             every_s = max(_SCENE_S, self._idle_s) / (3 if is_moving else 1)
@@ -256,10 +261,9 @@ class Chronicler:
 
     def _samples(self, frame: Frame, lost: int, down: int) -> list[Sample]:
         """The samples for the time since the last one."""
-        span, pace_s = self._age("sample"), self._pace_s
+        pace_s = self._pace_s
+        span = pace_s if self._has_gap else self._age("sample")
         self._did("sample")
-        if span > 2 * self._idle_s:
-            span = pace_s  # The node has just started, or was frozen.
         totals = self._take_totals(frame)
         rates = (totals.writes, totals.reads, totals.p50, totals.p99)
         before, self._wrong = self._wrong, (lost, down)
