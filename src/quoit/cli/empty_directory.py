@@ -73,7 +73,7 @@ def _advice(node: ServeConfig, though: str) -> str:
         "`quoit node decommission OLD_NODE` and `quoit settings rebalance on` "
         "(docs/how-to/change-a-cluster.md). That needs a majority of the nodes with their data. "
         "Leave node_id and peers out of the new node's settings; set its ports and zone there instead. "
-        "To join a node on another machine, get a "
+        "If ANY_NODE is on another machine, get a "
         f"token there with `quoit node token`. To create a new store{though}: --if-empty create"
     )
 

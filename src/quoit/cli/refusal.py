@@ -19,7 +19,7 @@ If not, and a majority of the nodes have their data, replace it.
   1. Run `quoit settings rebalance off`.
   2. Remove node_id and peers from its settings.
   3. Run `quoit serve --join ANY_NODE` with an empty directory.
-     To join a node on another machine, get a token there with `quoit node token`.
+     If ANY_NODE is on another machine, get a token there with `quoit node token`.
      If a refused start filled an empty directory, empty it again.
   4. Run `quoit node decommission {node}` and `quoit settings rebalance on`.
 Without such a majority, bring back a lost disk, or begin a new cluster from the

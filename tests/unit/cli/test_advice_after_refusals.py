@@ -123,7 +123,8 @@ def test_the_right_directory_is_suggested_before_a_replacement(refusal: str) -> 
 
 
 def test_the_steps_of_a_replacement_mention_the_token() -> None:
-    assert "`quoit node token`" in laid_out(f"refused by node 1: {OLDER}")
+    step = "If ANY_NODE is on another machine, get a token there with `quoit node token`."
+    assert step in laid_out(f"refused by node 1: {OLDER}")
 
 
 def test_a_doubt_about_the_refusing_node_comes_before_the_steps() -> None:

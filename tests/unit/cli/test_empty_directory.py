@@ -157,7 +157,8 @@ def test_a_key_does_not_turn_an_empty_data_dir_into_the_working_directory(start,
 
 
 @pytest.mark.parametrize(
-    "need", ["a majority of the nodes", "quoit node token", "node_id and peers"]
+    "need",
+    ["a majority of the nodes", "If ANY_NODE is on .* `quoit node token`", "node_id and peers"],
 )
 def test_the_advice_says_what_a_replacement_needs(check, need):
     with pytest.raises(Unusable, match=need):
