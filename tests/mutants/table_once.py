@@ -170,6 +170,17 @@ ONCE_MUTANTS = [
         "::test_a_job_goes_back_after_a_merge_whose_taker_has_kept_writing[raft-True]",
     ),
     Mutant(
+        id="xMergeKeepsNoted",
+        what="after a merge, the taker drops a pop's reply that it had found too old before",
+        module="quoit.shard.pinned",
+        function="Pinned.renew",
+        old="for key in keys:",
+        new="for key in ():",
+        checks="test",
+        test="tests/unit/node/blocking/test_returns_from_blocked_shards.py"
+        "::test_a_job_goes_back_after_a_merge_that_has_waited_for_room[raft]",
+    ),
+    Mutant(
         id="xMergeRenewsAll",
         what="a shard that keeps splitting and merging forgets nothing once it has the receipt of a pop",
         module="quoit.shard.forgetting",

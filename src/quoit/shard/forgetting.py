@@ -296,6 +296,8 @@ class Forgetting:
         if stamps:
             self._followed = self.marks(stamp_ms)
             self._marks = _up_to(self._marks, min(stamps) - 1)
+        waiting = filter(shared.__contains__, self._pinned.with_replies)
+        self._pinned.renew([key for key in waiting if shared[key].startswith(_POPPED, HEAD_SIZE)])
 
     def trust_wall_clock(self, wall_ms: int, now_us: int) -> None:
         """Let receipts go at once that are long outdated by the wall clock. This is for a node that has just

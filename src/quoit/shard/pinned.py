@@ -48,6 +48,12 @@ class Pinned:
         if has_reply:
             self.with_replies[key] = None
 
+    def renew(self, keys: list[bytes]) -> None:
+        """These receipts no longer count as old. They must be among `with_replies`."""
+        for key in keys:
+            del self.with_replies[key]
+            self._others.pop(key, None)
+
     def follow(self, changes: Kept) -> None:
         """Drop the keys whose receipts are about to change, unless they only lose their replies."""
         for noted in (self._pins, self._others):

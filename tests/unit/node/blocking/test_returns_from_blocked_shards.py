@@ -7,6 +7,7 @@ from quoit.node.numbering import Claim, Counted
 from quoit.node.services import returning
 from quoit.node.services.participant import End
 from quoit.shard import forgetting
+from quoit.storage.log import Log
 from tests.unit.node.blocking.test_late_returns import length, lose_replies, wait
 from tests.unit.node.harness import Client, Cluster
 from tests.unit.node.held_letters import HeldLetters, another_leaders_shard, key_in
@@ -201,8 +202,9 @@ def test_a_job_goes_back_after_a_merge_whose_taker_has_a_copy_of_the_receipt(tak
     assert length(cluster) == 1
 
 
-@pytest.mark.parametrize("has_pin", [False, True])
-def test_a_job_goes_back_after_a_merge_whose_taker_has_kept_writing(has_pin):
+def between_give_and_take(*, has_pin):
+    """A pop's reply is lost, and its list moves to shard 1, which gives its slots back but does not offer
+    them yet. Returns the cluster and a client of the leader."""
     cluster = make_cluster()
     other, worker = Client(cluster, cluster.leader()), Client(cluster, cluster.follower())
     other.ask("RPUSH", "q", "job")
@@ -218,17 +220,47 @@ def test_a_job_goes_back_after_a_merge_whose_taker_has_kept_writing(has_pin):
         cluster.pass_ms(300)
     assert length(cluster) == 0
     split(cluster)
-    taker, giver = other.node.serving[0], other.node.serving[1]
+    giver = other.node.serving[1]
     splitting = cluster.members[other.number].splitting
     splitting.offer_us = 1 << 62
     assert splitting.give(1, 0, giver.state.epoch) == ""
     cluster.pass_ms(100)
     assert giver.state.given
     cluster.edit = None
+    return cluster, other
+
+
+@pytest.mark.parametrize("has_pin", [False, True])
+def test_a_job_goes_back_after_a_merge_whose_taker_has_kept_writing(has_pin):
+    cluster, other = between_give_and_take(has_pin=has_pin)
     keep_writing(other, key_in(cluster, 0), 17)
-    splitting.offer_us = 0
+    cluster.members[other.number].splitting.offer_us = 0
     wait(cluster, 13)
-    assert taker.state.taken
+    assert other.node.serving[0].state.taken
+    assert length(cluster) == 1
+
+
+def test_a_job_goes_back_after_a_merge_that_has_waited_for_room(monkeypatch):
+    """On a full disk, the taker finds that the pinned receipt is old, but leaves it its reply for now."""
+    cluster, other = between_give_and_take(has_pin=True)
+    keys = [key_in(cluster, 0, f"old{number}-") for number in range(17)]
+    for key in keys:
+        other.ask("SET", key, "v")
+    with monkeypatch.context() as patch:
+        # The followers' disks fill first, or the leader would hand over.
+        patch.setattr(Log, "has_room", property(lambda log: log is other.node.disk.log))
+        wait(cluster, 1)
+        patch.setattr(Log, "has_room", False)
+        for key in keys:
+            assert other.ask("DEL", key) == b":1\r\n"
+            wait(cluster, 1)
+    cluster.members[other.number].splitting.offer_us = 0
+    for _ in range(100):
+        cluster.pass_ms(10)
+        if other.node.serving[0].state.taken:
+            break
+    assert other.ask("INCR", key_in(cluster, 0)) == b":1\r\n"
+    wait(cluster, 13)
     assert length(cluster) == 1
 
 
