@@ -160,9 +160,11 @@ async def _start_and_stop(directory: Path, given_up: threading.Event) -> int:
                 reason = driver.failed.result() if driver.failed.done() else "it does not start"
                 raise BackupError(f"cannot create the new store: {reason}")
             await asyncio.sleep(_POLL_S)
-        return shard
     finally:
         await driver.stop()
+    if driver.failed.done():
+        raise BackupError(f"cannot create the new store: {driver.failed.result()}")
+    return shard
 
 
 def _index(engine: Engine) -> dict[int, int]:
