@@ -919,3 +919,11 @@ def test_a_subscriber_in_memory_keeps_more_unread_messages_than_a_node_allows() 
         assert subscriber.get_message()["type"] == "subscribe"
         assert all(db.publish("news", text) == 1 for _ in range(40))
         assert all(subscriber.get_message()["data"] == text for _ in range(40))
+
+
+def test_a_connection_that_is_closed_while_it_looks_for_replies_has_none(tmp_path, monkeypatch):
+    with quoit.connect(f"memory:{tmp_path}") as db:
+        connection = db.connection_pool.make_connection()
+        connect = connection.connect
+        monkeypatch.setattr(connection, "connect", lambda: (connect(), connection.disconnect()))
+        assert not connection.can_read()

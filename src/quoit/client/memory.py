@@ -155,6 +155,9 @@ class MemoryConnection(Common, NewsReader, AbstractConnection):
                 return False
             self.connect()
         channel, reader = self._sock, self._parser._reader
+        if channel is None:  # Another thread has closed the connection just now.
+            self.forget_cached()
+            return False
         if channel.is_lent():
             # redis-py's cache looks for news, and would take the reply to another thread's command.
             if channel.pipe.replies:
