@@ -34,7 +34,7 @@ from quoit.storage.salvage import Sole, salvage
 from quoit.storage.segments import Segments, size_of
 from quoit.storage.shard_scan import ShardScan
 from quoit.storage.tight import make_room_for_unproven
-from quoit.storage.unheard import end_unheard, known_sequence, note_unheard
+from quoit.storage.unheard import end_unheard, known_sequence, note_unheard, renew_unheard
 
 __all__ = ["Log", "Write"]
 
@@ -108,6 +108,7 @@ class Log:
     old       the history, which gets the compacted entries
     _sizes    segment -> how many bytes its records take at most, unless it is the present one
     _unheard  whether no peer has heard of this process (unheard.py)
+    _known    the newest record that a peer can know of until then; None while the log is being opened
     _padding_max  how many bytes a record may need to fill its last page; 0 if records may share a page
     _ends     whether the next record begins a new segment, even if it fits into the present one
     """
@@ -138,6 +139,7 @@ class Log:
         self.amnesia = found.amnesia
         self._outstanding = False
         self._unheard = True
+        self._known: int | None = None
         self._padding_max = form.PAGE + form.ITEM_HEAD if form.WHOLE_PAGES in disk.list() else 0
         self._ends = False
         self._shards: dict[ShardId, _Shard] = {}
@@ -215,6 +217,7 @@ class Log:
         self.note(write)
         self.publish(write)
         note_unheard(self._disk, segment, known)
+        self._known = known
         if not found.damaged and found.end_segment in self._highest:
             self._segments.cut(found.end_segment, found.end_offset)
             if emptied:
@@ -410,6 +413,8 @@ class Log:
         does."""
         if self.dead:
             return
+        if write.new_segment and self._unheard and self._known is not None:
+            renew_unheard(self._disk, write.segment, self._known)
         segments = self._segments
         try:
             if not write.promises:

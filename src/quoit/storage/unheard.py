@@ -6,7 +6,7 @@ its peers cannot be reached. Therefore such starts do not count:
 
     segment u64 | sequence u64 | crc u32
 
-    segment   the first segment that this process wrote. If the log has a newer one, another process has used
+    segment   the newest segment that this process wrote. If the log has a newer one, another process has used
               it since, perhaps one of an older release, and the file means nothing
     sequence  the number of the newest record that a peer can know of
     crc       CRC32C of both
@@ -22,7 +22,7 @@ from quoit.base.errors import DiskFault, DiskFull
 from quoit.base.seams import Disk
 from quoit.storage.small_file import read_file
 
-__all__ = ["end_unheard", "known_sequence", "note_unheard"]
+__all__ = ["end_unheard", "known_sequence", "note_unheard", "renew_unheard"]
 
 _NAME = "unheard"
 _body = struct.Struct(">QQ")
@@ -57,6 +57,16 @@ def note_unheard(disk: Disk, segment: int, known: int) -> None:
             file.sync()
         if is_new:
             disk.sync_directory()
+
+
+def renew_unheard(disk: Disk, segment: int, known: int) -> None:
+    """Let the file name `segment`, which this process has just begun. If that fails, all records count.
+
+    Another thread may call `end_unheard` meanwhile, so this never creates the file."""
+    body = _body.pack(segment, known)
+    with suppress(FileNotFoundError, DiskFault), closing(disk.open(_NAME)) as file:
+        file.pwrite(0, body + _crc.pack(crc32c(body)))
+        file.sync()
 
 
 def end_unheard(disk: Disk) -> None:

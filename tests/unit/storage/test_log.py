@@ -8,6 +8,7 @@ from quoit.sim.disk import PAGE_BYTES, SimDisk, SimFile
 from quoit.storage import log_format as form
 from quoit.storage.small_file import read_file, replace_file
 from quoit.storage.tight import START_BYTES, give_room
+from quoit.storage.unheard import renew_unheard
 from tests.unit.storage.helpers import (
     SEGMENT_BYTES,
     entries,
@@ -532,6 +533,38 @@ def test_starts_of_which_no_peer_has_heard_do_not_count(power: bool) -> None:
     log.heard()
     disk.crash()
     assert restart(disk)[1].sequence == log.sequence > last + 5
+
+
+@pytest.mark.parametrize("is_heard", [False, True])
+def test_a_new_segment_counts_only_if_a_peer_has_heard_of_the_process(is_heard: bool) -> None:
+    """An old copy begins a segment within minutes, because its round of erasure is overdue."""
+    disk = new_disk()
+    log, _ = open_log(disk)
+    log.heard()
+    before = write(log, update(0, entries(1, 4))).sequence
+    log, _ = restart(disk)
+    if is_heard:
+        log.heard()
+    for index in (4, 5):
+        log.end_segment()
+        last = write(log, update(0, entries(index, index + 1))).sequence
+    disk.crash()
+    assert restart(disk)[1].sequence == (last if is_heard else before)
+
+
+def test_a_peer_may_connect_while_a_new_segment_is_noted(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The log thread must not bring back the note that the event loop has removed."""
+    disk = new_disk()
+    log, _ = open_log(disk)
+
+    def renew_late(*arguments) -> None:
+        log.heard()
+        renew_unheard(*arguments)
+
+    monkeypatch.setattr("quoit.storage.log.renew_unheard", renew_late)
+    log.end_segment()
+    last = write(log, update(0, entries(1, 4))).sequence
+    assert restart(disk)[1].sequence == last
 
 
 def test_starts_of_an_older_release_count(monkeypatch: pytest.MonkeyPatch) -> None:
