@@ -71,8 +71,8 @@ class Snapshots(Service):
     refused    (shard, peer) -> until when no other snapshot begins, because the follower refused the first
                chunk of the last one. Another shard there may still have the slots
     behind     (shard, peer) -> until when the log is kept for a follower that has its snapshot and needs the
-               entries after it; later while it is connected. Another transfer ends this only if the
-               follower accepts it, because a request for a snapshot may arrive after the last one's end
+               entries after it; later while it is connected and has room. Another transfer ends this only if
+               the follower accepts it, because a request for a snapshot may arrive after the last one's end
     copies     (shard, peer) -> the cost of the peer's new replica since the cluster's current job began
     job        the number of that job, or 0 if none is running
     """
@@ -324,12 +324,13 @@ class Snapshots(Service):
             self.queue[key] = self.queue.pop(key)
 
     def _end_catching_up(self, now_us: int) -> None:
-        """No longer keep the log for followers that have caught up, have left or have been away for long."""
+        """No longer keep the log for followers that have caught up, have left, or have been away or full for
+        long. The log of a copy can have gigabytes, and erasure waits for it."""
         for (shard, peer), until_us in list(self.behind.items()):
             replica = self.shards.replicas.get(shard)
             if replica is None:
                 continue  # `replica_changed` will say so.
-            if peer in self.links.connected:
+            if peer in self.links.connected and peer not in self.room.full:
                 until_us = self.behind[shard, peer] = now_us + KEEP_US
             wanted = self._is_wanted(shard, peer)
             if not wanted or self._has_caught_up(replica, peer) or now_us >= until_us:

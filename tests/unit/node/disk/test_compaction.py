@@ -7,6 +7,7 @@ from quoit.base.slots import slot_for
 from quoit.cluster.membership import Request
 from quoit.node.compaction import Compaction
 from quoit.node.config import NodeConfig
+from quoit.node.services import snapshots
 from quoit.storage import shard_scan
 from tests.unit.node.harness import Client, Cluster
 
@@ -421,6 +422,38 @@ def test_a_full_disk_gets_back_what_the_log_keeps_for_a_copy(monkeypatch):
         client.ask("SET", "k", "x")
     cluster.pass_ms(1_500)
     assert log.segments <= 8
+
+
+@pytest.mark.slow
+def test_the_log_is_not_kept_for_ever_for_a_follower_that_its_snapshot_has_filled(monkeypatch):
+    """It stays connected, but never catches up. No round of erasure could end at the leader."""
+    monkeypatch.setattr(snapshots, "KEEP_US", 2_000_000)
+    cluster = Cluster(
+        flush_log_bytes=4_000, log_tail_entries=1, log_tail_bytes=4_000, segment_bytes=16_384
+    )
+    leader, node = cluster.leader(), cluster.follower()
+    cluster.stop(node)
+    fill(cluster, 60)
+    cluster.still.add(node)
+    cluster.start(node)
+    cluster.pass_ms(300)
+    client = Client(cluster, leader)
+    for number in range(60):
+        assert client.ask("SET", f"k{number}", "w" * 1_000) == OK
+    cluster.disks[node].full()
+    cluster.still.clear()
+    cluster.pass_s(4)
+    core = raft(cluster, leader)
+    assert cluster.nodes[node].counters["snapshots_installed"] == 1
+    assert raft(cluster, node).last_index < core.last_index
+    fill(cluster, 60)
+    one = cluster.nodes[leader]
+    reach = one.disk.compaction.durable[0]
+    one.disk.forget_entries(one.replicas, {0: reach}, waits=False)
+    assert core.first_index > reach
+    cluster.disks[node].full(False)
+    cluster.pass_s(3)
+    assert raft(cluster, node).last_index == core.last_index
 
 
 @pytest.mark.slow
