@@ -9,6 +9,7 @@ from quoit.node.compaction import Compaction
 from quoit.node.config import NodeConfig
 from quoit.node.services import snapshots
 from quoit.storage import shard_scan
+from tests.known_limits import beyond
 from tests.unit.node.harness import Client, Cluster
 
 OK = b"+OK\r\n"
@@ -425,7 +426,10 @@ def test_a_full_disk_gets_back_what_the_log_keeps_for_a_copy(monkeypatch):
 
 
 @pytest.mark.slow
-def test_the_log_is_not_kept_for_ever_for_a_follower_that_its_snapshot_has_filled(monkeypatch):
+@pytest.mark.parametrize(
+    "disk", ["full", beyond("the log is kept while the disk of a copy's receiver hangs", "hanging")]
+)
+def test_the_log_is_not_kept_for_ever_for_a_follower_that_stalls_after_a_copy(monkeypatch, disk):
     """It stays connected, but never catches up. No round of erasure could end at the leader."""
     monkeypatch.setattr(snapshots, "KEEP_US", 2_000_000)
     cluster = Cluster(
@@ -440,18 +444,22 @@ def test_the_log_is_not_kept_for_ever_for_a_follower_that_its_snapshot_has_fille
     client = Client(cluster, leader)
     for number in range(60):
         assert client.ask("SET", f"k{number}", "w" * 1_000) == OK
-    cluster.disks[node].full()
+    if disk == "full":
+        cluster.disks[node].full()
+    else:
+        cluster.held.add(node)
     cluster.still.clear()
     cluster.pass_s(4)
     core = raft(cluster, leader)
     assert cluster.nodes[node].counters["snapshots_installed"] == 1
-    assert raft(cluster, node).last_index < core.last_index
+    assert core.reached(node) < core.last_index
     fill(cluster, 60)
     one = cluster.nodes[leader]
     reach = one.disk.compaction.durable[0]
     one.disk.forget_entries(one.replicas, {0: reach}, waits=False)
     assert core.first_index > reach
     cluster.disks[node].full(False)
+    cluster.held.clear()
     cluster.pass_s(3)
     assert raft(cluster, node).last_index == core.last_index
 
