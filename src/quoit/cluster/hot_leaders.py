@@ -50,11 +50,12 @@ def relieve_hot_leader(state: ClusterState, seen: Observed, out: Decision) -> No
         ]
         for shard in sorted(led, key=lambda shard: -seen.shards[shard.id].ops):
             voters = seen.shards[shard.id].members.voters
-            candidates = [node for node in shard.replicas if node in calm and node in voters]
+            order = [node for node in shard.replicas if node in voters and node in live]
             if not state.in_lead_zones.isdisjoint(voters):
-                candidates = [node for node in candidates if node in state.in_lead_zones]
-            if candidates:
-                leader = min(candidates, key=lambda node: (leads[node], node))
+                order = [node for node in order if node in state.in_lead_zones]
+            if candidates := [node for node in order if node in calm]:
+                # Naming the preferred leader again changes nothing, and it may have to wait for minutes.
+                leader = min(candidates, key=lambda node: (node == order[0], leads[node], node))
                 out.cooled = shard.id
                 out.propose(state, PlaceShards(_preferring(state.shards, shard.id, leader)))
                 return
