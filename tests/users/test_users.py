@@ -302,6 +302,18 @@ def test_a_denied_command_is_named_in_the_log_and_counted_as_rejected(cluster):
     assert "rejected_calls=1," in rows["cmdstat_blpop"]
 
 
+def test_the_count_of_writes_does_not_fall_when_a_waiting_pop_loses_its_right(cluster):
+    """Prometheus would take that for a restart, and report the whole total as new commands."""
+    cluster.add("worker", "+blpop ~a")
+    admin, worker = cluster.line(), cluster.line(1, "worker")
+    worker.send("BLPOP a 0")
+    assert worker.take(0.5) is ...
+    assert cluster.served[1].gateway.traffic().writes == 1
+    admin("ACL SETUSER worker resetkeys")
+    assert worker.take(0.5).startswith("NOPERM")
+    assert cluster.served[1].gateway.traffic().writes == 1
+
+
 def test_a_subscriber_that_gives_up_its_channel_gets_the_reply_and_is_disconnected(cluster):
     cluster.add("listener", "+@all &news")
     line = cluster.line(2, "listener")

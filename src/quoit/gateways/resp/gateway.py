@@ -306,7 +306,7 @@ class RespGateway:
         self.calls: defaultdict[str, int] = defaultdict(int)
         self.rejected: defaultdict[str, int] = defaultdict(int)
         self.errors: defaultdict[str, int] = defaultdict(int)
-        self.meter = TrafficMeter(self.calls)
+        self.meter = TrafficMeter(self.calls, self.rejected)
         self.sample_ns = 0
         """The first request after this time is timed."""
         self.connections_received = 0

@@ -4,6 +4,7 @@ The connections count each command by its name anyway, so the totals cost nothin
 """
 
 from collections.abc import Mapping
+from itertools import chain
 
 from quoit.base.histogram import Histogram
 from quoit.cluster.vitals import Traffic
@@ -28,16 +29,19 @@ def is_timed(name: str) -> bool:
 class TrafficMeter:
     """latency  the times of the sampled requests
     _before  commands, writes and reads up to the last CONFIG RESETSTAT
+    _rejected  the calls that users' rights forbade. They count, too, because a blocking command can move
+             there from `_calls` while it waits, and a total must never fall
     """
 
-    def __init__(self, calls: Mapping[str, int]) -> None:
+    def __init__(self, calls: Mapping[str, int], rejected: Mapping[str, int]) -> None:
         self._calls = calls
+        self._rejected = rejected
         self._before = (0, 0, 0)
         self.latency = Histogram()
 
     def _totals(self) -> tuple[int, int, int]:
         commands, writes, reads = self._before
-        for name, count in self._calls.items():
+        for name, count in chain(self._calls.items(), self._rejected.items()):
             commands += count
             spec = COMMANDS.get(name.encode())
             if spec is not None and spec.handler is not None:
