@@ -120,7 +120,8 @@ Where it deviates from Redis 7.2, on purpose:
     another shard then loses in a change of leader. If a function reserves blocks of IDs, it can give one out
     twice; keep a separate block and counter for each `{tag}`.
   - FCALL_RO reads committed keys, but its variables already have the changes of calls that are not committed
-    yet. So call a function with FCALL if its library keeps the values of keys in variables. If FCALL_RO
+    yet. With write-all it can run on a follower, whose variables miss the changes of the leader's calls.
+    So call a function with FCALL if its library keeps the values of keys in variables. If FCALL_RO
     meets an expired key, the function runs again, and so changes its variables at least twice.
   - CLIENT ONCE exists only here. With it, a client names its connection and numbers its commands, so that
     nodes recognize the writes that it sends again. In a MULTI, it answers with an error, as does
