@@ -9,6 +9,7 @@ from quoit.storage import log_format as form
 from quoit.storage.small_file import read_file, replace_file
 from quoit.storage.tight import START_BYTES, give_room
 from quoit.storage.unheard import renew_unheard
+from tests.known_limits import beyond
 from tests.unit.storage.helpers import (
     SEGMENT_BYTES,
     entries,
@@ -550,6 +551,23 @@ def test_a_new_segment_counts_only_if_a_peer_has_heard_of_the_process(is_heard: 
         last = write(log, update(0, entries(index, index + 1))).sequence
     disk.crash()
     assert restart(disk)[1].sequence == (last if is_heard else before)
+
+
+@pytest.mark.parametrize(
+    "is_noted", [True, beyond("the note is written after the segment's first record", False)]
+)
+def test_a_crash_in_a_new_segment_does_not_make_unheard_records_count(is_noted: bool) -> None:
+    disk = new_disk()
+    log, _ = open_log(disk)
+    log.heard()
+    before = write(log, update(0, entries(1, 4))).sequence
+    log, _ = restart(disk)
+    log.end_segment()
+    made = log.prepare([])
+    log.commit(made)
+    if is_noted:
+        log.note(made)
+    assert restart(disk)[1].sequence == before
 
 
 def test_a_peer_may_connect_while_a_new_segment_is_noted(monkeypatch: pytest.MonkeyPatch) -> None:
