@@ -80,3 +80,60 @@ def test_a_new_leader_forgets_the_variables_from_its_reads_as_a_write_all_follow
     else:
         lead(cluster, 1, 1)
     assert client.ask("FCALL", "add", "1", key) == b":2\r\n"
+
+
+def begin_split_after_a_call():
+    """Node 1 leads the only shard, has the value 1 of the key `a` in a variable, and splits that key off."""
+    cluster = Cluster()
+    lead(cluster, 0, 1)
+    client = Client(cluster, 1)
+    client.ask("FUNCTION", "LOAD", TOTAL)
+    client.ask("SET", "a", "0")
+    assert client.ask("FCALL", "add", "1", "a") == b":1\r\n"
+    cluster.members[1].splitting.begin(0, 8192, 1, 0)
+    return cluster, client
+
+
+@pytest.mark.slow
+def test_variables_are_set_anew_if_the_first_leader_of_a_new_shard_has_come_and_gone_unseen():
+    cluster, client = begin_split_after_a_call()
+    cluster.still.add(1)
+    cluster.pass_s(8)
+    assert client.ask("FCALL", "add", "1", "a") == b":2\r\n"
+    cluster.stop(cluster.leader(1))
+    cluster.still.clear()
+    cluster.pass_s(4)
+    lead(cluster, 1, 1)
+    assert client.ask("FCALL", "add", "1", "a") == b":3\r\n"
+
+
+@pytest.mark.slow
+def test_variables_are_set_anew_if_the_first_leader_of_a_new_shard_never_serves():
+    cluster, client = begin_split_after_a_call()
+    replicas = cluster.nodes[1].replicas
+    elected = []
+
+    def lose_messages_of_the_new_leader(source, target, frame):
+        if source == 1 and 1 in replicas and replicas[1].core.is_leader:
+            elected.append(source)
+            frame.core = [(shard, one) for shard, one in frame.core if shard != 1]
+        return frame
+
+    cluster.edit = lose_messages_of_the_new_leader
+    cluster.pass_s(5)
+    cluster.edit = None
+    assert elected and cluster.leader(0) == 1 != cluster.leader(1)
+    assert client.ask("FCALL", "add", "1", "a") == b":2\r\n"
+    lead(cluster, 1, 1)
+    assert client.ask("FCALL", "add", "1", "a") == b":3\r\n"
+
+
+def test_a_single_node_keeps_its_variables_in_a_split():
+    cluster = Cluster(size=1)
+    client = Client(cluster, 1)
+    client.ask("FUNCTION", "LOAD", BLOCKS)
+    assert client.ask("FCALL", "next", "1", "a") == b":1\r\n"
+    cluster.members[1].splitting.begin(0, 8192, 1, 0)
+    cluster.pass_s(3)
+    assert cluster.leader(1) == 1
+    assert client.ask("FCALL", "next", "1", "a") == b":2\r\n"
