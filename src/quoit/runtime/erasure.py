@@ -181,6 +181,9 @@ class Erasure:
                 missing = _MERGING
             else:
                 missing = _EXPIRED if has_caught_up() else _BEHIND
+        else:
+            # After a long stop, the next round would be too late for replies that a leader drops just now.
+            await self._until(lambda: not self._follows_old_replies(), FORGET_MS / 1000)
         await self._prune_index()
         if not disk.space.has_room:
             raise _Unfinished("the disk is full")
@@ -254,6 +257,15 @@ class Erasure:
             replica.receipts.forgetting.without_replies(replica.now_ms() - _REPLY_MS)
             for replica in self._member.shards.replicas.values()
             if replica.state.given is not None
+        )
+
+    def _follows_old_replies(self) -> bool:
+        """Whether a follower here has old replies. Only its leader can drop them."""
+        shards = self._member.shards
+        return any(
+            replica.receipts.forgetting.without_replies(replica.now_ms() - _REPLY_MS)
+            for replica in shards.replicas.values()
+            if replica.id not in shards.serving
         )
 
     def _has_reached(self, goals: dict[int, float]) -> bool:

@@ -316,6 +316,47 @@ def test_a_round_after_a_long_freeze_waits_until_it_may_drop_replies(tmp_path, l
 
 
 @pytest.mark.slow
+def test_a_follower_waits_for_a_leader_that_drops_old_replies_late(tmp_path, later, monkeypatch):
+    word = secrets.token_urlsafe(36)
+    monkeypatch.setattr(forgetting, "FORGET_MS", 3000)
+
+    async def main():
+        ports = free_ports(3)
+        drivers = [
+            Driver(options(tmp_path, n, ports, "rocks", election_timeout_us=1_000_000))
+            for n in (1, 2, 3)
+        ]
+        for driver in drivers:
+            await driver.start()
+
+        def have_reply():
+            receipts = [one.member.disk.engine.scan(*receipts_range(0)) for one in drivers]
+            return all(any(word.encode() in value for _, value in pairs) for pairs in receipts)
+
+        try:
+            await until(lambda: all(one.commands.level >= HISTORY_LEVEL for one in drivers))
+            # Only a write that another node forwards gets a receipt.
+            while not have_reply():
+                client = Client(next(one for one in drivers if 0 not in one.node.serving))
+                await client.insist("SET", "a", word)
+                await client.insist("GETDEL", "a")
+                await asyncio.sleep(0.1)
+            for one in drivers:
+                if (leader := one.node.serving.get(0)) is not None:
+                    leader.receipts.forgetting.was_away(DAY_MS * 1000, one.clock.now_us())
+            before_ms = drivers[0].clock.wall_ms()
+            later(8)
+            for driver in drivers:
+                await erased(driver, before_ms)
+        finally:
+            for driver in drivers:
+                await driver.stop(0)
+        assert not files_with(tmp_path, word)
+
+    asyncio.run(main())
+
+
+@pytest.mark.slow
 def test_a_round_that_cannot_remove_the_tables_says_so_and_does_not_count(
     tmp_path, later, monkeypatch
 ):
