@@ -1,0 +1,44 @@
+"""A clock that was ahead moves the IDs of changes, and the times that a restore goes by."""
+
+import time
+from contextlib import closing
+
+import pytest
+
+import quoit
+from quoit.backup.archive import Archive
+from quoit.backup.place import open_place
+from quoit.backup.restore import restore
+from tests.known_limits import beyond
+from tests.unit.node.backups.test_feed import Consumer
+from tests.unit.node.backups.test_history import HOUR_MS, back_up, write
+from tests.unit.node.harness import Cluster
+
+pytestmark = pytest.mark.slow
+
+
+@pytest.fixture
+def archive(tmp_path):
+    return Archive(open_place(str(tmp_path / "backups"), create=True))
+
+
+@pytest.mark.parametrize("ahead_ms", [0, beyond("an ID does not name its store", 2 * HOUR_MS)])
+def test_a_restored_store_refuses_the_ids_of_a_store_that_has_stopped(archive, tmp_path, ahead_ms):
+    cluster = Cluster(1)
+    clock = cluster.clock
+    clock.wall_shift_ms = time.time_ns() // 1_000_000 - HOUR_MS - clock.wall_ms()
+    write(cluster, "kept")
+    back_up(cluster, archive)
+    clock.wall_shift_ms += ahead_ms
+    write(cluster, "lost")
+    consumer = Consumer(cluster)
+    consumer.read_all()
+
+    restore(archive, tmp_path / "restored")
+    with closing(quoit.connect(f"file:{tmp_path}/restored")) as db:
+        db.set("new", 1)
+        try:
+            outcome = list(quoit.changes(db, start=consumer.after, block=False))
+        except quoit.ChangesGone:
+            outcome = "GONE"
+    assert outcome == "GONE"
