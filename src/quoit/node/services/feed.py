@@ -311,7 +311,9 @@ class Feed(Service):
             raise CommandError(_IN_MEMORY)
         count = _count(request.words[1:-3])
         is_new = text in (b"$", b"+")
-        if is_new:
+        if text == b"+":
+            place = (0, 0)  # The leaders' marks give the ID, so this node's clock may be wrong.
+        elif is_new:
             # The frames with the first questions tell all leaders to go on behind this moment.
             wall_ms = self.clock.wall_ms()
             moment = self.links.history_clock.next(wall_ms, self.commands.level)

@@ -11,7 +11,8 @@ from quoit.backup.place import open_place
 from quoit.backup.restore import restore
 from tests.known_limits import beyond
 from tests.unit.node.backups.test_feed import Consumer
-from tests.unit.node.backups.test_history import HOUR_MS, back_up, write
+from tests.unit.node.backups.test_history import HOUR_MS, back_up, values, write
+from tests.unit.node.expiry.test_clock_errors import Cluster as SkewedCluster
 from tests.unit.node.harness import Cluster
 
 pytestmark = pytest.mark.slow
@@ -42,3 +43,19 @@ def test_a_restored_store_refuses_the_ids_of_a_store_that_has_stopped(archive, t
         except quoit.ChangesGone:
             outcome = "GONE"
     assert outcome == "GONE"
+
+
+@pytest.mark.parametrize("after", ["0", "+", beyond("`$` takes its node's time", "$")])
+def test_a_consumer_on_a_follower_whose_clock_is_ahead_does_not_change_a_restore(archive, after):
+    cluster = SkewedCluster()
+    write(cluster, "old")
+    back_up(cluster, archive)
+    follower = cluster.follower()
+    cluster.clocks[follower].ahead_ms = HOUR_MS
+    Consumer(cluster, follower, after).read()
+    cluster.clocks[follower].ahead_ms = 0
+    write(cluster, "new")
+    cluster.pass_ms(500)
+    noted_us = cluster.clock.wall_ms() * 1000
+    back_up(cluster, archive)
+    assert values(archive, noted_us) == {b"new"}
