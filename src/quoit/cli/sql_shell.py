@@ -29,6 +29,8 @@ _OFFERED = frozenset((
 ))  # fmt: skip
 _BARE_ESCAPE = re.compile(r"""'[^']*'|"(?:\\.|[^"\\])*"|(\\)[nrt]|\\.""")
 """Group 1 is the backslash of a tab or a line break outside quotes."""
+_OPENING = re.compile(r"""--|/\*|['"`\[]""")
+_CLOSING = {"/*": "*/", "[": "]"}
 _OWN_OBJECTS = "from sqlite_master where name not like 'sqlite\\_%' escape '\\' and tbl_name like ?"
 _OF_SHADOW = (
     "tbl_name collate nocase in (select name from temp.pragma_table_list where type = 'shadow' "
@@ -55,6 +57,7 @@ class SqlShell(Shell):
     """A shell for a connection that begins no transactions by itself.
 
     _fitting_widths  in `.mode column`, the widths for the result that is being printed
+    _closing         what ends the quote or comment that a script's latest line has left open, or ""
     """
 
     widths: list[int]
@@ -66,6 +69,7 @@ class SqlShell(Shell):
         self.prompt = f"{name}> "
         self.history_file = "~/.quoit_sql_history"
         self._ends = False
+        self._closing = ""
         self._fitting_widths: list[int] = []
 
     def run(self, given: list[str]) -> None:
@@ -112,6 +116,7 @@ class SqlShell(Shell):
             self._ends = False
             if prompt == self.moreprompt != self.prompt:
                 return self._up_to_an_end(line)
+            self._closing = _closing_after(line, "")
             return line.removeprefix("\ufeff") if self.input_line_number == 1 else line
         # If a semicolon does not complete the statement, the next call ends it with an error.
         self._ends = prompt == self.moreprompt and not self._ends
@@ -119,9 +124,13 @@ class SqlShell(Shell):
 
     def _up_to_an_end(self, line: str) -> str:
         """`line` and the next ones, up to one that may complete the statement. apsw scans the whole statement
-        after each call of `get_line`, which would take minutes for an INSERT with a line for each row."""
+        after each call of `get_line`, which would take minutes for an INSERT with a line for each row, or for
+        a text with a semicolon in each line."""
         lines = [line]
-        while ";" not in lines[-1] and "*/" not in lines[-1]:
+        while True:
+            self._closing = _closing_after(lines[-1], self._closing)
+            if not self._closing and (";" in lines[-1] or "*/" in lines[-1]):
+                break
             more = super().get_line()  # type: ignore[no-untyped-call]
             if more is None:
                 self.input_line_number -= 1  # The next call counts the end again.
@@ -243,6 +252,17 @@ class SqlShell(Shell):
         """schema ?TABLE?: Shows the statements that create the database, or a table"""
         # VACUUM moves a virtual table behind its shadow tables, but it has to be created first.
         self._list(_CREATION, f"sql is not null order by {_OF_SHADOW}, rowid", cmd, _with_semicolon)
+
+
+def _closing_after(line: str, closing: str) -> str:
+    """What ends the quote or comment that is open after `line`, or "". `closing` is the same before it."""
+    at = 0
+    while (at := line.find(closing, at)) >= 0:
+        found = _OPENING.search(line, at + len(closing))
+        if found is None or found[0] == "--":
+            return ""
+        closing, at = _CLOSING.get(found[0], found[0]), found.end()
+    return closing
 
 
 def _csv_field(value: str, separator: str) -> str:

@@ -841,3 +841,18 @@ def test_a_name_that_could_be_sql_needs_the_options_after_the_command(sql, tmp_p
     with make(tmp_path / "in.db"):
         assert sql("--url", "memory:", "import", name, tmp_path / "in.db") == 1
         assert sql("import", name, tmp_path / "in.db") == 0
+
+
+@pytest.mark.parametrize("before", ["", "/* it's\n; */ ", "-- it's\n", "select 1 as [it's];"])
+def test_a_text_of_many_lines_is_not_scanned_once_for_each_semicolon(
+    sql, capsys, monkeypatch, before
+):
+    apsw = pytest.importorskip("apsw")
+    scanned, incomplete = [], apsw.incomplete
+    monkeypatch.setattr(apsw, "incomplete", lambda one: scanned.append(one) or incomplete(one))
+    code = "say(''--'', \"[\"); /* */\n" * 100
+    script = f"{before}select '{code}' as \"a;\n'b\";\n.print end\n"
+    monkeypatch.setattr(sys, "stdin", io.StringIO(script))
+    assert sql("shop") == 0
+    assert capsys.readouterr().out.endswith(code.replace("''", "'") + "\nend\n")
+    assert len(scanned) < 10
