@@ -208,8 +208,12 @@ class Node:
         replicas = self.replicas
         for shard, message in frame.core:
             replica = replicas.get(shard)
-            if replica is not None and self._takes(message):
+            if replica is None:
+                continue
+            if self._takes(message):
                 replica.core.step(peer, message, now)
+            else:
+                replica.core.lacks_room_for(message, now)
         if frame.forwards or frame.replies or frame.refused:
             self.commands.received(peer, frame, now)
         if frame.services:

@@ -242,6 +242,10 @@ class Agreement(Protocol):
         """This node has read nothing for `lost_us`."""
         ...
 
+    def lacks_room_for(self, message: Any, now_us: int) -> None:
+        """The node has dropped a peer's message, because its disk has no room for the entries in it."""
+        ...
+
     def hold_back(self, paused: bool) -> None:
         """Hand out no committed entries while `paused`. They stay in the log."""
         ...
