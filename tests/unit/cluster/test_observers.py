@@ -21,7 +21,7 @@ from quoit.node.services.history import LOG, Question
 from quoit.node.services.snapshot_sending import TRANSFERS_MAX
 from quoit.quorum.members import Members
 from quoit.wire.handshake import PROTOCOL
-from tests.known_limits import limit
+from tests.known_limits import beyond, limit
 from tests.unit.cluster.site import NotYet, Refused, Site
 from tests.unit.cluster.test_decide import after, look, record
 from tests.unit.node.agreement.test_old_reads import (
@@ -204,6 +204,24 @@ def test_snapshots_that_an_observer_does_not_take_keep_no_voter_waiting():
     site.join(5)
     site.cluster.members[1].membership.begin(Request(kind="add-replica", shard=0, node=5))
     site.until(lambda: 5 in site.cluster.nodes[1].replicas[0].core.members.voters, seconds=3)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("joins", [False, beyond("copies to observers share the rate", True)])
+def test_a_copy_to_a_new_voter_gets_half_of_the_rate_while_an_observer_joins(joins):
+    site = sealed_site(size=5)
+    site.settings(lead_zones="n1", rebalance=False, rebalance_bytes_per_s=2_000_000)
+    site.until(lambda: len(site.cluster.nodes[1].serving) == 3)
+    client = Client(site.cluster, 1)
+    for number in range(200):
+        client.ask("SET", f"k{number}", "x" * 100_000)
+    site.join(5)
+    if joins:
+        propose(site, Join(FAR))
+        site.cluster.start(4)
+    site.cluster.members[1].membership.begin(Request(kind="add-replica", shard=0, node=5))
+    # Each of the two shards has 10 MB, which take five seconds at the full rate.
+    site.until(lambda: 5 in site.cluster.nodes[1].replicas[0].core.members.voters, seconds=11)
 
 
 def freeze(site):
