@@ -114,9 +114,10 @@ Where it deviates from Redis 7.2, on purpose:
   - The variables of a function library are set anew when the effects of a call may be lost: after an error,
     after a call with keys of several shards, and when another node becomes the leader. Each node has its own
     variables, and may keep them if the library is replaced or loaded again with the same source.
-    So a variable must not hold the value of a key that calls with keys of several shards change. The
-    variables are also set anew when they need [too much memory](limits.md#scripts-and-transactions), and
-    when a shard with several replicas splits.
+    So a variable must not hold the value of a key that calls with keys of several shards change. In a
+    MULTI, the keys of the other commands and the watched keys count as keys of the call. The variables
+    are also set anew when they need [too much memory](limits.md#scripts-and-transactions), and when a
+    shard with several replicas splits.
   - The shards that a node leads share these variables. So a call can commit a value from an earlier call that
     another shard then loses in a change of leader. If a function reserves blocks of IDs, it can give one out
     twice; keep a separate block and counter for each `{tag}`.

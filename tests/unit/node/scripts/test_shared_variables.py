@@ -82,6 +82,28 @@ def test_a_new_leader_forgets_the_variables_from_its_reads_as_a_write_all_follow
     assert client.ask("FCALL", "add", "1", key) == b":2\r\n"
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize("watches", [False, True], ids=["written", "watched"])
+@pytest.mark.parametrize(
+    "shard", [1, beyond("A MULTI over several shards can use another node's variables.", 0)]
+)
+def test_a_call_sees_what_a_call_in_a_multi_with_another_key_has_written(shard, watches):
+    cluster = Cluster(shards=2)
+    lead(cluster, 0, 1)
+    lead(cluster, 1, 2)
+    client, key = Client(cluster, 1), key_in(cluster, 1)
+    other = f"{{{key_in(cluster, shard)}}}other"
+    client.ask("FUNCTION", "LOAD", TOTAL)
+    client.ask("SET", key, "0")
+    client.ask("FCALL", "add", "1", key)
+    if watches:
+        client.watch(other.encode())
+        client.transact(f"FCALL add 1 {key}")
+    else:
+        client.transact(f"FCALL add 1 {key}", f"SET {other} 1")
+    assert client.ask("FCALL", "add", "1", key) == b":3\r\n"
+
+
 def begin_split_after_a_call():
     """Node 1 leads the only shard, has the value 1 of the key `a` in a variable, and splits that key off."""
     cluster = Cluster()
