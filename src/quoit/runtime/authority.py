@@ -20,7 +20,7 @@ from urllib.parse import quote
 from cryptography import x509
 from cryptography.exceptions import UnsupportedAlgorithm
 from cryptography.hazmat.primitives import hashes, serialization
-from cryptography.hazmat.primitives.asymmetric import ec
+from cryptography.hazmat.primitives.asymmetric import ec, rsa
 from cryptography.hazmat.primitives.asymmetric.types import PrivateKeyTypes, PublicKeyTypes
 from cryptography.hazmat.primitives.kdf.hkdf import HKDF
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID, PublicKeyAlgorithmOID
@@ -137,7 +137,7 @@ def company_chain(
         raise BadRequest(f"a certificate in {certificates_name} is damaged") from None
     try:
         given = pem.blocks(key, "PRIVATE KEY", key_name)[0]
-        private = serialization.load_der_private_key(given, None)
+        private = _private_key(given)
     except (ValueError, TypeError, UnsupportedAlgorithm):
         raise BadRequest(f"the private key in {key_name} is damaged or has a passphrase") from None
     wanted = _fingerprint(private.public_key())
@@ -156,6 +156,26 @@ def company_chain(
     except (ValueError, TypeError):  # OpenSSL accepts names that `cryptography` cannot parse.
         end = first.not_valid_after_utc
     return text, int(end.timestamp())
+
+
+def _private_key(der: bytes) -> PrivateKeyTypes:
+    """Parse a key, and raise ValueError if its numbers do not fit together.
+
+    The library would also test that the factors of an RSA key are prime. No other thread runs meanwhile, and
+    with 4,096 bits that takes as long as an election time-out."""
+    key = serialization.load_der_private_key(der, None, unsafe_skip_rsa_key_validation=True)
+    if isinstance(key, rsa.RSAPrivateKey):
+        numbers = key.private_numbers()
+        p, q, public = numbers.p, numbers.q, numbers.public_numbers
+        exponents = ((numbers.d, p), (numbers.d, q), (numbers.dmp1, p), (numbers.dmq1, q))
+        if (
+            min(p, q) < 3
+            or p * q != public.n
+            or numbers.iqmp * q % p != 1
+            or any(exponent * public.e % (factor - 1) != 1 for exponent, factor in exponents)
+        ):
+            raise ValueError("the numbers of the RSA key do not fit together")
+    return key
 
 
 def _end_of(certificate: x509.Certificate, others: list[x509.Certificate]) -> dt.datetime:

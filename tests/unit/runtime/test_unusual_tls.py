@@ -10,9 +10,10 @@ from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import rsa
 
+from quoit.base.errors import BadRequest
 from quoit.cli.config import ServeConfig
 from quoit.cli.logs import configure_logging
-from quoit.runtime.authority import Authority
+from quoit.runtime.authority import Authority, company_chain
 from quoit.runtime.certificates import Certificates, Sources
 from tests.unit.runtime.test_tls import SECRET, company, secured
 
@@ -26,11 +27,9 @@ def context_for(tmp_path, certificate, key):
     return Certificates(options, options.tls, Sources(SECRET, certificate, key), 0).clients
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize(
-    ("in_certificate", "in_key"), [(PSS, PSS), (RSA, PSS), (RSA, RSA)], ids=["pss", "mixed", "rsa"]
-)
-def test_an_rsa_key_may_be_restricted_to_pss(tmp_path, in_certificate, in_key):
+@pytest.fixture(scope="module")
+def rsa_files():
+    """The numbers of an RSA key, and its certificate and the key itself in DER."""
     key, der = rsa.generate_private_key(65537, 2048), serialization.Encoding.DER
     name, now = x509.Name.from_rfc4514_string("CN=db"), dt.datetime(2026, 1, 1, tzinfo=dt.UTC)
     builder = x509.CertificateBuilder(name, name, key.public_key(), 1)
@@ -38,8 +37,42 @@ def test_an_rsa_key_may_be_restricted_to_pss(tmp_path, in_certificate, in_key):
     private = key.private_bytes(
         der, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()
     )
-    certificate = signed.public_bytes(der).replace(RSA, in_certificate)
+    return key.private_numbers(), signed.public_bytes(der), private
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("in_certificate", "in_key"), [(PSS, PSS), (RSA, PSS), (RSA, RSA)], ids=["pss", "mixed", "rsa"]
+)
+def test_an_rsa_key_may_be_restricted_to_pss(tmp_path, rsa_files, in_certificate, in_key):
+    _, certificate, private = rsa_files
+    certificate = certificate.replace(RSA, in_certificate)
     assert context_for(tmp_path, certificate, private.replace(RSA, in_key))
+
+
+@pytest.mark.slow
+def test_reading_an_rsa_key_does_not_hold_up_the_node(rsa_files, monkeypatch):
+    """The library's own check lets no other thread run, for 0.3 s with 4,096 bits. A node reads the key
+    every second while it does not match the certificate."""
+    load, skips = serialization.load_der_private_key, []
+
+    def noting(*args, **options):
+        skips.append(options.get("unsafe_skip_rsa_key_validation"))
+        return load(*args, **options)
+
+    monkeypatch.setattr(serialization, "load_der_private_key", noting)
+    company_chain(*rsa_files[1:], "c", "k")
+    assert skips == [True]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("name", ["p", "q", "d", "dmp1", "dmq1", "iqmp"])
+def test_an_rsa_key_with_a_damaged_number_is_refused(rsa_files, name):
+    numbers, certificate, private = rsa_files
+    number = getattr(numbers, name)
+    damaged = private.replace((number % 2**64).to_bytes(8), ((number ^ 2) % 2**64).to_bytes(8))
+    with pytest.raises(BadRequest, match="the private key in k is damaged"):
+        company_chain(certificate, damaged, "c", "k")
 
 
 def test_a_server_name_that_is_not_ascii_leaves_no_traceback(tmp_path, monkeypatch):
