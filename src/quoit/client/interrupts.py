@@ -92,9 +92,14 @@ def refuse_reentry(caller: FrameType, *, has_doubt: bool) -> None:
         logs_in = logs_in or (frame.f_code.co_name in _LOGIN and _is_of_connections(frame))
 
 
+def _module_of(frame: FrameType) -> str:
+    """The name of the module that this frame runs. Generated code may have none, or None."""
+    return str(frame.f_globals.get("__name__"))
+
+
 def _may_have_password(frame: FrameType) -> bool:
     """Whether this frame runs a module through which a login passes."""
-    module = str(frame.f_globals.get("__name__"))  # Generated code may have None there.
+    module = _module_of(frame)
     return module.startswith(("redis.", "quoit.client.")) or module == "ssl"
 
 
@@ -110,7 +115,7 @@ def _clear(frame: FrameType) -> None:
 
 def _is_of_connections(frame: FrameType) -> bool:
     """Whether this frame runs the code of connections or pools, and not that of a client or the program."""
-    module: str = frame.f_globals.get("__name__", "")
+    module = _module_of(frame)
     return module.startswith(_CONNECTIONS) and module != "quoit.client.single"
 
 
@@ -146,7 +151,7 @@ def _was_given(frame: FrameType, caller: FrameType) -> bool:
 def _was_caught_by_a_library(error: BaseException) -> bool:
     """Whether `error` has not reached the program yet."""
     trace = error.__traceback__
-    return trace is not None and trace.tb_frame.f_globals.get("__name__", "").startswith(_LIBRARIES)
+    return trace is not None and _module_of(trace.tb_frame).startswith(_LIBRARIES)
 
 
 def _handlers() -> set[Any]:
