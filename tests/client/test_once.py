@@ -2,7 +2,7 @@
 
 import asyncio
 import uuid
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from pathlib import Path
 from typing import Any
 
@@ -189,6 +189,47 @@ def test_a_task_begins_again_if_it_has_missed_the_loss_of_its_connection(is_asyn
     else:
         assert quoit.once(cluster.client(), 1, writes, "count")
     assert other.get("count") == b"11"
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("breaks", "error"), [(1, None), (10, redis.ConnectionError)])
+def test_a_task_begins_again_if_a_read_of_its_task_group_loses_the_connection(
+    breaks: int, error: type[Exception] | None
+) -> None:
+    cluster = SimulatedCluster(nodes=1)
+    other, calls = cluster.client(), []
+
+    async def writes(tx: Any) -> None:
+        calls.append(1)
+        if len(calls) <= breaks:
+            other.client_kill_filter(_type="normal")
+        async with asyncio.TaskGroup() as group:
+            reads = [group.create_task(tx.get(key)) for key in "ab"]
+        tx.multi()
+        tx.set("sum", sum(int(read.result()) for read in reads))
+
+    other.mset({"a": 1, "b": 2})
+    with pytest.raises(error) if error else nullcontext():
+        assert asyncio.run(quoit.once(cluster.async_client(), 1, writes, "a", "b"))
+    assert other.get("sum") == (None if error else b"3")
+
+
+@pytest.mark.slow
+def test_a_lost_connection_hides_no_other_error_of_a_task_group() -> None:
+    cluster = SimulatedCluster(nodes=1)
+    other = cluster.client()
+
+    async def writes(tx: Any) -> None:
+        other.client_kill_filter(_type="normal")
+        async with asyncio.TaskGroup() as group:
+            with suppress(asyncio.CancelledError):
+                await asyncio.wait([group.create_task(tx.get("a"))])
+            raise KeyError
+
+    with pytest.raises(ExceptionGroup) as raised:
+        asyncio.run(quoit.once(cluster.async_client(), 1, writes, "a"))
+    assert raised.value.subgroup(KeyError) and raised.value.subgroup(redis.WatchError)
+    assert other.keys() == []
 
 
 @pytest.mark.slow

@@ -340,6 +340,11 @@ class Turns(Reads):
                 self._reader.cancel()
                 async with self._turn:
                     pass
+        if self.has_lost_watch and isinstance(error, ExceptionGroup):
+            # A TaskGroup has wrapped the read's error, which has to begin another attempt.
+            _, others = error.split(redis.WatchError)
+            if others is None:
+                raise redis.WatchError from error
 
 
 def _unwrapped(connection: Any) -> Any:
