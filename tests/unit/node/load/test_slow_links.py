@@ -1,4 +1,4 @@
-"""Heartbeats wait behind a large value (docs/reference/limits.md)."""
+"""Heartbeats wait behind a large value, or behind a batch of small ones (docs/reference/limits.md)."""
 
 import pytest
 
@@ -7,7 +7,7 @@ from tests.unit.node.harness import Client, Cluster
 US_PER_BYTE = 10
 
 
-@pytest.mark.parametrize("command", ["SET", "GET"])
+@pytest.mark.parametrize("command", ["SET", "GET", "pipeline"])
 @pytest.mark.parametrize(("timeout_ms", "stays"), [(300, False), (1500, True)])
 def test_a_leader_stays_if_the_election_timeout_outlasts_a_large_value(timeout_ms, stays, command):
     cluster = Cluster(election_timeout_us=timeout_ms * 1000, heartbeat_us=timeout_ms * 200)
@@ -24,6 +24,10 @@ def test_a_leader_stays_if_the_election_timeout_outlasts_a_large_value(timeout_m
     cluster.deliver = send
     if command == "SET":
         tickets, reply = [clients[0].send("SET", "b", value)], b"+OK\r\n"
+    elif command == "pipeline":
+        clients = [Client(cluster, leader)] * (len(value) // 1000)
+        tickets = [one.send("SET", f"k{i}", value[:1000]) for i, one in enumerate(clients)]
+        reply = b"+OK\r\n"
     else:
         tickets = [client.send("GET", "a") for client in clients]
         reply = f"${len(value)}\r\n{value}\r\n".encode()
