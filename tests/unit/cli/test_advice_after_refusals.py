@@ -37,7 +37,7 @@ def reason_after(refusal: str, directory: Path, *, auto_join: bool = True) -> st
 
     async def fail() -> str:
         node = process._Process(options(directory), settings, {}, MagicMock())
-        node._end = node.driver.connections = MagicMock()
+        node._end = node.driver.connections = node.driver.upkeep = MagicMock()
         node.driver.directory = MagicMock(named=str)
         node.driver.runner = MagicMock(ended=False)
         node.driver._directory_watch = MagicMock(has_lost_log=lambda: False)
