@@ -57,7 +57,9 @@ def test_all_keys_are_served_and_a_split_ends_if_the_shards_have_not_merged(
 
 
 def test_a_shard_whose_merge_was_undone_survives_a_start_without_the_records_file(monkeypatch):
-    """Paxos has no leader yet when the node first looks for shards that have ended."""
+    """Paxos has no leader yet when the node first looks for shards that have ended. The repair leaves the
+    merge in the record, as those of builds up to fa51fcca do."""
+    monkeypatch.setattr("quoit.runtime.repaired_record._slots_after", lambda *_: None)
     cluster = repaired_merge(monkeypatch, [2, 3])
     monkeypatch.setattr(harness, "Member", partial(harness.Member, record=None))
     cluster.nodes[1].disk.when_flushed(lambda now_us: None)
