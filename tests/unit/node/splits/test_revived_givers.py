@@ -10,7 +10,9 @@ pytestmark = [pytest.mark.only("paxos"), pytest.mark.slow]
 
 
 @pytest.mark.parametrize("flushed", [1, 2, 3])
-def test_a_giver_that_can_never_commit_again_ends(flushed):
+def test_a_giver_that_can_never_commit_again_ends(monkeypatch, flushed):
+    """The power fails before the logs have recorded that GIVE is chosen."""
+    monkeypatch.setattr("quoit.paxos.core._QUIET_US", 1 << 62)
     cluster = Remembering(3, shards=2, quorum="all")
     cluster.pass_s(1)
     assert Client(cluster, 1).ask("MSET", "a", "1", "b", "1") == b"+OK\r\n"
