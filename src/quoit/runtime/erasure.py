@@ -38,6 +38,7 @@ from quoit.runtime.paths import exists, matching
 from quoit.runtime.upkeep import Upkeep
 from quoit.shard.forgetting import FORGET_MS
 from quoit.shard.history_clock import HISTORY_LEVEL
+from quoit.shard.replica import Replica
 from quoit.storage.log_format import segment_number
 from quoit.storage.small_file import read_file, replace_file
 
@@ -70,6 +71,10 @@ logger = structlog.get_logger("quoit")
 
 class _Unfinished(QuoitError):
     """The round cannot be completed now."""
+
+
+def _has_old_replies(replica: Replica) -> bool:
+    return bool(replica.receipts.forgetting.without_replies(replica.now_ms() - _REPLY_MS))
 
 
 class Erasure:
@@ -253,20 +258,14 @@ class Erasure:
     def _has_given_replies(self) -> bool:
         """Whether a shard that has given its slots away has old replies here. Its leader keeps them for as
         long as the merge takes, so a follower cannot leave them to its next round."""
-        return any(
-            replica.receipts.forgetting.without_replies(replica.now_ms() - _REPLY_MS)
-            for replica in self._member.shards.replicas.values()
-            if replica.state.given is not None
-        )
+        replicas = self._member.shards.replicas.values()
+        return any(_has_old_replies(one) for one in replicas if one.state.given is not None)
 
     def _follows_old_replies(self) -> bool:
         """Whether a follower here has old replies. Only its leader can drop them."""
         shards = self._member.shards
-        return any(
-            replica.receipts.forgetting.without_replies(replica.now_ms() - _REPLY_MS)
-            for replica in shards.replicas.values()
-            if replica.id not in shards.serving
-        )
+        followers = (one for one in shards.replicas.values() if one.id not in shards.serving)
+        return any(map(_has_old_replies, followers))
 
     def _has_reached(self, goals: dict[int, float]) -> bool:
         """Whether the replicas here have applied as much as their leaders had in this round. A follower's

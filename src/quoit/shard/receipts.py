@@ -20,7 +20,7 @@ A split gives both halves all receipts, and only one of them goes on changing ea
 one. Of two equal ones it keeps the taker's, which first gets a pop's reply back if it has dropped it.
 """
 
-from collections.abc import Container, Iterable, Sequence
+from collections.abc import Container, Iterable, Iterator, Sequence
 
 import msgspec
 
@@ -406,24 +406,24 @@ class Receipts:
     def shared_with(self, others: Iterable[tuple[bytes, bytes]]) -> dict[bytes, bytes]:
         """This shard's own copies of another one's receipts. They come from a split, and `merge` leaves them
         their old stamps."""
-        shared: dict[bytes, bytes] = {}
+        return {key: own for key, own, _ in self._copies(others)}
+
+    def restored(self, others: Iterable[tuple[bytes, bytes]], now_ms: int) -> Kept:
+        """The receipts that restore replies of pops which this shard has dropped and another one still has.
+        The leader writes them before a merge, because `merge` would keep the copies without replies."""
+        copies = self._copies(others)
+        found = [(key, other) for key, own, other in copies if has_lost_job(own, other)]
+        return dict(renewed(found, now_ms))
+
+    def _copies(
+        self, others: Iterable[tuple[bytes, bytes]]
+    ) -> Iterator[tuple[bytes, bytes, bytes]]:
+        """(engine key, own receipt, the other shard's receipt) wherever both are equally new."""
         for other, receipt in others:
             key = self._prefix + other[len(self._prefix) :]
             own = self._applied.get(key)
             if own is not None and _age(own) == _age(receipt):
-                shared[key] = own
-        return shared
-
-    def restored(self, others: Iterable[tuple[bytes, bytes]], now_ms: int) -> Kept:
-        """Those of another shard's receipts of pops whose copies in this one have lost their replies. `merge`
-        would keep these copies, so the leader replaces them first."""
-        found = []
-        for other, receipt in others:
-            key = self._prefix + other[len(self._prefix) :]
-            own = self._applied.get(key)
-            if own is not None and _age(own) == _age(receipt) and has_lost_job(own, receipt):
-                found.append((key, receipt))
-        return dict(renewed(found, now_ms))
+                yield key, own, receipt
 
 
 def renewed(records: Iterable[tuple[bytes, bytes]], now_ms: int) -> list[tuple[bytes, bytes]]:

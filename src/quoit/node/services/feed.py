@@ -312,7 +312,7 @@ class Feed(Service):
         count = _count(request.words[1:-3])
         is_new = text in (b"$", b"+")
         if text == b"+":
-            place = (0, 0)  # The leaders' marks give the ID, so this node's clock may be wrong.
+            place = (0, 0)  # The ID comes from the leaders, because this node's clock may be wrong.
         elif is_new:
             # The frames with the first questions tell all leaders to go on behind this moment.
             wall_ms = self.clock.wall_ms()

@@ -469,8 +469,8 @@ class Splitting(Service):
                 self.splits.pop(replica.id, None)
 
     def _restores_replies(self, replica: Replica, take: Take, now_us: int) -> bool:
-        """Propose to give back to the taker's receipts the replies that only the giver still has. They may be
-        the only copies of jobs. Returns whether there is such an entry, for which TAKE has to wait."""
+        """Propose an entry that restores the replies of pops which only the giver still has, because they may
+        be the only copies of jobs. Returns whether TAKE has to wait for such an entry."""
         now_ms = replica.now_ms()
         restored = replica.receipts.restored(take.receipts, now_ms)
         return bool(restored) and replica.propose_own(restored, {}, now_ms, now_us)
