@@ -18,6 +18,7 @@ _TEST_EXPIRY = "tests/unit/node/expiry/test_expiry.py::"
 _TEST_CONNECTION = "tests/unit/gateways/test_connection.py::"
 _TEST_DRIVER = "tests/unit/runtime/test_driver.py::"
 _TEST_WAITING = "tests/unit/node/blocking/test_waiting.py::"
+_TEST_OVERDUE = "tests/unit/node/blocking/test_overdue_pops.py::"
 _TEST_GONE = "tests/unit/gateways/test_gone_while_blocked.py::"
 _TEST_MESSAGES = "tests/unit/gateways/test_messages.py::"
 _WAITING = "quoit.node.services.waiting"
@@ -647,6 +648,38 @@ WAITING_MUTANTS = [
         checks="test",
         test="tests/unit/gateways/test_stop_during_first_attempt.py"
         "::test_a_worker_gets_no_error_if_the_stop_cancels_its_first_attempt",
+    ),
+    Mutant(
+        id="xOverdueAfterMerge",
+        what="an overdue pop trusts a receipt although its shard has split and merged",
+        module="quoit.node.services.steady_slots",
+        function="SteadySlots.proven_us",
+        old=" or self._seen[shard][1] > since_us",
+        new="",
+        checks="test",
+        test=_TEST_OVERDUE
+        + "test_the_copy_of_a_receipt_that_a_merge_brings_back_does_not_double_the_job",
+    ),
+    Mutant(
+        id="xOverdueUnproven",
+        what="a node that was cut off takes its replica's old epoch for the present one",
+        module="quoit.node.services.steady_slots",
+        function="SteadySlots.proven_us",
+        old="return age.current_us",
+        new="return now_us",
+        checks="test",
+        test=_TEST_OVERDUE
+        + "test_the_copy_of_a_receipt_that_a_merge_brings_back_does_not_double_the_job",
+    ),
+    Mutant(
+        id="xOverduePops",
+        what="an overdue pop runs again instead of probing",
+        module=_RETURNING,
+        function="Return._go_on_overdue",
+        old="_PATIENCE_US, True",
+        new="_PATIENCE_US, False",
+        checks="test",
+        test=_TEST_OVERDUE + "test_an_overdue_pop_takes_no_later_job",
     ),
     *MESSAGE_MUTANTS,
 ]

@@ -66,7 +66,7 @@ class FakeNode:
         self.reads_anywhere = False
         this: Any = self
         self.channels = Channels(clock, links, shards, this, lambda *_: False)
-        self.waiting = Waiting(clock, links, shards, this)
+        self.waiting = Waiting(clock, links, shards, this, None)
         self.tracking = Tracking(clock, links, shards, this, lambda *_: False)
         self.users = SimpleNamespace(
             all_channels=False,

@@ -24,6 +24,8 @@ How long a command may be repeated depends on what a forgotten receipt would do:
 - A push with the node's own number that was refused has not run. It begins anew, under a new number.
 - A push whose outcome is unknown could run twice. Under a client's number, a merge could bring back an old
   copy of the receipt, which lacks a holder. These commands end while their receipts surely live.
+- A pop under a client's number outlasts that time if its shard has not split or merged (steady_slots.py).
+  It then only probes, because its write may take effect long after its client has given up.
 
 A return is *late* once its command has failed for 30 seconds. It then makes longer pauses, and releases its
 element, so that the push no longer depends on the client's receipt.
@@ -41,6 +43,7 @@ from quoit.node.dispatcher import REFUSALS, UNKNOWN, Dispatcher
 from quoit.node.large_pops import Pop
 from quoit.node.search import TOO_LATE
 from quoit.node.services.coordinator import NOT_STORED
+from quoit.node.services.steady_slots import SteadySlots
 from quoit.node.session import Pipeline
 from quoit.node.watching import NEVER
 from quoit.shard.batch import EXEC, SPANNING, Transaction
@@ -61,6 +64,8 @@ _LATE_US = FORGET_MS * 250
 """Each command is repeated for at least this time, and without long pauses."""
 _PAUSE_US = 5_000_000
 """The pause between the attempts of a late return whose push is refused."""
+_FIRST_PAUSE_US = 100_000
+"""An overdue pop begins with this pause after an outage, because its client may soon replace the receipt."""
 _SEAL_PAUSE_US_MAX = FORGET_MS * 750
 """The longest pause of a seal whose replies do not get through. A leader that cannot commit looks the same,
 and keeps the receipt for only FORGET_MS once it can."""
@@ -82,8 +87,9 @@ class Returns:
     _given_up  (database, step, reason) -> how many returns were given up since the latest warning
     """
 
-    def __init__(self, commands: Dispatcher, trace: Trace) -> None:
+    def __init__(self, commands: Dispatcher, slots: SteadySlots, trace: Trace) -> None:
         self.commands = commands
+        self.slots = slots
         self._trace = trace
         self.paused: list[tuple[Return, int]] = []
         self.late: dict[Return, int] = {}
@@ -197,9 +203,10 @@ class Return(Origin):
     proto      the client's version of RESP, because it may get the pop's reply from the receipt
     once       its number, or None. A paused push has none if no attempt can have run
     first_key  if the client has numbered the pop: its first key, in whose shard the receipt is
+    sent_us    when the node last tried the pop for its client
     until_us   until when the command's receipt surely lives for long enough
     failed_us  when the command failed first, or None
-    pause_us   its next pause as a seal whose replies do not get through
+    pause_us   its next pause as a seal or an overdue pop whose replies do not get through
     probes     whether it probes instead of sending the pop
     releases   whether the push waits until the element is released in the receipt
     later      the pushes that follow this one, if the elements go back in parts
@@ -208,7 +215,7 @@ class Return(Origin):
 
     __slots__ = (
         "_owner", "args", "db", "earlier", "failed_us", "first_key", "later", "once", "pause_us", "probes",
-        "proto", "releases", "returns", "until_us",
+        "proto", "releases", "returns", "sent_us", "until_us",
     )  # fmt: skip
 
     def __init__(
@@ -229,9 +236,10 @@ class Return(Origin):
         self.args = pop
         self.once = once
         self.first_key = first_key
+        self.sent_us = sent_us
         self.until_us = sent_us + _PATIENCE_US
         self.failed_us: int | None = None
-        self.pause_us = _LATE_US
+        self.pause_us = _LATE_US if first_key is None else _FIRST_PAUSE_US
         self.probes = self.releases = False
         self.later: list[list[bytes]] = []
         self.earlier: Pop | None = None
@@ -314,7 +322,23 @@ class Return(Origin):
             self.once = replace(self.once, is_kept=self.releases, is_again=True, since_us=0)
             self._send()
         else:
+            self._go_on_overdue()
+
+    def _go_on_overdue(self) -> None:
+        """The command's time is over. A pop gets more once it is proven that its receipt has no old copy."""
+        now_us, proven_us = self.returns.commands.clock.now_us(), None
+        if self._pops and self.first_key is not None:
+            # The client's earlier attempts may have written the receipt.
+            since_us = self.sent_us - FORGET_MS * 1000
+            proven_us = self.returns.slots.proven_us(self.db, self.first_key, since_us, now_us)
+        if proven_us is None:
             self.returns.give_up(self, "it is too old to be repeated")
+        elif now_us < proven_us + _PATIENCE_US:
+            self.until_us, self.probes = proven_us + _PATIENCE_US, True
+            self.repeat()
+        else:
+            self.pause_us = _FIRST_PAUSE_US
+            self.deliver(0, UNKNOWN)
 
     def _try_later(self, reply: bytes) -> None:
         """Pause after a failed attempt, or give up if the return exceeds a limit."""
@@ -338,19 +362,26 @@ class Return(Origin):
                 reason = "it has failed for a day" if is_over else "too many are waiting"
                 self.returns.give_up(self, reason)
                 return
-            if self.first_key is not None:
+            if self.first_key is not None and self._pops and now_us >= self.sent_us + _PATIENCE_US:
+                if self.returns.slots.is_waiting(self.db, self.first_key):
+                    self.pause_us = _FIRST_PAUSE_US
+                due_us += self._longer_pause_us()
+            elif self.first_key is not None:
                 # Its time is short, so it makes no long pauses.
                 self.releases = not self._pops
             elif reply in _CONTRACT_ERRORS:
                 self.returns.line_up(self, now_us)
                 return
             elif now_us >= self.until_us and self._seals_at_leader:
-                # Each attempt may fill a slow link with its reply.
-                due_us += self.pause_us
-                self.pause_us = min(2 * self.pause_us, _SEAL_PAUSE_US_MAX)
+                due_us += self._longer_pause_us()
             elif reply != UNKNOWN:
                 due_us += _PAUSE_US
         self.returns.pause(self, due_us)
+
+    def _longer_pause_us(self) -> int:
+        """The pause of a pop whose replies do not get through. Each attempt may fill a slow link."""
+        pause_us, self.pause_us = self.pause_us, min(2 * self.pause_us, _SEAL_PAUSE_US_MAX)
+        return pause_us
 
     def _send(self) -> None:
         self.returns.note_sent(self)

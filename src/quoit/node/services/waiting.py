@@ -41,9 +41,11 @@ from quoit.node.links import Links
 from quoit.node.numbering import TOO_OLD, Counted, Forwards
 from quoit.node.parking import FOLLOW
 from quoit.node.service import Service, reader
+from quoit.node.services.freshness import Freshness
 from quoit.node.services.left_pipelines import UNPROVEN, LeftPipelines
 from quoit.node.services.line_pacing import LinePacing
 from quoit.node.services.returning import RETURNABLE, Return, Returns, finds_nothing
+from quoit.node.services.steady_slots import SteadySlots
 from quoit.node.services.waits import ALL, Line, Lines, Wait
 from quoit.node.services.wanted_keys import (
     NO_VERSION,
@@ -110,7 +112,9 @@ class Waiting(Service):
 
     number = 17
 
-    def __init__(self, clock: Clock, links: Links, shards: Shards, commands: Dispatcher) -> None:
+    def __init__(
+        self, clock: Clock, links: Links, shards: Shards, commands: Dispatcher, freshness: Freshness
+    ) -> None:
         self.clock = clock
         self.links = links
         self.shards = shards
@@ -119,7 +123,7 @@ class Waiting(Service):
         self.lines = Lines()
         self.wanted = WantedKeys(links, shards, self.number)
         self.due: list[tuple[int, int, Wait]] = []
-        self.returns = Returns(commands, shards.trace)
+        self.returns = Returns(commands, SteadySlots(shards, freshness), shards.trace)
         self._left = LeftPipelines(self)
         self._awake: deque[Line] = deque()
         self._gone: dict[Session, None] = {}
@@ -621,6 +625,7 @@ class Waiting(Service):
     def replica_changed(self, shard: int, now_us: int) -> None:
         """See Service."""
         self.wanted.replica_changed(shard, now_us)
+        self.returns.slots.note(shard, now_us)
 
     # Time
 

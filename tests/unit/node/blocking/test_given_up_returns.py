@@ -13,6 +13,7 @@ from tests.unit.node.disk.test_full_disk import fill
 from tests.unit.node.harness import Client, Cluster
 from tests.unit.node.held_letters import HeldReads
 from tests.unit.node.receipts.test_receipts import count
+from tests.unit.node.splits.test_splitting import split
 from tests.unit.runtime.test_driver import options, run, until
 
 pytestmark = pytest.mark.slow
@@ -67,6 +68,7 @@ def test_returns_that_exceed_a_limit_together_share_a_warning(warnings, monkeypa
 def test_a_node_warns_if_it_never_learns_what_a_pop_has_taken(warnings, monkeypatch):
     monkeypatch.setattr(returning, "_PATIENCE_US", 0)
     cluster = Cluster()
+    split(cluster, at=16_383)
     node = cluster.follower()
     abandon(cluster, node, counts=True)
     with cut_off(cluster, node):

@@ -115,14 +115,7 @@ def test_a_node_keeps_only_so_many_late_returns(limit, most, monkeypatch):
     assert length(cluster, "q") + length(cluster, "r") == 1 and cluster.idle()
 
 
-_TOO_OLD = pytest.mark.xfail(
-    strict=True, reason="a pop that its client has numbered is repeated for only 80 seconds"
-)
-
-
-@pytest.mark.parametrize(
-    "counts, seconds", [(False, 130), (True, 70), pytest.param(True, 90, marks=_TOO_OLD)]
-)
+@pytest.mark.parametrize("counts, seconds", [(False, 130), (True, 70), (True, 130)])
 def test_a_node_that_was_cut_off_finds_what_its_pop_has_taken(counts, seconds):
     cluster = Cluster()
     node = cluster.follower()
