@@ -18,7 +18,7 @@ from collections.abc import Iterable
 from urllib.parse import quote
 
 from cryptography import x509
-from cryptography.exceptions import UnsupportedAlgorithm
+from cryptography.exceptions import InternalError, UnsupportedAlgorithm
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec, rsa
 from cryptography.hazmat.primitives.asymmetric.types import PrivateKeyTypes, PublicKeyTypes
@@ -138,7 +138,7 @@ def company_chain(
     try:
         given = pem.blocks(key, "PRIVATE KEY", key_name)[0]
         private = _private_key(given)
-    except (ValueError, TypeError, UnsupportedAlgorithm):
+    except (ValueError, TypeError, UnsupportedAlgorithm, InternalError):
         raise BadRequest(f"the private key in {key_name} is damaged or has a passphrase") from None
     wanted = _fingerprint(private.public_key())
     own = [one for one, der in zip(chain, found, strict=True) if fingerprint_of(der) == wanted]

@@ -8,7 +8,7 @@ import pytest
 import structlog
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
-from cryptography.hazmat.primitives.asymmetric import rsa
+from cryptography.hazmat.primitives.asymmetric import ed25519, rsa
 
 from quoit.base.errors import BadRequest
 from quoit.cli.config import ServeConfig
@@ -73,6 +73,16 @@ def test_an_rsa_key_with_a_damaged_number_is_refused(rsa_files, name):
     damaged = private.replace((number % 2**64).to_bytes(8), ((number ^ 2) % 2**64).to_bytes(8))
     with pytest.raises(BadRequest, match="the private key in k is damaged"):
         company_chain(certificate, damaged, "c", "k")
+
+
+def test_a_key_that_names_the_wrong_algorithm_is_refused():
+    """Any other exception would end the task that watches the node's certificate and secret."""
+    key = ed25519.Ed25519PrivateKey.generate().private_bytes(
+        serialization.Encoding.DER, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()
+    )
+    as_ed448 = key.replace(bytes.fromhex("06032b6570"), bytes.fromhex("06032b6571"))
+    with pytest.raises(BadRequest, match="the private key in k is damaged"):
+        company_chain(company(5)[0], as_ed448, "c", "k")
 
 
 def test_a_server_name_that_is_not_ascii_leaves_no_traceback(tmp_path, monkeypatch):
