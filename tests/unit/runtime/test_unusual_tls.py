@@ -1,7 +1,9 @@
 """Unusual keys and server names at a node with a company's certificate."""
 
 import datetime as dt
+import shutil
 import ssl
+import subprocess
 import sys
 
 import pytest
@@ -15,6 +17,7 @@ from quoit.cli.config import ServeConfig
 from quoit.cli.logs import configure_logging
 from quoit.runtime.authority import Authority, company_chain
 from quoit.runtime.certificates import Certificates, Sources
+from tests.known_limits import beyond
 from tests.unit.runtime.test_tls import SECRET, company, secured
 
 RSA = bytes.fromhex("06092a864886f70d0101010500")
@@ -73,6 +76,18 @@ def test_an_rsa_key_with_a_damaged_number_is_refused(rsa_files, name):
     damaged = private.replace((number % 2**64).to_bytes(8), ((number ^ 2) % 2**64).to_bytes(8))
     with pytest.raises(BadRequest, match="the private key in k is damaged"):
         company_chain(certificate, damaged, "c", "k")
+
+
+@pytest.mark.slow
+@pytest.mark.skipif(not shutil.which("openssl"), reason="needs openssl")
+@pytest.mark.parametrize(
+    "primes", [2, beyond("`cryptography` reads only keys with two primes", 3, raises=BadRequest)]
+)
+def test_an_rsa_key_may_have_any_number_of_primes(tmp_path, primes):
+    words = "openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=db -keyout k -out c -pkeyopt"
+    command = [*words.split(), f"rsa_keygen_primes:{primes}"]
+    subprocess.run(command, cwd=tmp_path, check=True, capture_output=True)
+    assert context_for(tmp_path, (tmp_path / "c").read_bytes(), (tmp_path / "k").read_bytes())
 
 
 def test_a_key_that_names_the_wrong_algorithm_is_refused():
