@@ -433,8 +433,8 @@ REPLICA_MUTANTS = [
     Mutant(
         id="xV8",
         what="a shard gives its slots to a leader that still waits for a copy and cannot take them",
-        module="quoit.node.services.splitting",
-        function="Splitting._knows_of",
+        module="quoit.node.services.merges",
+        function="Merges._knows_of",
         old="if node == self.links.own or node not in core.members.everyone:",
         new="if True:",
         checks="EXPECT",

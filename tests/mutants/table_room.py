@@ -196,8 +196,8 @@ ROOM_MUTANTS = [
     Mutant(
         id="xStuckGiver",
         what="a shard gives its slots to a leader that will not hear of that",
-        module="quoit.node.services.splitting",
-        function="Splitting._knows_of",
+        module="quoit.node.services.merges",
+        function="Merges._knows_of",
         old="node in self.announcements.behind_in(giver.id)",
         new="False",
         checks="test",
@@ -207,8 +207,8 @@ ROOM_MUTANTS = [
     Mutant(
         id="xStuckTaker",
         what="a shard gives its slots to one that can commit nothing",
-        module="quoit.node.services.splitting",
-        function="Splitting._could_take",
+        module="quoit.node.services.merges",
+        function="Merges.could_take",
         old="self.announcements.behind_in(taker)",
         new="()",
         checks="test",

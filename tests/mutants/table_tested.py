@@ -210,8 +210,8 @@ TESTED_MUTANTS = [
     Mutant(
         id="xZ15c",
         what="a shard that has lost keys gives its wrong counts to its neighbour",
-        module="quoit.node.services.splitting",
-        function="Splitting._estate",
+        module="quoit.node.services.merges",
+        function="Merges.estate",
         old="take is None or replica.is_counted",
         new="True",
         checks="test",
@@ -220,8 +220,8 @@ TESTED_MUTANTS = [
     Mutant(
         id="xMergeForgets",
         what="a merge judges the age of receipts by the shard's time, which can jump",
-        module="quoit.node.services.splitting",
-        function="Splitting._forgets_receipts",
+        module="quoit.node.services.merges",
+        function="Merges.forgets_receipts",
         old="outdated(now_ms, now_us, [])",
         new="outdated(now_ms, now_ms * 1000, [])",
         checks="test",

@@ -38,7 +38,10 @@ NUMBERS = (
     "data.record",
 )  # fmt: skip
 """Modules whose constants are in messages or records."""
-MOVED = {"quoit.node.services.wanted_keys": "quoit.node.services.waiting"}
+MOVED = {
+    "quoit.node.services.wanted_keys": "quoit.node.services.waiting",
+    "quoit.node.services.merges": "quoit.node.services.splitting",
+}
 """Module -> the module under whose name earlier releases have recorded its messages."""
 SHOWN_MAX = 600
 """Longer values are replaced by a checksum."""

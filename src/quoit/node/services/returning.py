@@ -43,6 +43,7 @@ from quoit.node.dispatcher import REFUSALS, UNKNOWN, Dispatcher
 from quoit.node.large_pops import Pop
 from quoit.node.search import TOO_LATE
 from quoit.node.services.coordinator import NOT_STORED
+from quoit.node.services.pushes import WORD_BYTES, in_parts, push_for
 from quoit.node.services.steady_slots import SteadySlots
 from quoit.node.session import Pipeline
 from quoit.node.watching import NEVER
@@ -72,8 +73,6 @@ and keeps the receipt for only FORGET_MS once it can."""
 _TOO_LARGE = resp.error(TOO_MUCH_LENT)
 _CONTRACT_ERRORS = (TOO_LATE, NOT_STORED, _TOO_LARGE)
 """The replies to a push whose contract cannot use its keys now."""
-_WORD_BYTES = 4
-"""About what an element or a score takes in a page besides its text."""
 
 
 class Returns:
@@ -291,11 +290,11 @@ class Return(Origin):
         leader refuses this while somebody else has the element, too."""
         self.earlier = None
         try:
-            self.args = _push(self.args, reply)
+            self.args = push_for(self.args, reply)
         except ValueError:
             return  # The client has reused the number of another command, and got that one's reply.
         if self.first_key is None or self.can_repeat:
-            self.args, *self.later = _in_parts(self.args)
+            self.args, *self.later = in_parts(self.args)
             self.releases = bool(self.later) and self.first_key is not None
         self.failed_us = None
         self._begin_push()
@@ -349,9 +348,7 @@ class Return(Origin):
         if self.failed_us is None:
             self.failed_us = now_us
         if self._is_late:
-            size = sum(
-                len(word) + _WORD_BYTES for args in (self.args, *self.later) for word in args
-            )
+            size = sum(len(word) + WORD_BYTES for args in (self.args, *self.later) for word in args)
             if self.earlier is not None and len(self.earlier.reply) > POPPED_BYTES_MAX:
                 size += len(self.earlier.reply)
             else:
@@ -477,60 +474,3 @@ class Return(Origin):
 def finds_nothing(reply: bytes) -> bool:
     """Whether a probe or a pop with this reply has left its number free for another attempt."""
     return is_nothing(reply) or reply.startswith(b"-WRONGTYPE")
-
-
-def _push(pop: list[bytes], reply: bytes) -> list[bytes]:
-    """The command that puts back what a blocking command has taken. Raises ValueError if the reply is not
-    that of such a command."""
-    name = pop[0].upper()
-    key, *taken = _strings(reply)
-    if not taken or key not in keys_of(COMMANDS[name], pop):
-        raise ValueError("the reply has no elements of these keys")
-    if name.startswith(b"BZ"):
-        pairs = zip(taken[::2], taken[1::2], strict=True)
-        # A member that somebody has added again meanwhile keeps its new score.
-        return [b"ZADD", key, b"NX", *(word for member, score in pairs for word in (score, member))]
-    left = name == b"BLPOP" or (name == b"BLMPOP" and pop[3 + int(pop[2])].upper() == b"LEFT")
-    return [b"LPUSH" if left else b"RPUSH", key, *reversed(taken)]
-
-
-def _in_parts(push: list[bytes]) -> list[list[bytes]]:
-    """Pushes that together do the same as this one, and each fit into an entry of the log. Other clients can
-    write between them, so a push that surely fits stays whole."""
-    # A sorted set stores each member twice: by name and by score.
-    first, step, copies = (3, 2, 2) if push[0] == b"ZADD" else (2, 1, 1)
-
-    def size_of(words: list[bytes]) -> int:
-        return copies * (sum(map(len, words)) + _WORD_BYTES * len(words))
-
-    if size_of(push) <= limits.ENTRY_BYTES_MAX // 2:
-        return [push]
-    parts: list[list[bytes]] = []
-    room = 0
-    for at in range(first, len(push), step):
-        element = push[at : at + step]
-        size = size_of(element)
-        if size > room:
-            parts.append(push[:first])
-            room = limits.ENTRY_BYTES_MAX // 8
-        parts[-1] += element
-        room -= size
-    return parts
-
-
-def _strings(reply: bytes) -> list[bytes]:
-    """All strings and scores in a reply, however deep in its arrays. Raises ValueError for anything else."""
-    found = []
-    at = 0
-    while at < len(reply):
-        end = reply.index(b"\r\n", at)
-        kind, head = reply[at : at + 1], reply[at + 1 : end]
-        at = end + 2
-        if kind == b"$" and head.isdigit():
-            found.append(reply[at : at + int(head)])
-            at += int(head) + 2
-        elif kind == b",":
-            found.append(head)
-        elif kind != b"*":
-            raise ValueError("no pop returns this type")
-    return found

@@ -9,13 +9,12 @@ neighbour (shard/merging.py).
     propose  the entry. When it is applied, commands go on, some of them at the child
 
 Only the last two pause the shard, for about the time of one write. A merge consists of two such changes,
-one in each shard, and neither counts nor flushes."""
+one in each shard, and neither counts nor flushes. merges.py has what lies between them."""
 
 from functools import partial
 
 import msgspec
 
-from quoit.base import limits
 from quoit.base.seams import Clock, Trace
 from quoit.base.slots import META_SHARD
 from quoit.node.disk import Disk
@@ -24,16 +23,17 @@ from quoit.node.links import Links
 from quoit.node.service import Service, reader
 from quoit.node.services.announcements import Announcements
 from quoit.node.services.counting import Counting
+from quoit.node.services.merges import Merges, Offer
 from quoit.node.services.participant import run_step
 from quoit.node.shards import Shards
 from quoit.quorum.agreement import GIVE, SPLIT, TAKE
 from quoit.quorum.members import quorums
 from quoit.shard.chores import begin_chore
 from quoit.shard.intents import LEND, Id, Lend
-from quoit.shard.merging import Take, encode_take, estate
+from quoit.shard.merging import Take, encode_take
 from quoit.shard.replica import Replica
 from quoit.shard.retiming import retimed
-from quoit.shard.splitting import Census, Split, encode_split
+from quoit.shard.splitting import Split, encode_split
 
 __all__ = ["Splitting"]
 
@@ -44,9 +44,6 @@ _LOCK_US_MAX = 1_200_000
 lock need several round trips, and these are long between far sites."""
 _PAUSE_US = 1_000_000
 
-_OFFER_US = 50_000
-_OFFER_BYTES_PER_US = 10
-"""Large offers are repeated less often, because the taker may be busy for seconds."""
 _FLUSH_US = 3_000_000
 """How long to wait for the members' flushes. If they lack room, they are asked again this often."""
 _SILENT_US = 1_000_000
@@ -67,13 +64,6 @@ class Flushed(msgspec.Struct, frozen=True, array_like=True, tag=2):
 
     shard: int
     child: int
-
-
-class Offer(msgspec.Struct, frozen=True, array_like=True, tag=3):
-    """A shard has given its slots to `taker`, whose leader gets this until it has them."""
-
-    taker: int
-    take: Take
 
 
 _read = reader(FlushRequest | Flushed | Offer)
@@ -116,7 +106,6 @@ class Running(msgspec.Struct):
 class Splitting(Service):
     """splits  shard -> the split that is under way
     next_lock  the number of the next request for a lock
-    offer_us   when to repeat the offers of shards that have given their slots away
     unanswered  the requests that wait for this node's flush, with their senders
     """
 
@@ -137,12 +126,11 @@ class Splitting(Service):
         self.disk = disk
         self.shards = shards
         self.commands = commands
-        self.announcements = announcements
         self.trace = trace
         self.splits: dict[int, Running] = {}
         # Numbers of transactions are smaller.
         self.next_lock = 1 << 62
-        self.offer_us = 0
+        self.merges = Merges(clock, links, disk, shards, commands, announcements, self.number)
         self.counting = Counting(clock)
         self.unanswered: set[tuple[int, FlushRequest]] = set()
 
@@ -175,12 +163,12 @@ class Splitting(Service):
             return f"shard {shard} has too much data, or its slots have changed"
         if not self.disk.space.has_room:
             return ""  # All data of the shard go into one entry of the taker's log.
-        if replica.state.epoch < epoch or self._estate(replica) is None:
+        if replica.state.epoch < epoch or self.merges.estate(replica) is None:
             # A late request must not find a smaller shard and merge it after all. So change the epoch
             # first, and refuse then. A lower epoch is no reason to refuse, because this node may be deposed,
             # and its successor may give the slots. If it does lead, the epoch catches up.
             begin_chore(replica, partial(self._refuse_merge, replica, epoch))
-        elif self._could_take(taker, replica):
+        elif self.merges.could_take(taker, replica):
             self.splits[shard] = Running(0, taker, epoch, replica.core.term, 0, GIVE)
             self.trace("merge_begins", shard=shard, taker=taker)
         return ""
@@ -189,73 +177,10 @@ class Splitting(Service):
         """Propose the entry that only changes the epoch, unless the shard has become fit to merge."""
         if replica.id in self.splits or not replica.core.takes_proposals():
             return
-        is_unfit = replica.state.epoch < epoch or self._estate(replica) is None
-        if is_unfit and not self._forgets_receipts(replica):
+        is_unfit = replica.state.epoch < epoch or self.merges.estate(replica) is None
+        if is_unfit and not self.merges.forgets_receipts(replica):
             self.trace("merge_refused", shard=replica.id)
             replica.core.propose(b"%d" % replica.id, self.clock.now_us(), GIVE)
-
-    def _forgets_receipts(self, replica: Replica) -> bool:
-        """Propose to delete the receipts that a write would delete now, because an idle shard could otherwise
-        stay too large to merge. Returns whether such an entry is under way."""
-        if replica.inflight:
-            return any(batch.effects.receipts and not batch.items for batch in replica.inflight)
-        now_ms, now_us = replica.now_ms(), self.clock.now_us()
-        old = replica.receipts.forgetting.outdated(now_ms, now_us, [])
-        return bool(old) and replica.propose_own(old, {}, now_ms, now_us)
-
-    def _estate(self, replica: Replica) -> Take | None:
-        state = replica.state
-        slots = state.given[1:] if state.given is not None else (state.slot_low, state.slot_high)
-        take = estate(replica.id, state, slots, self.disk.engine, limits.BATCH_BYTES_MAX // 2)
-        if take is None or replica.is_counted:
-            return take
-        # The taker adds these counts to its own, and may not count again.
-        census = Census(iter(take.records))
-        census.step(len(take.records))
-        return msgspec.structs.replace(take, counts=census.total())
-
-    def _offer(self, now_us: int) -> None:
-        """Offer what shards have given away to the takers' leaders."""
-        self.offer_us = now_us + _OFFER_US
-        for replica in self.shards.serving.values():
-            given = replica.state.given
-            if given is None or self.shards.router.slot_to_shard[given[1]] == given[0]:
-                continue
-            if not self.shards.holdings.has_gift(replica):
-                continue  # The taker has the slots, and this node has the taker's data.
-            if self._reaches_leader(given[0]):
-                take = self._estate(replica)
-                if take is not None:
-                    leader = self.commands.leader_of(given[0])
-                    self.links.send(leader, self.number, Offer(given[0], take))
-                    size = sum(
-                        [len(key) + len(value) for key, value in take.records + take.receipts]
-                    )
-                    self.offer_us += size // _OFFER_BYTES_PER_US
-
-    def _reaches_leader(self, shard: int) -> bool:
-        leader = self.commands.leader_of(shard)
-        return leader == self.links.own or leader in self.links.connected
-
-    def _could_take(self, taker: int, giver: Replica) -> bool:
-        """Whether the taker could store the giver's slots soon. Nobody would serve them until then."""
-        if not self._reaches_leader(taker):
-            return False
-        voters = self.announcements.members_of(taker).voters
-        able = set(voters).difference(self.announcements.behind_in(taker))
-        if not voters or len(able) < quorums(self.shards.config.quorum, len(voters)).write:
-            return False
-        return self._knows_of(giver, self.commands.leader_of(taker))
-
-    def _knows_of(self, giver: Replica, node: int) -> bool:
-        """Whether the node will soon have applied what the giver's log has now. If it leads the taker, it can
-        take the slots only when its own replica of the giver has lost them."""
-        core = giver.core
-        if node == self.links.own or node not in core.members.everyone:
-            return True
-        if node in self.announcements.behind_in(giver.id):
-            return False  # In a quiet shard, even a node that stores nothing seems to keep up.
-        return core.keeps_up(node) and core.reached(node) >= core.first_index - 1
 
     def _take(self, offer: Offer) -> None:
         replica = self.shards.serving.get(offer.taker)
@@ -278,8 +203,7 @@ class Splitting(Service):
         return bool(self.counting.counts) or not all(one.lacks_room for one in self.splits.values())
 
     def tick(self, now_us: int) -> None:
-        if now_us >= self.offer_us:
-            self._offer(now_us)
+        self.merges.offer(now_us)
         self.counting.tick(self.shards.serving.values(), self._will_split)
         wait_us = self.commands.outcome_wait_us
         for shard, split in list(self.splits.items()):
@@ -386,7 +310,9 @@ class Splitting(Service):
     def _may_merge(self, replica: Replica, split: Running) -> bool:
         take = split.take
         if take is None:
-            return not replica.core.members.learners and self._could_take(split.child, replica)
+            return not replica.core.members.learners and self.merges.could_take(
+                split.child, replica
+            )
         # Nobody serves these slots now, so they do not wait for a learner's copy. But while another replica
         # here still has them, this node could not apply the entry, and the shard's own slots would wait, too.
         slots = (take.slot_low, take.slot_high)
@@ -446,7 +372,11 @@ class Splitting(Service):
             and core.members == state.members
             and core.takes_proposals()
         )
-        if ready and split.take is not None and self._restores_replies(replica, split.take, now_us):
+        if (
+            ready
+            and split.take is not None
+            and self.merges.restores_replies(replica, split.take, now_us)
+        ):
             return
         data = self._entry(replica, split) if ready else None
         if data is not None:
@@ -464,16 +394,9 @@ class Splitting(Service):
             pauses = 1 if split.kind == TAKE else split.lock_us // _LOCK_US
             split.since_us = now_us + pauses * _PAUSE_US
             split.lock_us = min(2 * split.lock_us, _LOCK_US_MAX)
-            if split.kind == GIVE and self._estate(replica) is None:
+            if split.kind == GIVE and self.merges.estate(replica) is None:
                 # It has grown. The next request gets that as its answer.
                 self.splits.pop(replica.id, None)
-
-    def _restores_replies(self, replica: Replica, take: Take, now_us: int) -> bool:
-        """Propose an entry that restores the replies of pops which only the giver still has, because they may
-        be the only copies of jobs. Returns whether TAKE has to wait for such an entry."""
-        now_ms = replica.now_ms()
-        restored = replica.receipts.restored(take.receipts, now_ms)
-        return bool(restored) and replica.propose_own(restored, {}, now_ms, now_us)
 
     def _unlock(self, replica: Replica, split: Running) -> None:
         """Let the shard's commands go on."""
@@ -490,7 +413,7 @@ class Splitting(Service):
             # Another merge may have taken the room since the offer came.
             return data if self.disk.space.fits_merge(len(data)) else None
         if split.kind == GIVE:
-            return b"%d" % split.child if self._estate(replica) is not None else None
+            return b"%d" % split.child if self.merges.estate(replica) is not None else None
         if census is None:
             return None
         if census.errors_of(state.counts):

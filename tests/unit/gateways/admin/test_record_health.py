@@ -45,7 +45,7 @@ def test_a_node_is_not_ready_if_a_shard_has_a_leader_but_will_never_serve() -> N
     """Shard 0 cannot apply its log, because it takes slots that shard 1 has not given."""
     cluster = Cluster(1, shards=2)
     replicas = cluster.nodes[1].replicas
-    take = encode_take(cluster.members[1].splitting._estate(replicas[1]))
+    take = encode_take(cluster.members[1].splitting.merges.estate(replicas[1]))
     replicas[0].core.propose(take, cluster.clock.now_us(), TAKE)
     cluster.pass_s(7)
     ready, health = probe(cluster, 1, "/readyz?verbose", "/healthz/cluster")

@@ -13,7 +13,7 @@ from tests.unit.node.splits.test_splitting import split
 def give(cluster, giver, taker, *, marks=False):
     """Begin a merge, but lose its offers until `take`. With `marks`, a mark waits behind the entry GIVE."""
     member, replica = cluster.members[1], cluster.nodes[1].replicas[giver]
-    member.splitting.offer_us = 1 << 62
+    member.splitting.merges.offer_us = 1 << 62
     member.splitting.give(giver, taker, replica.state.epoch)
     cluster.clock.us += 10_000
     member.splitting.tick(cluster.clock.now_us())
@@ -35,7 +35,7 @@ def drop_given_replies(cluster, giver):
 
 
 def take(cluster, taker):
-    cluster.members[1].splitting.offer_us = 0
+    cluster.members[1].splitting.merges.offer_us = 0
     cluster.pass_ms(100)
     assert state(cluster, taker).taken
 

@@ -152,7 +152,7 @@ def test_a_job_goes_back_after_a_merge_has_waited_for_its_taker(monkeypatch, era
     cluster.edit = lose_replies
     Client(cluster, node).ask("BLPOP", queue, "0")
     splitting = cluster.members[giver].splitting
-    splitting.offer_us = cluster.clock.us + 1_000_000
+    splitting.merges.offer_us = cluster.clock.us + 1_000_000
     assert splitting.give(1, 0, replica.state.epoch) == ""
     cluster.pass_ms(100)
     assert replica.state.given
@@ -180,7 +180,7 @@ def test_a_job_goes_back_after_a_merge_whose_taker_has_a_copy_of_the_receipt(tak
     split(cluster)
     taker, giver = other.node.serving[0], other.node.serving[1]
     splitting = cluster.members[other.number].splitting
-    splitting.offer_us = 1 << 62
+    splitting.merges.offer_us = 1 << 62
     assert splitting.give(1, 0, giver.state.epoch) == ""
     cluster.pass_ms(100)
     assert giver.state.given
@@ -191,7 +191,7 @@ def test_a_job_goes_back_after_a_merge_whose_taker_has_a_copy_of_the_receipt(tak
     if taker_does == "erases":
         taker.drop_replies(14_000, cluster.clock.us)
         wait(cluster, 1)
-    splitting.offer_us = 0
+    splitting.merges.offer_us = 0
     for _ in range(100):
         cluster.pass_ms(10)
         if taker.state.taken:
@@ -222,7 +222,7 @@ def between_give_and_take(*, has_pin):
     split(cluster)
     giver = other.node.serving[1]
     splitting = cluster.members[other.number].splitting
-    splitting.offer_us = 1 << 62
+    splitting.merges.offer_us = 1 << 62
     assert splitting.give(1, 0, giver.state.epoch) == ""
     cluster.pass_ms(100)
     assert giver.state.given
@@ -234,7 +234,7 @@ def between_give_and_take(*, has_pin):
 def test_a_job_goes_back_after_a_merge_whose_taker_has_kept_writing(has_pin):
     cluster, other = between_give_and_take(has_pin=has_pin)
     keep_writing(other, key_in(cluster, 0), 17)
-    cluster.members[other.number].splitting.offer_us = 0
+    cluster.members[other.number].splitting.merges.offer_us = 0
     wait(cluster, 13)
     assert other.node.serving[0].state.taken
     assert length(cluster) == 1
@@ -254,7 +254,7 @@ def test_a_job_goes_back_after_a_merge_that_has_waited_for_room(monkeypatch):
         for key in keys:
             assert other.ask("DEL", key) == b":1\r\n"
             wait(cluster, 1)
-    cluster.members[other.number].splitting.offer_us = 0
+    cluster.members[other.number].splitting.merges.offer_us = 0
     for _ in range(100):
         cluster.pass_ms(10)
         if other.node.serving[0].state.taken:

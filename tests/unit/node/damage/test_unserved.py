@@ -94,7 +94,7 @@ def test_a_taker_whose_giver_has_not_given_is_reported(said):
     """A repair can leave that behind. The taker has a leader, but cannot apply its log."""
     cluster = Cluster(1, shards=2)
     splitting, giver = cluster.members[1].splitting, cluster.nodes[1].replicas[1]
-    take = encode_take(splitting._estate(giver))
+    take = encode_take(splitting.merges.estate(giver))
     cluster.nodes[1].replicas[0].core.propose(take, cluster.clock.now_us(), TAKE)
     cluster.pass_s(7)
     assert_unserved(cluster, said, LOWER, "0 to 8191")

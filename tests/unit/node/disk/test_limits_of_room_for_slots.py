@@ -94,7 +94,7 @@ def test_a_merge_waits_for_room_if_dropped_replies_have_enlarged_its_receipts(mo
     cluster.disks[1].free_bytes = lambda: node.disk.space.engine_bytes
     cluster.pass_ms(100)
     assert client.ask("SET", "b", "1") == OK
-    cluster.members[1].splitting.offer_us = 0
+    cluster.members[1].splitting.merges.offer_us = 0
     assert is_down(client) == drops
 
     del cluster.disks[1].free_bytes

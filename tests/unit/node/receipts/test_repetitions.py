@@ -133,7 +133,7 @@ def test_receipts_do_not_make_a_merge_too_large():
     for _ in range(200):
         client.ask("GET", key)
     member = cluster.members[cluster.leader(1)]
-    take = member.splitting._estate(cluster.nodes[cluster.leader(1)].replicas[1])
+    take = member.splitting.merges.estate(cluster.nodes[cluster.leader(1)].replicas[1])
     size = sum(len(k) + len(v) for k, v in take.records + take.receipts) if take else 0
     assert size <= limits.BATCH_BYTES_MAX // 2
 

@@ -446,7 +446,7 @@ def test_a_shard_that_has_lost_keys_gives_the_right_counts_away(offers, pause_ms
     giver.is_counted = False
     cluster.pass_ms(pause_ms)
     offers()
-    cluster.members[1].splitting.offer_us = 0
+    cluster.members[1].splitting.merges.offer_us = 0
     cluster.pass_ms(300)
     assert Client(cluster, 1).ask("DBSIZE") == b":%d\r\n" % len(keys())
 

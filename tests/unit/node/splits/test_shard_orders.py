@@ -4,6 +4,7 @@ import pytest
 from msgspec.structs import replace
 
 from quoit.base.slots import slot_of
+from quoit.node.services.merges import Merges
 from quoit.node.services.snapshot_sending import SnapshotChunk
 from quoit.node.services.splitting import Splitting
 from quoit.paxos.messages import Beat
@@ -276,7 +277,7 @@ def test_no_slots_wait_for_a_leader_that_cannot_apply_a_merge_yet(monkeypatch, f
     cluster.pass_ms(200)
     lead(cluster, 0, 1)
     if found_out == "after":
-        monkeypatch.setattr(Splitting, "_knows_of", lambda *_: True)
+        monkeypatch.setattr(Merges, "_knows_of", lambda *_: True)
     giver = cluster.nodes[2].replicas[1]
     for _ in range(20):
         cluster.members[2].splitting.give(1, 0, giver.state.epoch)

@@ -7,6 +7,7 @@ from quoit.base import limits
 from quoit.base.slots import slot_of
 from quoit.cluster.membership import Request
 from quoit.node.router import UNHEARD, Router
+from quoit.node.services.merges import Merges
 from quoit.node.services.splitting import PROPOSED, Splitting
 from quoit.placement.shard_map import ShardRange
 from quoit.quorum.agreement import GIVE
@@ -234,7 +235,7 @@ def test_a_shard_that_was_too_large_never_follows_a_late_request(cluster, monkey
     epoch = cluster.nodes[leader].replicas[1].state.epoch
     splitting = cluster.members[leader].splitting
     with monkeypatch.context() as patch:
-        patch.setattr(Splitting, "_estate", lambda self, replica: None)
+        patch.setattr(Merges, "estate", lambda self, replica: None)
         assert splitting.give(1, 0, epoch) == ""
         cluster.pass_ms(10)
         assert "too much data" in splitting.give(1, 0, epoch)

@@ -1,0 +1,127 @@
+"""What a merge needs besides its two entries (splitting.py): whether both shards are ready, what the giver
+hands over, and the offers that bring this to the taker's leader."""
+
+import msgspec
+
+from quoit.base import limits
+from quoit.base.seams import Clock
+from quoit.node.disk import Disk
+from quoit.node.dispatcher import Dispatcher
+from quoit.node.links import Links
+from quoit.node.services.announcements import Announcements
+from quoit.node.shards import Shards
+from quoit.quorum.members import quorums
+from quoit.shard.merging import Take, estate
+from quoit.shard.replica import Replica
+from quoit.shard.splitting import Census
+
+__all__ = ["Merges", "Offer"]
+
+_OFFER_US = 50_000
+_OFFER_BYTES_PER_US = 10
+"""Large offers are repeated less often, because the taker may be busy for seconds."""
+
+
+class Offer(msgspec.Struct, frozen=True, array_like=True, tag=3):
+    """A shard has given its slots to `taker`, whose leader gets this until it has them."""
+
+    taker: int
+    take: Take
+
+
+class Merges:
+    """offer_us  when to repeat the offers of shards that have given their slots away
+    _service  the number of the service that gets the offers
+    """
+
+    def __init__(
+        self,
+        clock: Clock,
+        links: Links,
+        disk: Disk,
+        shards: Shards,
+        commands: Dispatcher,
+        announcements: Announcements,
+        service: int,
+    ) -> None:
+        self.clock = clock
+        self.links = links
+        self.disk = disk
+        self.shards = shards
+        self.commands = commands
+        self.announcements = announcements
+        self._service = service
+        self.offer_us = 0
+
+    def estate(self, replica: Replica) -> Take | None:
+        """What the shard gives, or has given, to its neighbour. None if that is too much for one entry."""
+        state = replica.state
+        slots = state.given[1:] if state.given is not None else (state.slot_low, state.slot_high)
+        take = estate(replica.id, state, slots, self.disk.engine, limits.BATCH_BYTES_MAX // 2)
+        if take is None or replica.is_counted:
+            return take
+        # The taker adds these counts to its own, and may not count again.
+        census = Census(iter(take.records))
+        census.step(len(take.records))
+        return msgspec.structs.replace(take, counts=census.total())
+
+    def could_take(self, taker: int, giver: Replica) -> bool:
+        """Whether the taker could store the giver's slots soon. Nobody would serve them until then."""
+        if not self._reaches_leader(taker):
+            return False
+        voters = self.announcements.members_of(taker).voters
+        able = set(voters).difference(self.announcements.behind_in(taker))
+        if not voters or len(able) < quorums(self.shards.config.quorum, len(voters)).write:
+            return False
+        return self._knows_of(giver, self.commands.leader_of(taker))
+
+    def _reaches_leader(self, shard: int) -> bool:
+        leader = self.commands.leader_of(shard)
+        return leader == self.links.own or leader in self.links.connected
+
+    def _knows_of(self, giver: Replica, node: int) -> bool:
+        """Whether the node will soon have applied what the giver's log has now. If it leads the taker, it can
+        take the slots only when its own replica of the giver has lost them."""
+        core = giver.core
+        if node == self.links.own or node not in core.members.everyone:
+            return True
+        if node in self.announcements.behind_in(giver.id):
+            return False  # In a quiet shard, even a node that stores nothing seems to keep up.
+        return core.keeps_up(node) and core.reached(node) >= core.first_index - 1
+
+    def offer(self, now_us: int) -> None:
+        """Offer what shards have given away to the takers' leaders, if that is due."""
+        if now_us < self.offer_us:
+            return
+        self.offer_us = now_us + _OFFER_US
+        for replica in self.shards.serving.values():
+            given = replica.state.given
+            if given is None or self.shards.router.slot_to_shard[given[1]] == given[0]:
+                continue
+            if not self.shards.holdings.has_gift(replica):
+                continue  # The taker has the slots, and this node has the taker's data.
+            if self._reaches_leader(given[0]):
+                take = self.estate(replica)
+                if take is not None:
+                    leader = self.commands.leader_of(given[0])
+                    self.links.send(leader, self._service, Offer(given[0], take))
+                    size = sum(
+                        [len(key) + len(value) for key, value in take.records + take.receipts]
+                    )
+                    self.offer_us += size // _OFFER_BYTES_PER_US
+
+    def forgets_receipts(self, replica: Replica) -> bool:
+        """Propose to delete the receipts that a write would delete now, because an idle shard could otherwise
+        stay too large to merge. Returns whether such an entry is under way."""
+        if replica.inflight:
+            return any(batch.effects.receipts and not batch.items for batch in replica.inflight)
+        now_ms, now_us = replica.now_ms(), self.clock.now_us()
+        old = replica.receipts.forgetting.outdated(now_ms, now_us, [])
+        return bool(old) and replica.propose_own(old, {}, now_ms, now_us)
+
+    def restores_replies(self, replica: Replica, take: Take, now_us: int) -> bool:
+        """Propose an entry that restores the replies of pops which only the giver still has, because they may
+        be the only copies of jobs. Returns whether TAKE has to wait for such an entry."""
+        now_ms = replica.now_ms()
+        restored = replica.receipts.restored(take.receipts, now_ms)
+        return bool(restored) and replica.propose_own(restored, {}, now_ms, now_us)
