@@ -4,6 +4,7 @@ import itertools
 import signal
 import sys
 from collections.abc import Callable
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
@@ -123,3 +124,36 @@ def test_a_single_client_keeps_no_value_that_a_handler_has_just_replaced(
         monkeypatch.setattr(cache.DefaultCache, "set", write_first)
         assert db.get("k") == b"old"
         assert db.get("k") == b"of the handler"
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("is_cached", [False, True])
+def test_a_read_raises_only_errors_of_redis_if_a_handler_closes_and_uses_its_single_client(
+    quoit_memory: MemoryStore, is_cached: bool
+) -> None:
+    def close_and_read(*_: object) -> None:
+        handled.append(place)
+        db.close()
+        replies.append(db.get("other"))
+
+    other, handled, replies = quoit_memory.client(), [], []
+    other.set("other", "value")
+    options = {"protocol": 3, "single_connection_client": True}
+    usual = signal.signal(signal.SIGUSR1, close_and_read)
+    try:
+        for place in itertools.count(1):
+            other.set("k", "old")
+            with quoit_memory.client(**options, cache_config=cache.CacheConfig()) as db:
+                db.get("k" if is_cached else "other")
+                with (
+                    suppress(redis.ConnectionError),
+                    interrupted(place, lambda: signal.raise_signal(signal.SIGUSR1)),
+                ):
+                    assert db.get("k") == b"old"
+                other.set("k", "new")
+                assert db.get("k") == b"new"
+            if place not in handled:
+                break
+    finally:
+        signal.signal(signal.SIGUSR1, usual)
+    assert handled and replies == [b"value"] * len(handled)

@@ -113,6 +113,9 @@ class _View:
         return entry
 
     def set(self, entry: Any) -> Any:
+        if entry.cache_key is None:
+            # A signal handler's command on this connection has made redis-py forget the present read.
+            return False
         if entry.status is CacheEntryStatus.IN_PROGRESS:
             self.is_reading = True
         elif not cache_can_return(entry.cache_value):
