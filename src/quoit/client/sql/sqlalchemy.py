@@ -16,7 +16,9 @@ from sqlalchemy import exc, inspect, pool
 from sqlalchemy.dialects.sqlite.pysqlite import SQLiteDialect_pysqlite
 from sqlalchemy.engine import URL, Connection
 
+from quoit.base.addresses import without_password
 from quoit.base.words import url_host
+from quoit.client.interrupts import hide_login
 from quoit.client.place import absolute
 from quoit.client.sql import dbapi
 from quoit.client.sql.login import with_login
@@ -26,6 +28,14 @@ __all__ = ["Dialect", "Joining"]
 
 _OPTIONS = {"timeout": float, "cache_mb": float, "cached_statements": int, "detect_types": int}
 _FORMS = "write quoit://host1,host2,host3/NAME, quoit:///NAME?store=memory: or quoit:///NAME?store=file:./data"
+
+
+class _Address(str):
+    """An address whose `repr` has no password. Error pages show it among the variables of SQLAlchemy's
+    frames, which still run when the dialect sees an error, and so cannot be cleared."""
+
+    def __repr__(self) -> str:
+        return repr(without_password(str(self)))
 
 
 class Dialect(SQLiteDialect_pysqlite):
@@ -53,10 +63,14 @@ class Dialect(SQLiteDialect_pysqlite):
         store = query.pop("store", "")
         if not url.database or bool(store) == bool(url.host):
             raise exc.ArgumentError(f"the URL needs a name, and either hosts or a store; {_FORMS}")
-        store = with_login(store, url.username, url.password) if store else _cluster(url)
+        try:
+            store = with_login(store, url.username, url.password) if store else _cluster(url)
+        except ValueError as error:
+            hide_login(error)
+            raise
         if query:
             store += ("&" if "?" in store else "?") + urlencode(query)
-        return [store, url.database], {**options, "check_same_thread": False}
+        return [_Address(store), url.database], {**options, "check_same_thread": False}
 
     @cached_property
     def _stores(self) -> dict[str, str]:
@@ -68,7 +82,11 @@ class Dialect(SQLiteDialect_pysqlite):
             if store not in self._stores:
                 self._stores[store] = absolute(store)
             args = (self._stores[store], *args[1:])
-        return super().connect(*args, **options)
+        try:
+            return super().connect(*args, **options)
+        except BaseException as error:
+            hide_login(error)
+            raise
 
     def do_begin(self, dbapi_connection: Any) -> None:
         if self._transaction_mode:
