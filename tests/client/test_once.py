@@ -214,6 +214,29 @@ def test_a_task_begins_again_if_a_read_of_its_task_group_loses_the_connection(
     assert other.get("sum") == (None if error else b"3")
 
 
+def test_a_time_limit_raises_its_own_error_after_a_task_group_has_lost_the_connection(
+    quoit_memory: MemoryStore,
+) -> None:
+    """A CancelledError would end the program's worker silently."""
+    other, calls = quoit_memory.client(), []
+
+    async def writes(tx: Any) -> None:
+        calls.append(1)
+        if len(calls) == 1:
+            other.client_kill_filter(_type="normal")
+        async with asyncio.TaskGroup() as group:
+            group.create_task(tx.get("a"))
+
+    async def work() -> None:
+        async with quoit_memory.async_client() as db, asyncio.timeout(None) as time_limit:
+            assert await quoit.once(db, 1, writes, "a") and len(calls) == 2
+            time_limit.reschedule(0)
+            await asyncio.Event().wait()
+
+    with pytest.raises(TimeoutError):
+        asyncio.run(work())
+
+
 @pytest.mark.slow
 def test_a_lost_connection_hides_no_other_error_of_a_task_group() -> None:
     cluster = SimulatedCluster(nodes=1)

@@ -4,6 +4,7 @@ is in, and how often it was lost."""
 import asyncio
 import logging
 import re
+import sys
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from typing import Any, NoReturn
@@ -270,6 +271,7 @@ class Turns(Reads):
 
     _reader  the task whose read is under way. If the context is cancelled, it cancels that task as well,
              because the pool must not get a connection from which somebody still reads
+    _cancellations  how many requests to cancel the calling task were open before the context
     """
 
     def __init__(self, tx: Any, attempts: Attempts) -> None:
@@ -277,6 +279,7 @@ class Turns(Reads):
         self._turn = asyncio.Lock()
         self._reader: asyncio.Task[Any] | None = None
         self._has_ended = False
+        self._cancellations = 0
 
     async def run_in_turn(self, *args: Any, **options: Any) -> Any:
         """Like `run`, after the earlier reads."""
@@ -326,7 +329,8 @@ class Turns(Reads):
         self._tx.execute_command = _refuse_late
 
     async def __aenter__(self) -> None:
-        pass
+        if (task := asyncio.current_task()) is not None:
+            self._cancellations = task.cancelling()
 
     async def __aexit__(self, kind: object, error: BaseException | None, trace: object) -> None:
         try:
@@ -344,7 +348,15 @@ class Turns(Reads):
             # A TaskGroup has wrapped the read's error, which has to begin another attempt.
             _, others = error.split(redis.WatchError)
             if others is None:
+                self._withdraw_cancellation()
                 raise redis.WatchError from error
+
+    def _withdraw_cancellation(self) -> None:
+        """Before Python 3.13, a TaskGroup that fails at its end leaves the calling task marked as cancelled.
+        An `asyncio.timeout` around `once` would later raise CancelledError instead of TimeoutError."""
+        task = asyncio.current_task()
+        if sys.version_info < (3, 13) and task and task.cancelling() > self._cancellations:
+            task.uncancel()
 
 
 def _unwrapped(connection: Any) -> Any:
