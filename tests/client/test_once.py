@@ -1,6 +1,7 @@
 """`quoit.once` with a function `writes` that has not finished its work when it returns."""
 
 import asyncio
+import sys
 import uuid
 from contextlib import nullcontext, suppress
 from pathlib import Path
@@ -19,6 +20,9 @@ from quoit.client.simulated import SimulatedCluster
 from quoit.client.simulated_lines import _Channel
 from quoit.client.testing import MemoryStore
 from quoit.sim.options import Options
+from tests.known_limits import beyond
+
+_LOST_CANCEL = "before Python 3.13, a failing TaskGroup discards a cancellation"
 
 
 def test_a_task_waits_for_the_future_that_queues_its_writes() -> None:
@@ -235,6 +239,43 @@ def test_a_time_limit_raises_its_own_error_after_a_task_group_has_lost_the_conne
 
     with pytest.raises(TimeoutError):
         asyncio.run(work())
+
+
+@pytest.mark.parametrize(
+    "waits_in_block", [False, beyond(_LOST_CANCEL, True) if sys.version_info < (3, 13) else True]
+)
+def test_a_task_does_not_begin_again_if_it_is_cancelled_while_its_task_group_fails(
+    quoit_memory: MemoryStore, waits_in_block: bool
+) -> None:
+    other, calls = quoit_memory.client(), []
+
+    async def fetch(caller: Any) -> None:
+        try:
+            await asyncio.Event().wait()
+        finally:
+            await asyncio.sleep(0)
+            caller.cancel()
+            await asyncio.sleep(0)
+
+    async def writes(tx: Any) -> None:
+        calls.append(1)
+        async with asyncio.TaskGroup() as group:
+            if len(calls) == 1:
+                other.client_kill_filter(_type="normal")
+                group.create_task(fetch(asyncio.current_task()))
+            read = group.create_task(tx.get("a"))
+            if waits_in_block:
+                await read
+        tx.multi()
+        tx.set("a", 1)
+
+    async def work() -> None:
+        async with quoit_memory.async_client() as db:
+            await quoit.once(db, 1, writes, "a")
+
+    with suppress(asyncio.CancelledError, ExceptionGroup):
+        asyncio.run(work())
+    assert calls and other.keys() == []
 
 
 @pytest.mark.slow

@@ -347,16 +347,19 @@ class Turns(Reads):
         if self.has_lost_watch and isinstance(error, ExceptionGroup):
             # A TaskGroup has wrapped the read's error, which has to begin another attempt.
             _, others = error.split(redis.WatchError)
-            if others is None:
-                self._withdraw_cancellation()
+            if others is None and not self._has_lost_cancellation():
                 raise redis.WatchError from error
 
-    def _withdraw_cancellation(self) -> None:
-        """Before Python 3.13, a TaskGroup that fails at its end leaves the calling task marked as cancelled.
-        An `asyncio.timeout` around `once` would later raise CancelledError instead of TimeoutError."""
+    def _has_lost_cancellation(self) -> bool:
+        """Whether a failed TaskGroup has discarded the program's request to cancel the calling task, as it
+        does before Python 3.13. Another attempt would commit although the program has given up.
+
+        Such a group may also leave a request of its own, which this withdraws. An `asyncio.timeout` around
+        `once` would otherwise raise CancelledError instead of TimeoutError."""
         task = asyncio.current_task()
-        if sys.version_info < (3, 13) and task and task.cancelling() > self._cancellations:
-            task.uncancel()
+        if sys.version_info >= (3, 13) or task is None or task.cancelling() <= self._cancellations:
+            return False
+        return task.uncancel() > self._cancellations
 
 
 def _unwrapped(connection: Any) -> Any:
