@@ -8,6 +8,7 @@ from quoit.node.services import returning
 from quoit.node.services.participant import End
 from quoit.shard import forgetting
 from quoit.storage.log import Log
+from tests.known_limits import beyond
 from tests.unit.node.blocking.test_late_returns import length, lose_replies, wait
 from tests.unit.node.harness import Client, Cluster
 from tests.unit.node.held_letters import HeldLetters, another_leaders_shard, key_in
@@ -202,12 +203,12 @@ def test_a_job_goes_back_after_a_merge_whose_taker_has_a_copy_of_the_receipt(tak
     assert length(cluster) == 1
 
 
-def between_give_and_take(*, has_pin):
+def between_give_and_take(*, has_pin, job="job", **settings):
     """A pop's reply is lost, and its list moves to shard 1, which gives its slots back but does not offer
     them yet. Returns the cluster and a client of the leader."""
-    cluster = make_cluster()
+    cluster = make_cluster(**settings)
     other, worker = Client(cluster, cluster.leader()), Client(cluster, cluster.follower())
-    other.ask("RPUSH", "q", "job")
+    other.ask("RPUSH", "q", job)
     cluster.edit = lose_replies
     if has_pin:
         # The pop is lost on its way, so its repetition runs.
@@ -261,6 +262,34 @@ def test_a_job_goes_back_after_a_merge_that_has_waited_for_room(monkeypatch):
             break
     assert other.ask("INCR", key_in(cluster, 0)) == b":1\r\n"
     wait(cluster, 13)
+    assert length(cluster) == 1
+
+
+@pytest.mark.parametrize(
+    ("job_bytes", "is_nearly_full"),
+    [
+        (100_000, False),
+        (1_000, True),
+        beyond("a merge goes on although the log lacks the room to restore replies", 100_000, True),
+    ],
+)
+def test_a_job_goes_back_after_a_merge_on_a_nearly_full_disk(job_bytes, is_nearly_full):
+    """TAKE may use two thirds of the log's room, but the entry that restores the reply only a quarter."""
+    job = "j" * job_bytes
+    cluster, other = between_give_and_take(has_pin=True, job=job, segment_bytes=1 << 18)
+    keep_writing(other, key_in(cluster, 0), 17)
+    if is_nearly_full:
+        for number, node in cluster.nodes.items():
+            node.disk.log.reserve()
+            cluster.disks[number].free_bytes = lambda space=node.disk.space: space.engine_bytes
+        wait(cluster, 1)
+    cluster.members[other.number].splitting.offer_us = 0
+    wait(cluster, 3)
+    if is_nearly_full:
+        for disk in cluster.disks.values():
+            del disk.free_bytes
+    wait(cluster, 13)
+    assert other.node.serving[0].state.taken
     assert length(cluster) == 1
 
 
