@@ -23,6 +23,7 @@ from quoit.sim.options import Options
 from tests.known_limits import beyond
 
 _LOST_CANCEL = "before Python 3.13, a failing TaskGroup discards a cancellation"
+_QUEUED = "after a lost connection, redis-py queues a read instead of running it"
 
 
 def test_a_task_waits_for_the_future_that_queues_its_writes() -> None:
@@ -276,6 +277,26 @@ def test_a_task_does_not_begin_again_if_it_is_cancelled_while_its_task_group_fai
     with suppress(asyncio.CancelledError, ExceptionGroup):
         asyncio.run(work())
     assert calls and other.keys() == []
+
+
+@pytest.mark.parametrize("keys", ["a", beyond(_QUEUED, "ab", raises=redis.RedisError)])
+def test_a_task_begins_again_if_it_goes_on_after_a_read_that_has_lost_the_connection(
+    quoit_memory: MemoryStore, keys: str
+) -> None:
+    other, calls = quoit_memory.client(), []
+
+    def writes(tx: Any) -> None:
+        calls.append(1)
+        if len(calls) == 1:
+            other.client_kill_filter(_type="normal")
+        for key in keys:
+            with suppress(redis.RedisError):
+                tx.get(key)
+        tx.multi()
+        tx.incr("count")
+
+    assert quoit.once(quoit_memory.client(), 1, writes, *keys)
+    assert len(calls) == 2 and other.get("count") == b"1"
 
 
 @pytest.mark.slow
