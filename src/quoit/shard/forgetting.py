@@ -320,9 +320,10 @@ class Forgetting:
 
 
 def has_lost_job(copy: bytes, receipt: bytes) -> bool:
-    """Whether `receipt` may have what a blocking pop took, and `copy` has dropped that reply as too old."""
+    """Whether `receipt` may have what a blocking pop took, and `copy` has dropped that reply."""
     own, other = (Holders.split(one[HEAD_SIZE:])[1] for one in (copy, receipt))
-    return own == TOO_OLD and other not in _WITHOUT_DATA and receipt.startswith(_POPPED, HEAD_SIZE)
+    has_job = receipt.startswith(_POPPED, HEAD_SIZE) and other not in (*_WITHOUT_DATA, TOO_LARGE)
+    return has_job and own in (TOO_OLD, TOO_LARGE)
 
 
 def _add_mark(marks: Marks, stamp_ms: int, now_us: int) -> None:

@@ -7,6 +7,8 @@ from quoit.node.numbering import Claim, Counted
 from quoit.node.services import returning
 from quoit.node.services.participant import End
 from quoit.shard import forgetting
+from quoit.shard.holders import Holders
+from quoit.shard.receipt_format import HEAD, TOO_LARGE
 from quoit.storage.log import Log
 from tests.known_limits import beyond
 from tests.unit.node.blocking.test_late_returns import length, lose_replies, wait
@@ -239,6 +241,25 @@ def test_a_job_goes_back_after_a_merge_whose_taker_has_kept_writing(has_pin):
     wait(cluster, 13)
     assert other.node.serving[0].state.taken
     assert length(cluster) == 1
+
+
+def test_a_job_goes_back_after_a_merge_whose_taker_has_had_too_many_large_replies(monkeypatch):
+    monkeypatch.setattr(forgetting, "LARGE_BYTES_MAX", 10_000)
+    job = "j" * 2_000
+    cluster, other = between_give_and_take(has_pin=False, job=job)
+    queue = key_in(cluster, 0)
+    for _ in range(8):
+        other.ask("RPUSH", queue, job)
+        assert job.encode() in Client(cluster, cluster.follower()).ask("LPOP", queue)
+    cluster.members[other.number].splitting.offer_us = 0
+    wait(cluster, 13)
+    assert other.node.serving[0].state.taken
+    assert length(cluster) == 1
+
+
+def test_a_merge_does_not_wait_for_a_large_reply_that_both_shards_lack():
+    receipt = HEAD.pack(1, 0) + Holders({2: True}).before(TOO_LARGE)
+    assert not forgetting.has_lost_job(receipt, receipt)
 
 
 def test_a_job_goes_back_after_a_merge_that_has_waited_for_room(monkeypatch):
