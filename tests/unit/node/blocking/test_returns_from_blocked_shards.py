@@ -251,7 +251,7 @@ def test_a_job_goes_back_after_a_merge_whose_taker_has_had_too_many_large_replie
     for _ in range(8):
         other.ask("RPUSH", queue, job)
         assert job.encode() in Client(cluster, cluster.follower()).ask("LPOP", queue)
-    cluster.members[other.number].splitting.offer_us = 0
+    cluster.members[other.number].splitting.merges.offer_us = 0
     wait(cluster, 13)
     assert other.node.serving[0].state.taken
     assert length(cluster) == 1
@@ -304,7 +304,7 @@ def test_a_job_goes_back_after_a_merge_on_a_nearly_full_disk(job_bytes, is_nearl
             node.disk.log.reserve()
             cluster.disks[number].free_bytes = lambda space=node.disk.space: space.engine_bytes
         wait(cluster, 1)
-    cluster.members[other.number].splitting.offer_us = 0
+    cluster.members[other.number].splitting.merges.offer_us = 0
     wait(cluster, 3)
     if is_nearly_full:
         for disk in cluster.disks.values():
