@@ -49,6 +49,9 @@ class Core(SharedCore):
     willing         the replicas that have said in the pre-phase that they would promise
     votes           the answers so far to `prepare`
     prepare, asked  the request for promises, and the peers that got it
+    no_room_at      the commit index when the disk last had no room for a promise, or -1
+    no_room_pause_us, no_room_until_us
+                    the length and the end of the pause that began then (see Paxos.lacks_room_for)
 
     Leader
     config_pending  index of a change of members that is not applied yet, or 0. It blocks further proposals
@@ -63,8 +66,8 @@ class Core(SharedCore):
     __slots__ = (
         "after_removal", "asked", "asked_us", "backlogs", "chosen_us", "config_pending", "contact",
         "cut_off_at", "electors", "groups", "harmless", "leaving", "looked_at", "members_promise",
-        "must_record", "now_us", "prepare", "promised_us", "recorded_index", "refused", "removal_us",
-        "round_seen", "votes", "willing",
+        "must_record", "no_room_at", "no_room_pause_us", "no_room_until_us", "now_us", "prepare",
+        "promised_us", "recorded_index", "refused", "removal_us", "round_seen", "votes", "willing",
     )  # fmt: skip
 
     def begin(self, entries: list[Entry], now_us: int) -> None:
@@ -83,6 +86,8 @@ class Core(SharedCore):
         self.votes: dict[NodeId, Promise] = {}
         self.prepare = Prepare(0, 0, 0, 0, False)
         self.asked: dict[NodeId, None] = {}
+        self.no_room_at: Index = -1
+        self.no_room_pause_us = self.no_room_until_us = 0
         self.config_pending: Index = 0
         self.after_removal: Index = 0
         self.removal_us = self.leaving = 0
@@ -177,6 +182,11 @@ class Core(SharedCore):
     def next_ballot(self) -> Term:
         """A ballot of this replica that is above all that it has promised or knows."""
         return ballot(self.round_seen + 1, self.id)
+
+    def waits_without_room(self, now_us: int) -> bool:
+        """Whether this replica begins no ballot now, because it had no room for a promise. Other candidates
+        do not end the pause, since they may be full, too. It ends early if the replica catches up."""
+        return now_us < self.no_room_until_us and self.commit_index == self.no_room_at
 
     def promise(self, term: Term) -> None:
         """Promise to accept no entries of leaders with a ballot below `term`."""
