@@ -163,8 +163,8 @@ ONCE_MUTANTS = [
         what="a merge keeps the taker's copy of a pop's receipt without its reply",
         module="quoit.node.services.merges",
         function="Merges.restores_replies",
-        old="return bool(restored) and",
-        new="return False and",
+        old="replica.receipts.restored(take.receipts, now_ms)",
+        new="{}",
         checks="test",
         test="tests/unit/node/blocking/test_returns_from_blocked_shards.py"
         "::test_a_job_goes_back_after_a_merge_whose_taker_has_kept_writing[raft-True]",

@@ -1,6 +1,8 @@
 """What a merge needs besides its two entries (splitting.py): whether both shards are ready, what the giver
 hands over, and the offers that bring this to the taker's leader."""
 
+from itertools import islice
+
 import msgspec
 
 from quoit.base import limits
@@ -124,4 +126,7 @@ class Merges:
         be the only copies of jobs. Returns whether TAKE has to wait for such an entry."""
         now_ms = replica.now_ms()
         restored = replica.receipts.restored(take.receipts, now_ms)
-        return bool(restored) and replica.propose_own(restored, {}, now_ms, now_us)
+        while restored and not replica.propose_own(restored, {}, now_ms, now_us):
+            # The log has little room. The rest follows when this entry is applied.
+            restored = dict(islice(restored.items(), len(restored) // 2))
+        return bool(restored)

@@ -205,17 +205,18 @@ def test_a_job_goes_back_after_a_merge_whose_taker_has_a_copy_of_the_receipt(tak
     assert length(cluster) == 1
 
 
-def between_give_and_take(*, has_pin, job="job", **settings):
+def between_give_and_take(*, has_pin, job="job", more=0, **settings):
     """A pop's reply is lost, and its list moves to shard 1, which gives its slots back but does not offer
-    them yet. Returns the cluster and a client of the leader."""
+    them yet. `more` workers do the same. Returns the cluster and a client of the leader."""
     cluster = make_cluster(**settings)
     other, worker = Client(cluster, cluster.leader()), Client(cluster, cluster.follower())
-    other.ask("RPUSH", "q", job)
+    other.ask("RPUSH", "q", *[job] * (1 + more))
     cluster.edit = lose_replies
     if has_pin:
         # The pop is lost on its way, so its repetition runs.
         cluster.slow.add((worker.number, other.number))
-    worker.ask("BLPOP", "q", "0")
+    for one in (worker, *(Client(cluster, worker.number) for _ in range(more))):
+        one.ask("BLPOP", "q", "0")
     if has_pin:
         cluster.disconnect(worker.number, other.number)
         cluster.release()
@@ -287,17 +288,22 @@ def test_a_job_goes_back_after_a_merge_that_has_waited_for_room(monkeypatch):
 
 
 @pytest.mark.parametrize(
-    ("job_bytes", "is_nearly_full"),
+    ("jobs", "job_bytes", "is_nearly_full"),
     [
-        (100_000, False),
-        (1_000, True),
-        beyond("a merge goes on although the log lacks the room to restore replies", 100_000, True),
+        (1, 100_000, False),
+        (1, 1_000, True),
+        (4, 20_000, True),
+        beyond(
+            "a merge goes on although the log lacks the room to restore a reply", 1, 100_000, True
+        ),
     ],
 )
-def test_a_job_goes_back_after_a_merge_on_a_nearly_full_disk(job_bytes, is_nearly_full):
+def test_a_job_goes_back_after_a_merge_on_a_nearly_full_disk(jobs, job_bytes, is_nearly_full):
     """TAKE may use two thirds of the log's room, but the entry that restores the reply only a quarter."""
     job = "j" * job_bytes
-    cluster, other = between_give_and_take(has_pin=True, job=job, segment_bytes=1 << 18)
+    cluster, other = between_give_and_take(
+        has_pin=True, job=job, more=jobs - 1, segment_bytes=1 << 18
+    )
     keep_writing(other, key_in(cluster, 0), 17)
     if is_nearly_full:
         for number, node in cluster.nodes.items():
@@ -311,7 +317,7 @@ def test_a_job_goes_back_after_a_merge_on_a_nearly_full_disk(job_bytes, is_nearl
             del disk.free_bytes
     wait(cluster, 13)
     assert other.node.serving[0].state.taken
-    assert length(cluster) == 1
+    assert length(cluster) == jobs
 
 
 def assert_erasure_waits(cluster, replica):
