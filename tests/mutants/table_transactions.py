@@ -410,6 +410,17 @@ TRANSACTION_MUTANTS = [
         "::test_a_node_knows_the_script_of_an_earlier_eval_in_the_pipeline",
     ),
     Mutant(
+        id="xEVALSHA3",
+        what="a forwarded EVALSHA overtakes the EVAL of its script without a copy of the source",
+        module="quoit.node.session",
+        function="Pipeline.with_source",
+        old="return as_eval(args, source)",
+        new="return args",
+        checks="test",
+        test="tests/unit/node/scripts/test_order_of_scripts.py"
+        "::test_an_evalsha_does_not_overtake_an_eval_that_waits_for_a_lock",
+    ),
+    Mutant(
         id="xSP5",
         what="a command without keys overtakes one of its pipeline that waits for a lock",
         module="quoit.shard.locks",

@@ -93,8 +93,9 @@ Where it deviates from Redis 7.2, on purpose:
   - After EVAL or EVAL_RO, other nodes may still answer NOSCRIPT. SCRIPT LOAD reaches all leaders. SCRIPT
     FLUSH reaches only these, so a write-all follower may go on answering EVALSHA_RO.
     In a cluster, begin a pipeline with SCRIPT LOAD if its calls of a new script go to different shards.
-  - In a pipeline, an EVALSHA for another node waits for an earlier EVAL of its script in another shard.
-    So a pipeline that keeps switching between the two is slow in a cluster.
+  - In a pipeline, an EVALSHA may reach another node as an EVAL if an earlier EVAL of its script went to
+    another shard. SLOWLOG then shows an EVAL, and the script runs even if that EVAL has not, or another
+    client has sent SCRIPT FLUSH. If such a call has invalid arguments, the next ones can get NOSCRIPT.
     An EVALSHA, or a SCRIPT EXISTS in a MULTI, can already find the script of a later EVAL in another shard.
   - A node that leads no shard keeps the scripts that it has forwarded with EVAL, even after SCRIPT FLUSH. An
     EVALSHA in a MULTI, or of a user with limited rights, then runs such a script and loads it at the leader.

@@ -1,7 +1,7 @@
-"""Counts what a node adds to the transactions that it forwards: the sources of scripts, and a user's rules.
+"""Counts what a node adds to the commands that it forwards: the sources of scripts, and a user's rules.
 
 These can be far larger than the commands, so the limits on waiting commands would not keep them from filling
-the queue to the leader. They take room only while their transactions are under way.
+the queue to the leader. They take room only while their commands are under way.
 """
 
 from collections import deque

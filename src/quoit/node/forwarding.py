@@ -165,11 +165,14 @@ class Forwarder:
             )
             args = [encode_transaction(message)]
             size = len(args[0])
-            if not self._attachments.add(request, size - item.size):
-                owner.hold()
             flags |= TRANSACTION if spec is EXEC else TRANSACTION | SPANNING_FLAG
         elif spec.group == "scripting":
             self.network.scripts.remember(args)
+            args = owner.with_source(shard, item, self.network.scripts)
+            if args is not item.args:
+                size += len(args[1])
+        if size > item.size and not self._attachments.add(request, size - item.size):
+            owner.hold()
         if item.proto == 3:
             flags |= PROTO3
         if after_write:

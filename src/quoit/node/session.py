@@ -10,7 +10,7 @@ from collections.abc import Container
 from typing import Protocol
 
 from quoit.base import limits
-from quoit.data.scripts.cache import digest, digests_in, source_in
+from quoit.data.scripts.cache import ScriptCache, as_eval, digest, digests_in, source_in
 from quoit.node.numbering import Counted, Numbering
 from quoit.node.rerouting import may_span
 from quoit.node.router import Router
@@ -70,8 +70,8 @@ class Pipeline(Account):
     id         unique among the clients of this node
     burst      the number of the current burst (see the module's docstring)
     sent_to    shard -> the node that gets the commands of this burst for the shard
-    scripts    digest -> the shard to which this burst has sent the source of that script, or None if it
-               has sent it to several
+    scripts    digest of a script whose EVAL this burst has sent -> the shards where an EVALSHA cannot get
+               ahead of the source: the one that has got all of these EVALs, and those that have got a copy
     answered   shard -> the id of the newest forwarded request that has a reply
     waiting    (ticket, shard, item, until_us): commands for the next burst. If the shard has no leader, a
                command is refused at `until_us + delay_us`. `until_us` is 0 until it first has to wait for a
@@ -106,7 +106,7 @@ class Pipeline(Account):
         self.id = pipeline_id
         self.burst = 0
         self.sent_to: dict[int, int] = {}
-        self.scripts: dict[bytes, int | None] = {}
+        self.scripts: dict[bytes, set[int]] = {}
         self.answered: dict[int, int] = {}
         self.waiting: list[tuple[int, int, Item, int]] = []
         self.delay_us = self.delay_since_us = 0
@@ -137,22 +137,39 @@ class Pipeline(Account):
         """Remember the scripts whose sources the item takes to the shard."""
         for args in _scripting_commands(item):
             if (source := source_in(args)) is not None:
-                name = digest(source)
-                if self.scripts.setdefault(name, shard) != shard:
-                    # The first EVAL may never run, as in a transaction whose watched key has changed.
-                    self.scripts[name] = None
+                # An earlier EVAL may never run, as in a transaction whose watched key has changed.
+                self.scripts.setdefault(digest(source), {shard}).intersection_update((shard,))
                 if len(self.scripts) >= _SCRIPTS_MAX:
                     self.hold()
 
-    def awaits_script(self, shard: int, item: Item, known: Container[bytes]) -> bool:
+    def awaits_script(
+        self, shard: int, item: Item, known: Container[bytes], *, is_local: bool
+    ) -> bool:
         """Whether the item has to wait for the next burst, because it names a script whose EVAL may not have
         run yet. All shards of a node share one cache of scripts, but their batches run in any order.
-        `known` has the digests of scripts that the shard's leader has already."""
+
+        `known` has the digests of this node's scripts, and `is_local` says whether it leads the shard. If
+        not, an EVALSHA can take a known source along, but a SCRIPT EXISTS cannot."""
         return bool(self.under_way) and any(
-            self.scripts.get(name, shard) != shard and name not in known
+            self._may_overtake_eval(shard, name)
+            and not (name in known and (is_local or args[0].upper() != b"SCRIPT"))
             for args in _scripting_commands(item)
             for name in map(bytes.lower, digests_in(args))
         )
+
+    def with_source(self, shard: int, item: Item, cache: ScriptCache) -> list[bytes]:
+        """The arguments with which to forward a command of the group `scripting`. An EVALSHA becomes an EVAL
+        if it could overtake the EVAL of its script. The later calls in its shard then need no copy."""
+        args: list[bytes] = item.args
+        if self.scripts and item.spec.name in ("EVALSHA", "EVALSHA_RO"):
+            name = args[1].lower()
+            if self._may_overtake_eval(shard, name) and (source := cache.find(name)) is not None:
+                self.scripts[name].add(shard)
+                return as_eval(args, source)
+        return args
+
+    def _may_overtake_eval(self, shard: int, name: bytes) -> bool:
+        return name in self.scripts and shard not in self.scripts[name]
 
     @property
     def must_park(self) -> bool:

@@ -6,7 +6,8 @@ answers NOSCRIPT, and the client must send the source again, as with Redis. So s
 
 A transaction with an unknown script would fail as a whole, and many clients send a source only once for each
 connection. So a node also remembers the scripts that its clients send through it to other leaders, and adds
-their sources to the transactions that it forwards.
+their sources to the transactions that it forwards, and to an EVALSHA that could overtake the EVAL of its
+script (node/session.py).
 """
 
 from collections.abc import Callable
@@ -19,7 +20,7 @@ import msgspec
 from quoit.base import limits
 from quoit.data.slow_log import SlowLog
 
-__all__ = ["TURN_US", "ScriptCache", "Usage", "digest", "digests_in", "source_in"]
+__all__ = ["TURN_US", "ScriptCache", "Usage", "as_eval", "digest", "digests_in", "source_in"]
 
 TURN_US = 30_000
 """When long commands have run for this long in one turn, the node starts no further one."""
@@ -49,6 +50,11 @@ def digests_in(args: list[bytes]) -> list[bytes]:
     if name in (b"EVALSHA", b"EVALSHA_RO"):
         return args[1:2]
     return args[2:] if name == b"SCRIPT" and args[1].upper() == b"EXISTS" else []
+
+
+def as_eval(args: list[bytes], source: bytes) -> list[bytes]:
+    """The EVAL or EVAL_RO that does the same as an EVALSHA or EVALSHA_RO of this script."""
+    return [args[0][:4] + args[0][7:], source, *args[2:]]
 
 
 class Usage(msgspec.Struct):
@@ -244,7 +250,7 @@ class ScriptCache:
                 name = args[1].lower()
                 source = None if name in sent else self.find(name)
                 if source is not None:
-                    args = [args[0][:4] + args[0][7:], source, *args[2:]]
+                    args = as_eval(args, source)
                     sent.add(name)
             else:
                 sent.add(self.remember(args))

@@ -157,9 +157,7 @@ def test_script_exists_in_a_multi_finds_the_script_of_an_earlier_eval(shard):
     assert client.transact(f"SCRIPT EXISTS unknown {NAME.decode()}") == b"*1\r\n*2\r\n:0\r\n:1\r\n"
 
 
-@pytest.mark.parametrize(
-    "at_leader", [True, beyond("a node does not know which scripts another one has", False)]
-)
+@pytest.mark.parametrize("at_leader", [True, False])
 def test_an_evalsha_does_not_wait_for_a_script_that_its_leader_has(at_leader):
     cluster = Cluster(shards=6)
     serving = cluster.nodes[cluster.leader()].commands.serving
@@ -203,3 +201,89 @@ def test_an_evalsha_waits_for_a_second_eval_if_the_first_does_not_run():
     client.send("EVAL", source, "1", key_in(cluster, 1))
     assert client.ask("EVALSHA", digest(source.encode()), "1", key) == b":7\r\n"
     assert client.replies[aborted] == b"*-1\r\n"
+
+
+def remote_shards():
+    """A cluster, a client, and keys of two shards that one other node leads."""
+    cluster = Cluster(shards=6)
+    beside = next(shard for shard in cluster.nodes[cluster.leader()].commands.serving if shard)
+    return cluster, Client(cluster, cluster.follower()), key_in(cluster, 0), key_in(cluster, beside)
+
+
+def record_forwards(cluster):
+    """A list that gets the names of all commands that nodes forward from now on."""
+    names = []
+
+    def record(source, target, frame):
+        names.extend(args[0] for *_, args in frame.forwards)
+        return frame
+
+    cluster.edit = record
+    return names
+
+
+@pytest.mark.parametrize("in_multi", ["", "EVAL", "EVALSHA"])
+@pytest.mark.parametrize("suffix", ["", "_RO"])
+def test_a_forwarded_pipeline_switches_between_eval_and_evalsha_in_one_burst(suffix, in_multi):
+    cluster, client, key, beside = remote_shards()
+    source = "return(7)"
+    name = digest(source.encode()).decode().upper()
+    client.send("SET", key, "v")
+    burst = client.session.burst
+    calls = []
+    for _ in range(10):
+        send_script(client, "EVAL" + suffix, source, key, in_multi == "EVAL")
+        calls.append(send_script(client, "EVALSHA" + suffix, name, beside, in_multi == "EVALSHA"))
+    cluster.run()
+    assert all(client.replies[call].endswith(b":7\r\n") for call in calls)
+    assert client.session.burst == burst
+    assert cluster.idle()
+
+
+def test_only_the_first_evalsha_in_a_shard_takes_the_source_along():
+    cluster, client, key, beside = remote_shards()
+    names = record_forwards(cluster)
+    client.send("EVAL", SOURCE, "1", key)
+    for one in (key, beside, beside, beside):
+        client.send("EVALSHA", NAME, "1", one)
+    cluster.run()
+    assert client.ask("EVALSHA", NAME, "1", beside) == b":7\r\n"
+    assert list(client.replies.values()) == [b":7\r\n"] * 6
+    assert names == [b"EVAL", b"EVALSHA", b"EVAL", b"EVALSHA", b"EVALSHA", b"EVALSHA"]
+
+
+def test_an_evalsha_ro_that_takes_its_source_along_cannot_write():
+    _, client, key, beside = remote_shards()
+    source = b"return redis.call('INCR', KEYS[1])"
+    client.send("EVAL", source, "1", key)
+    assert b"not allowed from read-only" in client.ask("EVALSHA_RO", digest(source), "1", beside)
+
+
+def test_a_forwarded_evalsha_does_not_undo_a_flush_of_its_pipeline():
+    _, client, key, beside = remote_shards()
+    client.send("EVAL", SOURCE, "1", key)
+    client.send("SCRIPT", "FLUSH")
+    assert client.ask("EVALSHA", NAME, "1", beside).startswith(b"-NOSCRIPT")
+
+
+def test_a_forwarded_script_exists_waits_for_an_earlier_eval():
+    cluster, client, key, beside = remote_shards()
+    client.send("SET", beside, "v")
+    client.send("EVAL", SOURCE, "1", key)
+    call = client.send_exec(f"SET {beside} w", f"SCRIPT EXISTS {NAME.decode()}")
+    assert client.session.waiting
+    cluster.run()
+    assert client.replies[call] == b"*2\r\n+OK\r\n*1\r\n:1\r\n"
+
+
+def test_a_pipeline_waits_if_its_copies_of_sources_take_much_room():
+    cluster = Cluster(shards=6, pending_bytes_max=80_000)
+    client = Client(cluster, cluster.follower())
+    source = SOURCE.encode().ljust(11_000)
+    client.send("EVAL", source, "1", key_in(cluster, 0))
+    for shard in range(1, 6):
+        if cluster.leader(shard) == cluster.leader():
+            client.send("EVALSHA", digest(source), "1", key_in(cluster, shard))
+    assert not client.session.may_run
+    cluster.run()
+    assert set(client.replies.values()) == {b":7\r\n"}
