@@ -196,4 +196,26 @@ COMMAND_MUTANTS = [
         test=_TEST_EXPIRY
         + "test_what_an_error_has_reported_as_gone_does_not_come_back_with_another_leader",
     ),
+    Mutant(
+        id="xVariablesOfFollower",
+        what="a write-all leader keeps the variables from its reads as a follower",
+        module="quoit.node.shards",
+        function="Shards.changed",
+        old='serving and self.config.quorum == "all"',
+        new="False",
+        checks="test",
+        test="tests/unit/node/scripts/test_shared_variables.py"
+        "::test_a_new_leader_forgets_the_variables_from_its_reads_as_a_write_all_follower",
+    ),
+    Mutant(
+        id="xVariablesInSplit",
+        what="variables outlast a split, although another node may lead the new half",
+        module="quoit.node.shards",
+        function="Shards._take_children",
+        old="self.host.scripts.renew_libraries()",
+        new="pass",
+        checks="test",
+        test="tests/unit/node/scripts/test_shared_variables.py"
+        "::test_variables_are_set_anew_if_the_first_leader_of_a_new_shard_has_come_and_gone_unseen",
+    ),
 ]

@@ -1896,4 +1896,15 @@ DISK_MUTANTS = [
         test="tests/unit/runtime/test_unreadable_audit_file.py"
         "::test_newest_lines_that_cannot_be_read_are_not_replaced",
     ),
+    Mutant(
+        id="xUnheardSegment",
+        what="a new segment makes the records count of which no peer has heard",
+        module="quoit.storage.log",
+        function="Log.note",
+        old="renew_unheard(self._disk, write.segment, self._known)",
+        new="pass",
+        checks="test",
+        test="tests/unit/storage/test_log.py"
+        "::test_a_new_segment_counts_only_if_a_peer_has_heard_of_the_process",
+    ),
 ]

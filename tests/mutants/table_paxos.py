@@ -402,4 +402,26 @@ PAXOS_MUTANTS = [
         checks="EXPECT",
         scenario="expired-beside-a-hanging-disk",
     ),
+    Mutant(
+        id="xFullCampaigns",
+        what="a voter without room for a promise campaigns again at once",
+        module="quoit.paxos.election",
+        function="ask",
+        old=" or core.waits_without_room(now_us)",
+        new="",
+        checks="test",
+        test="tests/unit/node/agreement/test_full_candidates.py"
+        "::test_a_full_voter_that_always_times_out_first_lets_the_others_elect_a_leader",
+    ),
+    Mutant(
+        id="xFullPauseStays",
+        what="the pause of a full voter does not grow",
+        module="quoit.paxos.paxos",
+        function="Paxos.lacks_room_for",
+        old="2 * self.no_room_pause_us",
+        new="self.no_room_pause_us",
+        checks="test",
+        test="tests/unit/node/agreement/test_full_candidates.py"
+        "::test_a_full_voter_lets_the_others_elect_leaders_although_its_shards_keep_them_busy_in_turns",
+    ),
 ]

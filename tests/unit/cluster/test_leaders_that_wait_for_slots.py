@@ -77,9 +77,10 @@ def merge_until_committed(site):
 
 
 def elect_n3_without_n2(site):
+    """The upper shard gets no leader that could send node 3 a snapshot."""
     cluster = site.cluster
     cluster.stop(2)
-    cluster.edit = None
+    delay_for_n3(cluster, (UPPER,), gets_snapshots=True)
     rival = cluster.nodes[1].replicas[0]
     rival.core.suspended = True
     site.until(lambda: cluster.nodes[3].replicas[0].core.is_leader, 5)
@@ -91,6 +92,7 @@ def check_served(site):
     site.wait(6)
     assert Client(site.cluster, 1).ask("MGET", "a", "b") == b"*2\r\n$1\r\n1\r\n$1\r\n1\r\n"
     assert not site.state.merges
+    site.cluster.edit = None
     site.cluster.start(2)
     site.check_whole()
 

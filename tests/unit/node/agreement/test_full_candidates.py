@@ -82,12 +82,14 @@ def test_two_full_voters_that_always_time_out_first_let_the_others_elect_a_leade
 
 
 class SlowReaders(Cluster):
-    """The other nodes stand still for a second for each ballot of node `full`, as if it lacked 100,000
-    entries of each shard.
+    """The other nodes stand still for `reading_us` for each ballot of node `full`. They need a second
+    for each 100,000 entries that it lacks.
 
     busy   node -> since when and until when it stands still
     inbox  the frames that wait for such nodes
     """
+
+    reading_us = 1_000_000
 
     def __init__(self, full, **settings):
         self.full, self.busy, self.inbox = full, {}, []
@@ -104,7 +106,7 @@ class SlowReaders(Cluster):
         super().deliver(source, target, payload)
         ballots = sum(isinstance(one, Prepare) for _, one in decode_frame(payload).core)
         if ballots and source == self.full and target in self.nodes:
-            self.busy[target] = (self.clock.us, self.clock.us + ballots * 1_000_000)
+            self.busy[target] = (self.clock.us, self.clock.us + ballots * self.reading_us)
 
     def pass_ms(self, milliseconds, tick_ms=10):
         for _ in range(0, milliseconds, tick_ms):
@@ -130,9 +132,13 @@ class SlowReaders(Cluster):
 
 @pytest.mark.slow
 @pytest.mark.only("paxos")
-def test_a_full_voter_lets_the_others_elect_leaders_although_its_shards_keep_them_busy_in_turns():
+@pytest.mark.parametrize("reading_s", [1, 3])
+def test_a_full_voter_lets_the_others_elect_leaders_although_its_shards_keep_them_busy_in_turns(
+    reading_s,
+):
     """While they read the entries for some shards, its pause in the other shards ends."""
     cluster = SlowReaders(0, shards=4, segment_bytes=1 << 18)
+    cluster.reading_us = reading_s * 1_000_000
     cluster.disks[3].full()
     cluster.pass_ms(2_500)
     client = Client(cluster, 1)
@@ -142,7 +148,7 @@ def test_a_full_voter_lets_the_others_elect_leaders_although_its_shards_keep_the
     cluster.stop(1)
     cluster.pass_s(3)
     cluster.start(1)
-    for _ in range(20):
+    for _ in range(40):
         cluster.pass_s(1)
         if not cluster.busy and sum(len(node.serving) for node in cluster.nodes.values()) == 4:
             break
