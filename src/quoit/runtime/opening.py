@@ -40,11 +40,13 @@ from quoit.runtime.own_records import read_log
 from quoit.runtime.paths import matching
 from quoit.runtime.quarantine import Quarantine
 from quoit.runtime.record_file import RECORD_FILE, read_record
+from quoit.runtime.threads import check_threads
 from quoit.runtime.upgraded_file import read_upgraded, write_upgraded
 from quoit.storage.api import Engine, Recovery
 from quoit.storage.identity import IDENTITY_FILE, Identity, claim, restore, sealed_at
 from quoit.storage.log import Log
 from quoit.storage.peer_marks import PeerMark, PeerMarks, read_peer_marks
+from quoit.storage.rocks import THREADS
 from quoit.storage.tight import give_room
 from quoit.wire.handshake import UNSEALED
 
@@ -97,7 +99,10 @@ class DataDirectory:
 
     def open(self) -> Found:
         """Open everything, and complete the node's settings with what the directory says. Raises BadRequest
-        if the directory belongs to another node, and DiskFault or Corruption if it cannot be used."""
+        if the directory belongs to another node, and DiskFault or Corruption if it cannot be used.
+        Raises RuntimeError if the system allows too few threads for the engine."""
+        if self._options.engine != "memory":
+            check_threads(THREADS)
         for file in (IDENTITY_FILE, NODES_FILE, RECORD_FILE):
             if reason := file.replaced(self.files):
                 logger.warning("copy_used", file=file.name, reason=survived(reason))

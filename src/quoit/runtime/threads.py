@@ -2,17 +2,22 @@
 
 import asyncio
 import errno
+import os
 import threading
+import time
 from collections.abc import Callable
 from concurrent.futures import Future, ThreadPoolExecutor
 from typing import TypeVar
 
-__all__ = ["NO_THREADS", "got_no_thread", "in_daemon_thread", "started_thread"]
+__all__ = ["NO_THREADS", "check_threads", "got_no_thread", "in_daemon_thread", "started_thread"]
 
 NO_THREADS = (
     "the system allows no more threads; raise `ulimit -u` or the container's `pids.max`, or stop other "
     "programs of this user"
 )
+
+_EXIT_S = 1.0
+"""How long `check_threads` waits for the system to release its threads."""
 
 _Result = TypeVar("_Result")
 
@@ -20,6 +25,25 @@ _Result = TypeVar("_Result")
 def got_no_thread(error: RuntimeError) -> bool:
     """Whether `error` says that a thread could not start. Python has no class for that."""
     return str(error) == "can't start new thread"
+
+
+def check_threads(count: int) -> None:
+    """Raise RuntimeError, as `Thread.start` does, unless the system allows `count` more threads now."""
+    done = threading.Event()
+    started = []
+    try:
+        for _ in range(count):
+            thread = threading.Thread(target=done.wait, name="quoit-check", daemon=True)
+            thread.start()
+            started.append(thread)
+    finally:
+        done.set()
+    end_s = time.monotonic() + _EXIT_S
+    for thread in started:
+        thread.join()
+        # A thread counts against the limits for a moment after `join`.
+        while os.path.exists(f"/proc/self/task/{thread.native_id}") and time.monotonic() < end_s:
+            time.sleep(0.001)
 
 
 def started_thread(name: str) -> ThreadPoolExecutor:

@@ -16,9 +16,12 @@ from rocksdict import (
 
 from quoit.base.errors import DiskFault, DiskFull, EngineDamaged, WorldFault
 
-__all__ = ["MEMTABLE_BYTES", "STEP_TABLES", "Rocks", "translated"]
+__all__ = ["MEMTABLE_BYTES", "STEP_TABLES", "THREADS", "Rocks", "translated"]
 
 MEMTABLE_BYTES = 32 * 1024 * 1024
+THREADS = 3
+"""RocksDB starts so many threads when it opens a database, and aborts the process if it gets fewer. They
+flush, compact, and write statistics. All databases of a process share them."""
 _MEMTABLES = 3
 """A write waits for the disk, with the GIL, while so many full memtables do."""
 _PACED_MEMTABLES = 64
@@ -61,6 +64,8 @@ class Rocks:
         options.set_write_buffer_size(MEMTABLE_BYTES)
         options.set_max_write_buffer_number(_PACED_MEMTABLES if is_paced else _MEMTABLES)
         options.set_max_background_jobs(2)
+        # Otherwise RocksDB starts 15 more threads, although it opens at most 16 tables in advance.
+        options.set_max_file_opening_threads(1)
         # RocksDB would begin to merge at once, before room.py knows whether the disk has room for that.
         options.set_disable_auto_compactions(True)
         # Otherwise a whole table goes to the disk at once, and the log's next sync waits behind it.
