@@ -35,6 +35,7 @@ from quoit.runtime.password_mark import had_password
 from quoit.runtime.paths import exists
 from quoit.runtime.process import run_process, start_again
 from quoit.runtime.sealed_directory import advice_for_copy, is_sealed
+from quoit.runtime.threads import NO_THREADS, got_no_thread
 from quoit.wire.handshake import PROTOCOL
 
 __all__ = ["log_to", "main"]
@@ -62,12 +63,21 @@ def main(directory: Path, idle_s: float) -> int:
             keep_foreign_data(directory, lambda text: output.write(f"{text}\n"))
             run_process(_serve(options, lock, idle_s, output))
     except (QuoitError, OSError) as error:
-        with contextlib.suppress(OSError):
-            os.write(_STDOUT, REASON_MARK + str(error).encode(errors="backslashreplace"))
+        _tell_client(str(error))
+        return 1
+    except RuntimeError as error:
+        if not got_no_thread(error):
+            raise
+        _tell_client(NO_THREADS)
         return 1
     finally:
         output.finish()
     return 0
+
+
+def _tell_client(reason: str) -> None:
+    with contextlib.suppress(OSError):
+        os.write(_STDOUT, REASON_MARK + reason.encode(errors="backslashreplace"))
 
 
 def log_to(stream: TextIO) -> Output:

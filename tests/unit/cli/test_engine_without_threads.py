@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 
 from quoit.cli.ports import choose
+from quoit.client.server_log import REASON_MARK
 from quoit.runtime.threads import NO_THREADS
 from tests.known_limits import beyond
 from tests.real.nodes import PATIENCE_S
@@ -26,6 +27,7 @@ import ctypes, resource, sys
 from pathlib import Path
 from quoit.cli import repair
 from quoit.cli.main import run
+from quoit.client import directory_server
 from quoit.runtime.opening import DataDirectory
 
 STACK = 512 << 20
@@ -46,6 +48,8 @@ def limited(call):
 
 resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
 DataDirectory.open, repair._repair = limited(DataDirectory.open), limited(repair._repair)
+if sys.argv[1] == "file:":
+    sys.exit(directory_server.main(Path(sys.argv[2]), 0.0))
 run()
 """
 
@@ -67,6 +71,11 @@ def test_a_node_with_too_few_threads_for_its_engine_says_so(tmp_path: Path, spar
     ended = with_threads(spare, "serve", "--data-dir", tmp_path, *flags)
     assert ended.stderr == f"quoit: the node could not start: {NO_THREADS}\n"
     assert ended.returncode == 1
+
+
+def test_the_server_of_a_directory_tells_its_client_that_it_lacks_threads(tmp_path: Path) -> None:
+    ended = with_threads(2, "file:", tmp_path)
+    assert (ended.returncode, ended.stdout) == (1, REASON_MARK.decode() + NO_THREADS)
 
 
 @pytest.mark.parametrize("spare", [3, beyond("only a node checks for the engine's threads", 2)])
