@@ -5,12 +5,14 @@ from functools import partial
 
 import pytest
 
+from quoit.base.errors import DataLost
 from quoit.base.slots import slot_of
-from quoit.cluster.changes import BeginSplit
+from quoit.cluster.changes import BeginMerge, BeginSplit
 from quoit.quorum.agreement import SnapshotMeta
 from quoit.quorum.members import Members
 from quoit.storage.api import ShardUpdate
 from quoit.storage.memory import MemoryEngine
+from tests.known_limits import beyond
 from tests.unit.node import harness
 from tests.unit.node.harness import Client, Cluster
 from tests.unit.node.members.test_membership import begin, finish
@@ -73,6 +75,37 @@ def test_the_new_shard_gets_back_the_entries_that_the_log_has_shed(is_last_recor
         assert values == {b"$1\r\n1\r\n" if is_last_record else b"$1\r\n2\r\n"}
         cluster.stop(1)
         cluster.disks[1].kill()
+
+
+@pytest.mark.parametrize(
+    "dies",
+    [False, beyond("the merged half counts as damaged until a flush", True, raises=DataLost)],
+)
+def test_a_node_may_die_while_it_repeats_a_split_whose_half_has_merged(monkeypatch, dies):
+    """docs/explanation/storage-and-damage.md states this limit."""
+    cluster = Cluster(1, meta_shard=True)
+    cluster.pass_ms(1500, 50)
+    cluster.engines[1].flush()
+    older = cluster.engines[1].crash(0)
+    for change in (BeginSplit(0, HALF), BeginMerge(1), BeginSplit(0, HALF)):
+        cluster.members[1].cluster.propose(change, lambda outcome: None)
+        cluster.pass_s(3)
+    write(cluster, KEYS, "1")
+    record = cluster.members[1].cluster.state
+    monkeypatch.setattr(harness, "Member", partial(harness.Member, record=record))
+    cluster.power_off(1)
+    cluster.engines[1] = older
+    cluster.still.add(1)
+    cluster.start(1)
+    cluster.pass_s(1)
+    cluster.flush(1)
+    cluster.run()
+    if dies:
+        cluster.power_off(1)
+        cluster.start(1)
+    cluster.still.clear()
+    cluster.pass_s(3)
+    assert {Client(cluster, 1).ask("GET", key) for key in KEYS} == {b"$1\r\n1\r\n"}
 
 
 def test_a_log_that_no_split_can_claim_does_not_stay_in_memory():
