@@ -136,7 +136,7 @@ class Freshness(Service):
     """See the module's docstring.
 
     ages       shard -> what is known about its replica here
-    until_us   until when to ask; 0 while no client wants old data
+    until_us   until when to ask; 0 while neither old reads nor overdue pops (steady_slots.py) need proofs
     _every_us  the pause between two questions; it holds until `_short_us`
     _latest_us  the latest result of `stamp`, or the time of the latest question
     _awake_us  the latest result of `awake_since`, and `_looked_us` the time of that call

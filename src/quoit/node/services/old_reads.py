@@ -126,9 +126,11 @@ class OldReads:
         return old
 
     def _want(self, age_us: int, now_us: int) -> None:
-        if not self.freshness.until_us:
-            # Earlier answers are older than all proofs.
+        if self.commands.note_answer is None:
             self.commands.note_answer = self._note_answer
+            if self.freshness.until_us:
+                # The node has proofs for steady_slots.py, which may be older than answers that nobody noted.
+                self.written[_ALL] = max(self.written[_ALL], self.freshness.stamp())
         self.freshness.want(age_us, now_us)
         self._wanted_us, self._want_again_us = age_us, now_us + _WANT_US
 

@@ -7,6 +7,7 @@ from quoit.node.node import Node
 from quoit.node.services import returning
 from quoit.shard import forgetting, pinned
 from tests.known_limits import beyond
+from tests.unit.node.agreement.test_old_reads import without_entries_for
 from tests.unit.node.blocking.test_late_returns import (
     abandon,
     cut_off,
@@ -138,3 +139,22 @@ def test_a_node_asks_ever_more_rarely_for_a_reply_that_never_gets_through():
     cluster.edit = None
     wait(cluster, 60)
     assert length(cluster) == 1 and cluster.idle()
+
+
+@pytest.mark.parametrize("reads_first", [False, True])
+def test_a_client_that_accepts_old_data_sees_its_own_write_after_an_overdue_pop(reads_first):
+    """Both ask for the age of the node's replicas, but only old reads need to know what clients have seen."""
+    cluster = Cluster()
+    node = cluster.follower()
+    abandon(cluster, node, counts=True)
+    with cut_off(cluster, node):
+        wait(cluster, 10)
+    wait(cluster, 3)
+    client = Client(cluster, node)
+    cluster.members[node].old_reads.accept(client.session, 1000)
+    if reads_first:
+        client.ask("GET", "a")
+        wait(cluster, 1)
+    cluster.edit = without_entries_for(node)
+    assert client.ask("SET", "a", "1") == b"+OK\r\n"
+    assert client.ask("GET", "a") == b"$1\r\n1\r\n"
