@@ -36,9 +36,11 @@ class SteadySlots:
         Later calls get later times while the shard has a leader. None if this node will never know one."""
         shard = self._shards.router.shard(db, key)
         self.note(shard, now_us)
-        age = self._freshness.age_of(shard)
-        if age is None or self._seen[shard][1] > since_us:
+        if shard not in self._seen or self._seen[shard][1] > since_us:
             return None
+        age = self._freshness.age_of(shard)
+        if age is None:
+            return Age.NEVER  # The replica waits for a snapshot, as it often does after an outage.
         # The router may have heard of a merge that the replica has not applied yet.
         if not age.state.slot_low <= slot_for(db, key) <= age.state.slot_high:
             return None

@@ -158,3 +158,19 @@ def test_a_client_that_accepts_old_data_sees_its_own_write_after_an_overdue_pop(
     cluster.edit = without_entries_for(node)
     assert client.ask("SET", "a", "1") == b"+OK\r\n"
     assert client.ask("GET", "a") == b"$1\r\n1\r\n"
+
+
+def test_a_job_goes_back_although_its_node_first_needs_a_snapshot():
+    cluster = Cluster(log_tail_entries=1, flush_log_bytes=2000)
+    node = cluster.follower()
+    abandon(cluster, node, counts=True)
+    with cut_off(cluster, node):
+        for number in range(30):
+            Client(cluster, cluster.leader()).ask("SET", f"k{number}", "v" * 1000)
+        wait(cluster, 9)
+    cluster.still.add(node)
+    wait(cluster, 1)
+    assert cluster.nodes[node].replicas[0].state.incomplete
+    cluster.still.clear()
+    wait(cluster, 2)
+    assert length(cluster) == 1 and cluster.idle()
