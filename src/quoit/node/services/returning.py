@@ -80,6 +80,7 @@ class Returns:
 
     paused  the returns whose latest command has failed, each with the time from which `resume` repeats it
     late    the late returns, paused or not, with their sizes in bytes
+    _overdue  the late pops that outlast their time. Most have taken nothing, so they give way to the others
     _line   the late pushes that their contracts have failed. Each attempt may lock a whole database, so they
             take turns. `_trying` is the one under way, and the next does not begin before `_turn_us`
     _sent   the returns whose commands have no replies yet
@@ -92,6 +93,7 @@ class Returns:
         self._trace = trace
         self.paused: list[tuple[Return, int]] = []
         self.late: dict[Return, int] = {}
+        self._overdue: dict[Return, None] = {}
         self._line: deque[Return] = deque()
         self._trying: Return | None = None
         self._turn_us = 0
@@ -145,12 +147,20 @@ class Returns:
         self._turn_us = now_us + _LATE_US
         self.commands.pending += 1
 
-    def admit_late(self, one: "Return", size: int) -> bool:
-        """Count a return as late until `forget`. False if there is no room for it."""
+    def admit_late(self, one: "Return", size: int, *, is_overdue: bool) -> bool:
+        """Count a return as late until `forget`. False if there is no room for it. An overdue pop that loses
+        its room ends when it next fails, unless there is room again by then."""
         room = limits.LATE_RETURN_BYTES_MAX - sum(self.late.values())
-        if len(self.late) >= limits.LATE_RETURNS_MAX or size > room:
-            return False
+        while len(self.late) >= limits.LATE_RETURNS_MAX or size > room:
+            if is_overdue or not self._overdue:
+                return False
+            # The pops from the start of an outage are the most likely to have taken something.
+            newest = max(self._overdue, key=lambda other: other.sent_us)
+            del self._overdue[newest]
+            room += self.late.pop(newest)
         self.late[one] = size
+        if is_overdue:
+            self._overdue[one] = None
         return True
 
     def note_sent(self, one: "Return") -> None:
@@ -161,6 +171,7 @@ class Returns:
         """The return has got a reply, or has ended."""
         self._sent.pop(one, None)
         self.late.pop(one, None)
+        self._overdue.pop(one, None)
         if one is self._trying:
             self._trying = None
 
@@ -355,11 +366,13 @@ class Return(Origin):
                 # A reply that the receipt can keep must not use up the room of late returns.
                 self.earlier = None
             is_over = now_us >= self.failed_us + limits.RETURN_US_MAX
-            if is_over or not self.returns.admit_late(self, size):
+            is_counted_pop = self.first_key is not None and self._pops
+            is_overdue = is_counted_pop and now_us >= self.sent_us + _PATIENCE_US
+            if is_over or not self.returns.admit_late(self, size, is_overdue=is_overdue):
                 reason = "it has failed for a day" if is_over else "too many are waiting"
                 self.returns.give_up(self, reason)
                 return
-            if self.first_key is not None and self._pops and now_us >= self.sent_us + _PATIENCE_US:
+            if self.first_key is not None and is_overdue:
                 if self.returns.slots.is_waiting(self.db, self.first_key):
                     self.pause_us = _FIRST_PAUSE_US
                 due_us += self._longer_pause_us()

@@ -2,8 +2,10 @@
 
 import pytest
 
+from quoit.base import limits
 from quoit.base.slots import slot_of
 from quoit.node.node import Node
+from quoit.node.numbering import Claim, Counted
 from quoit.node.services import returning
 from quoit.shard import forgetting, pinned
 from tests.known_limits import beyond
@@ -16,6 +18,7 @@ from tests.unit.node.blocking.test_late_returns import (
     wait,
 )
 from tests.unit.node.harness import Client, Cluster
+from tests.unit.node.held_letters import key_in
 from tests.unit.node.receipts.test_receipts import count
 from tests.unit.node.splits.test_splitting import split
 
@@ -174,3 +177,39 @@ def test_a_job_goes_back_although_its_node_first_needs_a_snapshot():
     cluster.still.clear()
     wait(cluster, 2)
     assert length(cluster) == 1 and cluster.idle()
+
+
+@pytest.mark.parametrize("counts", [False, True])
+def test_an_overdue_pop_leaves_its_room_to_the_job_of_another_shard(counts, monkeypatch):
+    monkeypatch.setattr(limits, "LATE_RETURNS_MAX", 1)
+    cluster = Cluster(5, shards=5, leader_wait_us=400_000, outcome_wait_us=500_000)
+    first = {number for number, one in cluster.nodes.items() if 0 in one.replicas}
+    node = min(first)
+    shard = next(
+        shard
+        for shard in range(5)
+        if sum(shard in cluster.nodes[other].replicas for other in cluster.nodes.keys() - first)
+        == 2
+    )
+    for other in first - {node}:
+        cluster.stop(other)
+    wait(cluster, 2)
+    worker = Client(cluster, node)
+    worker.session.numbering = Counted(Claim(b"worker-2", 1, again=1), 1)
+    worker.ask("BLPOP", key_in(cluster, 0), "0")
+    wait(cluster, 12)
+    assert len(cluster.members[node].waiting.returns.late) == 1
+
+    queue, leader = key_in(cluster, shard), cluster.leader(shard)
+    producer, worker = Client(cluster, leader), Client(cluster, node)
+    producer.ask("RPUSH", queue, "job")
+    if counts:
+        count(worker, 1)
+    cluster.slow.add((leader, node))
+    worker.ask("BLPOP", queue, "0")
+    worker.node.commands.close_session(worker.session)
+    assert producer.ask("LLEN", queue) == b":0\r\n"
+    with cut_off(cluster, node):
+        wait(cluster, 6)
+    wait(cluster, 3)
+    assert producer.ask("LLEN", queue) == b":1\r\n"
