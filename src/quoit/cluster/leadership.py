@@ -158,7 +158,10 @@ class Leadership(Service):
         if has_room != self.commands.has_room:
             self.commands.has_room = has_room
             self.trace("disk_has_room" if has_room else "disk_full")
-            if not has_room:
+            if has_room:
+                for replica in self.shards.replicas.values():
+                    replica.core.regains_room()
+            else:
                 # The next flush may be far away, because there are no new writes.
                 self.disk.shorten_log(self.shards.replicas)
             self.next_check_us = 0

@@ -185,7 +185,8 @@ class Core(SharedCore):
 
     def waits_without_room(self, now_us: int) -> bool:
         """Whether this replica begins no ballot now, because it had no room for a promise. Other candidates
-        do not end the pause, since they may be full, too. It ends early if the replica catches up."""
+        do not end the pause, since they may be full, too. It ends early if the replica catches up, or
+        if its disk gets room."""
         return now_us < self.no_room_until_us and self.commit_index == self.no_room_at
 
     def promise(self, term: Term) -> None:

@@ -246,6 +246,10 @@ class Agreement(Protocol):
         """The node has dropped a peer's message, because its disk has no room for the entries in it."""
         ...
 
+    def regains_room(self) -> None:
+        """The node's disk was full, and has room again."""
+        ...
+
     def hold_back(self, paused: bool) -> None:
         """Hand out no committed entries while `paused`. They stay in the log."""
         ...

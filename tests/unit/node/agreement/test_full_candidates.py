@@ -1,6 +1,8 @@
 """Elections beside a voter that lags because its disk is full. With Paxos it gets promises, but has no room
 for the entries in them."""
 
+from itertools import combinations
+
 import pytest
 
 from quoit.node.frames import decode_frame
@@ -154,3 +156,19 @@ def test_a_full_voter_lets_the_others_elect_leaders_although_its_shards_keep_the
             break
     assert sum(len(node.serving) for node in cluster.nodes.values()) == 4
     assert Client(cluster, 1).ask("SET", "k0", "new") == b"+OK\r\n"
+
+
+@pytest.mark.slow
+@pytest.mark.only("paxos")
+def test_the_pause_of_the_only_possible_leader_ends_when_its_disk_has_room_again():
+    cluster = Cluster(5, replication_factor=5, segment_bytes=1 << 18)
+    leader, (full, *others) = cluster.leader(), cluster.followers()
+    write_beside_full_disks(cluster, full)
+    cluster.stop(leader)
+    for one, other in combinations(others, 2):
+        cluster.disconnect(one, other)
+    cluster.pass_s(12)
+    assert not any(node.serving for node in cluster.nodes.values())
+    cluster.disks[full].full(False)
+    cluster.pass_s(3)
+    assert cluster.nodes[full].serving
