@@ -1,8 +1,6 @@
 """What a merge needs besides its two entries (splitting.py): whether both shards are ready, what the giver
 hands over, and the offers that bring this to the taker's leader."""
 
-from itertools import islice
-
 import msgspec
 
 from quoit.base import limits
@@ -127,6 +125,8 @@ class Merges:
         now_ms = replica.now_ms()
         restored = replica.receipts.restored(take.receipts, now_ms)
         while restored and not replica.propose_own(restored, {}, now_ms, now_us):
-            # The log has little room. The rest follows when this entry is applied.
-            restored = dict(islice(restored.items(), len(restored) // 2))
+            # The log has little room. The rest follows when this entry is applied. Small replies go first,
+            # because a large one may never fit.
+            by_size = sorted(restored.items(), key=lambda pair: len(pair[1] or b""))
+            restored = dict(by_size[: len(by_size) // 2])
         return bool(restored)

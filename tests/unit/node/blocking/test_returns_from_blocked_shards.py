@@ -205,17 +205,17 @@ def test_a_job_goes_back_after_a_merge_whose_taker_has_a_copy_of_the_receipt(tak
     assert length(cluster) == 1
 
 
-def between_give_and_take(*, has_pin, job="job", more=0, **settings):
+def between_give_and_take(*, has_pin, job="job", more=(), **settings):
     """A pop's reply is lost, and its list moves to shard 1, which gives its slots back but does not offer
-    them yet. `more` workers do the same. Returns the cluster and a client of the leader."""
+    them yet. Other workers pop the jobs in `more`. Returns the cluster and a client of the leader."""
     cluster = make_cluster(**settings)
     other, worker = Client(cluster, cluster.leader()), Client(cluster, cluster.follower())
-    other.ask("RPUSH", "q", *[job] * (1 + more))
+    other.ask("RPUSH", "q", job, *more)
     cluster.edit = lose_replies
     if has_pin:
         # The pop is lost on its way, so its repetition runs.
         cluster.slow.add((worker.number, other.number))
-    for one in (worker, *(Client(cluster, worker.number) for _ in range(more))):
+    for one in (worker, *(Client(cluster, worker.number) for _ in more)):
         one.ask("BLPOP", "q", "0")
     if has_pin:
         cluster.disconnect(worker.number, other.number)
@@ -302,14 +302,11 @@ def test_a_job_goes_back_after_a_merge_on_a_nearly_full_disk(jobs, job_bytes, is
     """TAKE may use two thirds of the log's room, but the entry that restores the reply only a quarter."""
     job = "j" * job_bytes
     cluster, other = between_give_and_take(
-        has_pin=True, job=job, more=jobs - 1, segment_bytes=1 << 18
+        has_pin=True, job=job, more=[job] * (jobs - 1), segment_bytes=1 << 18
     )
     keep_writing(other, key_in(cluster, 0), 17)
     if is_nearly_full:
-        for number, node in cluster.nodes.items():
-            node.disk.log.reserve()
-            cluster.disks[number].free_bytes = lambda space=node.disk.space: space.engine_bytes
-        wait(cluster, 1)
+        leave_one_segment(cluster)
     cluster.members[other.number].splitting.merges.offer_us = 0
     wait(cluster, 3)
     if is_nearly_full:
@@ -318,6 +315,30 @@ def test_a_job_goes_back_after_a_merge_on_a_nearly_full_disk(jobs, job_bytes, is
     wait(cluster, 13)
     assert other.node.serving[0].state.taken
     assert length(cluster) == jobs
+
+
+def leave_one_segment(cluster):
+    for number, node in cluster.nodes.items():
+        node.disk.log.reserve()
+        cluster.disks[number].free_bytes = lambda space=node.disk.space: space.engine_bytes
+    wait(cluster, 1)
+
+
+@pytest.mark.parametrize("place", range(2))
+def test_a_reply_that_a_merge_cannot_restore_does_not_keep_it_from_restoring_a_small_one(place):
+    jobs = ["j" * 1_000]
+    jobs.insert(place, "j" * 100_000)
+    cluster, other = between_give_and_take(
+        has_pin=True, job=jobs[0], more=jobs[1:], segment_bytes=1 << 18
+    )
+    keep_writing(other, key_in(cluster, 0), 17)
+    leave_one_segment(cluster)
+    cluster.members[other.number].splitting.merges.offer_us = 0
+    wait(cluster, 3)
+    for disk in cluster.disks.values():
+        del disk.free_bytes
+    wait(cluster, 13)
+    assert length(cluster) == 1
 
 
 def assert_erasure_waits(cluster, replica):
