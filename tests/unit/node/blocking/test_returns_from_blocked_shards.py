@@ -341,6 +341,19 @@ def test_a_reply_that_a_merge_cannot_restore_does_not_keep_it_from_restoring_a_s
     assert length(cluster) == 1
 
 
+@pytest.mark.parametrize("jobs", [4, beyond("the restored replies use up the room for TAKE", 6)])
+def test_a_merge_that_restores_replies_does_not_wait_for_more_room(jobs):
+    job = "j" * 20_000
+    cluster, other = between_give_and_take(
+        has_pin=True, job=job, more=[job] * (jobs - 1), segment_bytes=1 << 18
+    )
+    keep_writing(other, key_in(cluster, 0), 17)
+    leave_one_segment(cluster)
+    cluster.members[other.number].splitting.merges.offer_us = 0
+    wait(cluster, 6)
+    assert other.node.serving[0].state.taken
+
+
 def assert_erasure_waits(cluster, replica):
     """The job goes back although the leader looks for old replies first, and erasure goes on later."""
     assert replica.drop_replies(14_000, cluster.clock.us)
