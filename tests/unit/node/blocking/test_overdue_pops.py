@@ -6,7 +6,7 @@ from quoit.base import limits
 from quoit.base.slots import slot_of
 from quoit.node.node import Node
 from quoit.node.numbering import Claim, Counted
-from quoit.node.services import returning
+from quoit.node.services import freshness, returning
 from quoit.shard import forgetting, pinned
 from tests.known_limits import beyond
 from tests.unit.node.agreement.test_old_reads import without_entries_for
@@ -106,10 +106,14 @@ def test_a_job_goes_back_in_a_shard_that_has_split_earlier(seconds):
     assert length(cluster) == 1
 
 
-def test_the_copy_of_a_receipt_that_a_merge_brings_back_does_not_double_the_job(monkeypatch):
+@pytest.mark.parametrize("settings", [{}, {"log_tail_entries": 1, "flush_log_bytes": 500}])
+def test_the_copy_of_a_receipt_that_a_merge_brings_back_does_not_double_the_job(
+    settings, monkeypatch
+):
+    """With a short log, the node learns of the split and the merge only from a snapshot."""
     monkeypatch.setattr(forgetting, "LASTING_MAX", 0)
     monkeypatch.setattr(pinned, "PINNED_MAX", 0)
-    cluster = Cluster()
+    cluster = Cluster(**settings)
     node, leader = cluster.follower(), cluster.leader()
     abandon(cluster, node, counts=True)
     with cut_off(cluster, node):
@@ -129,7 +133,12 @@ def test_the_copy_of_a_receipt_that_a_merge_brings_back_does_not_double_the_job(
     assert length(cluster) == 0 and cluster.idle()
 
 
-def test_a_node_asks_ever_more_rarely_for_a_reply_that_never_gets_through():
+@pytest.mark.parametrize(
+    "linger_us", [60_000_000, beyond("each wait for a new proof ends the long pauses", 6_000_000)]
+)
+def test_a_node_asks_ever_more_rarely_for_a_reply_that_never_gets_through(linger_us, monkeypatch):
+    """Six seconds are to the other times here as the real minute is to theirs."""
+    monkeypatch.setattr(freshness, "_LINGER_US", linger_us)
     cluster = Cluster()
     node = cluster.follower()
     abandon(cluster, node, counts=True)
