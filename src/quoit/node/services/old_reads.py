@@ -138,7 +138,8 @@ class OldReads:
         """Decide about a read whose client has no other command under way. Returns its reply, or b"" if it
         has to wait, or None if it goes to the leader."""
         freshness = self.freshness
-        age = freshness.age_of(shard) if freshness.until_us else None
+        # Proofs are of no use if replies have gone unnoted while the read waited.
+        age = freshness.age_of(shard) if self.commands.note_answer else None
         if age is None:
             return None
         now_us = self.clock.now_us()

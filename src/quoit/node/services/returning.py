@@ -347,10 +347,10 @@ class Return(Origin):
             self.until_us, self.probes = proven_us + _PATIENCE_US, True
             self.repeat()
         else:
-            self.pause_us = _FIRST_PAUSE_US
-            self.deliver(0, UNKNOWN)
+            self.returns.forget(self)
+            self._try_later(UNKNOWN, awaits_proof=True)
 
-    def _try_later(self, reply: bytes) -> None:
+    def _try_later(self, reply: bytes, *, awaits_proof: bool = False) -> None:
         """Pause after a failed attempt, or give up if the return exceeds a limit."""
         # The dispatcher turns the refusal of a repetition into UNKNOWN.
         if self.first_key is None and not self._pops and reply != UNKNOWN:
@@ -375,7 +375,7 @@ class Return(Origin):
             if self.first_key is not None and is_overdue:
                 if self.returns.slots.is_waiting(self.db, self.first_key):
                     self.pause_us = _FIRST_PAUSE_US
-                due_us += self._longer_pause_us()
+                due_us += _FIRST_PAUSE_US if awaits_proof else self._longer_pause_us()
             elif self.first_key is not None:
                 # Its time is short, so it makes no long pauses.
                 self.releases = not self._pops

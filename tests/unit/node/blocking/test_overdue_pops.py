@@ -133,9 +133,7 @@ def test_the_copy_of_a_receipt_that_a_merge_brings_back_does_not_double_the_job(
     assert length(cluster) == 0 and cluster.idle()
 
 
-@pytest.mark.parametrize(
-    "linger_us", [60_000_000, beyond("each wait for a new proof ends the long pauses", 6_000_000)]
-)
+@pytest.mark.parametrize("linger_us", [60_000_000, 6_000_000])
 def test_a_node_asks_ever_more_rarely_for_a_reply_that_never_gets_through(linger_us, monkeypatch):
     """Six seconds are to the other times here as the real minute is to theirs."""
     monkeypatch.setattr(freshness, "_LINGER_US", linger_us)
@@ -222,3 +220,25 @@ def test_an_overdue_pop_leaves_its_room_to_the_job_of_another_shard(counts, monk
         wait(cluster, 6)
     wait(cluster, 3)
     assert producer.ask("LLEN", queue) == b":1\r\n"
+
+
+def test_an_old_read_that_has_waited_for_long_sees_its_own_write_after_an_overdue_pop(monkeypatch):
+    monkeypatch.setattr(freshness, "_LINGER_US", 4_000_000)
+    cluster = Cluster()
+    node = cluster.follower()
+    client, other = Client(cluster, node), Client(cluster, cluster.leader())
+    cluster.members[node].old_reads.accept(client.session, 3000)
+    client.send("BLMOVE", "from", "to", "LEFT", "LEFT", "0")
+    ticket = client.send("LLEN", "to")
+    cluster.run()
+    abandon(cluster, node, counts=True)
+    cluster.edit = lose_replies
+    cluster.release()
+    for wants_proofs in (False, True):
+        while bool(cluster.members[node].freshness.until_us) != wants_proofs:
+            cluster.pass_ms(100)
+    wait(cluster, 1)
+    cluster.edit = without_entries_for(node)
+    other.ask("RPUSH", "from", "x")
+    cluster.pass_ms(200)
+    assert client.replies[ticket] == b":1\r\n"
