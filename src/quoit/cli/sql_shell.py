@@ -5,6 +5,7 @@ of `.mode` work. Commands that would see only this database are left out."""
 
 import re
 import sqlite3
+import sys
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from typing import Any
@@ -103,6 +104,11 @@ class SqlShell(Shell):
             # apsw flushes the output before it reads. With a full disk or a closed pipe, it would report
             # the same error for ever.
             self.bail = True
+            raise
+        except UnicodeError as error:
+            # The script could go on inside a trigger or a text, and run that. An error ends `.read` anyway.
+            if self.stdin is sys.stdin and not (self.interactive or _has_whole_statements(error)):
+                self.bail = True
             raise
         return line
 
@@ -263,6 +269,15 @@ def _closing_after(line: str, closing: str) -> str:
             return ""
         closing, at = _CLOSING.get(found[0], found[0]), found.end()
     return closing
+
+
+def _has_whole_statements(error: UnicodeError) -> bool:
+    """Whether the input that is lost with `error` ends between two statements. After a failure to decode,
+    Python drops some kilobytes, which may end anywhere."""
+    if not isinstance(error, UnicodeEncodeError):
+        return False
+    status = apsw.incomplete(error.object.encode(errors="replace").decode()).status
+    return status in (apsw.SQLITE_OK, apsw.SQLITE_EMPTY)
 
 
 def _csv_field(value: str, separator: str) -> str:

@@ -856,3 +856,25 @@ def test_a_text_of_many_lines_is_not_scanned_once_for_each_semicolon(
     assert sql("shop") == 0
     assert capsys.readouterr().out.endswith(code.replace("''", "'") + "\nend\n")
     assert len(scanned) < 10
+
+
+@pytest.mark.parametrize("errors", ["strict", "surrogateescape"])
+def test_bail_off_does_not_go_on_in_the_middle_of_a_statement(sql, capsys, monkeypatch, errors):
+    """Python's locale decides which of the two standard input has."""
+    assert sql("shop", "create table t(x); create table u(x); insert into t values (1)") == 0
+    script = (
+        b".bail off\n" + b"\n" * 9000 + b"create trigger clean after delete on u begin -- caf\xe9\n"
+        b"select 1;\n" + b"\n" * 9000 + b"delete from t;\nend;\n"
+    )
+    monkeypatch.setattr(sys, "stdin", io.TextIOWrapper(io.BytesIO(script), "utf-8", errors))
+    code = sql("shop")
+    capsys.readouterr()
+    assert sql("shop", "select count(*) from t") == 0
+    assert (code, capsys.readouterr().out) == (1, "1\n")
+
+
+@pytest.mark.parametrize("line", ["select 'caf\udce9';", "-- caf\udce9"])
+def test_bail_off_goes_on_after_a_whole_statement_with_invalid_text(sql, capsys, monkeypatch, line):
+    monkeypatch.setattr(sys, "stdin", io.StringIO(f".bail off\n{line}\nselect 2;\n"))
+    assert sql("shop") == 0
+    assert capsys.readouterr().out == "2\n"
