@@ -134,4 +134,26 @@ OLD_READ_MUTANTS = [
         test="tests/unit/node/agreement/test_old_reads.py::"
         "test_a_leader_that_was_frozen_within_a_turn_does_not_take_its_data_for_new",
     ),
+    Mutant(
+        id="xORoverdue",
+        what="the first old read trusts the proofs for an overdue pop, and misses a later write",
+        module=_OLD_READS,
+        function="OldReads._want",
+        old="if self.freshness.until_us:",
+        new="if False:",
+        checks="test",
+        test="tests/unit/node/blocking/test_overdue_pops.py::"
+        "test_a_client_that_accepts_old_data_sees_its_own_write_after_an_overdue_pop",
+    ),
+    Mutant(
+        id="xORunnoted",
+        what="an old read that has waited trusts proofs although replies have gone unnoted",
+        module=_OLD_READS,
+        function="OldReads.release",
+        old="if self.commands.note_answer",
+        new="if freshness.until_us",
+        checks="test",
+        test="tests/unit/node/blocking/test_overdue_pops.py::"
+        "test_an_old_read_that_has_waited_for_long_sees_its_own_write_after_an_overdue_pop",
+    ),
 ]
