@@ -173,11 +173,16 @@ class Careful(Rule, NewsReader):
         if self.numbers.is_claim_stale():
             self._introduce()
 
-    def update_current_socket_timeout(self, *args: Any, **options: Any) -> None:
+    def update_current_socket_timeout(self, relaxed_timeout: float | None = None) -> None:
         """Does nothing if another thread closes the connection meanwhile. An error would take the place of a
         pop's element, or hide that the pop was sent."""
         try:
-            super().update_current_socket_timeout(*args, **options)
+            super().update_current_socket_timeout(relaxed_timeout)
+            # redis-py does not tell its own parser for RESP2, which would restore the login's time-out after
+            # each look at the socket. Its maintenance notifications pass -1 for the usual time-out.
+            buffer: Any = getattr(self._parser, "_buffer", None)
+            if hasattr(buffer, "socket_timeout") and relaxed_timeout != -1:
+                buffer.socket_timeout = relaxed_timeout
         except (AttributeError, OSError) as error:
             raise_own(error)
             if not self._was_closed(error):
