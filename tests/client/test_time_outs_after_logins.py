@@ -1,5 +1,6 @@
 """A login has a short time-out of its own. Afterwards, the connection must have the usual one again."""
 
+import asyncio
 from typing import Any
 
 import pytest
@@ -20,3 +21,25 @@ def test_no_parser_keeps_the_time_out_of_the_login(
     with quoit.connect(f"redis://{FakeNode().address}", socket_timeout=timeout_s, **options) as db:
         connection = db.connection_pool.get_connection()
         assert connection._sock.gettimeout() == timeout_s
+
+
+@pytest.mark.parametrize("blocks_s", [0, 5])
+@pytest.mark.parametrize("is_async", [False, True])
+def test_a_pop_that_was_ended_with_disconnect_leaves_no_longer_time_out(
+    is_async: bool, blocks_s: int
+) -> None:
+    async def done(result: Any) -> Any:
+        return await result if is_async else result
+
+    async def use() -> None:
+        connect = quoit.connect_async if is_async else quoit.connect
+        db = connect(f"redis://{FakeNode().address}", socket_timeout=30)
+        connection = await done(db.connection_pool.get_connection())
+        await done(connection.send_command("BLPOP", "jobs", blocks_s))
+        await done(connection.disconnect())
+        await done(connection.send_command("GET", "a"))
+        await done(connection.read_response())
+        await done(connection.disconnect())
+        assert connection.socket_timeout == 30
+
+    asyncio.run(use())

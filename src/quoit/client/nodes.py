@@ -364,6 +364,9 @@ class NodeConnection(_Node, Careful, Connection):
         if self.is_open():
             return
         errors: list[Exception] = []
+        if self._usual_s:
+            # The program has ended a blocking command with `disconnect`.
+            self._wait_as_usual()
         # A node that hangs still accepts connections, so the login needs a short time-out as well.
         patience = self.socket_timeout
         try:
@@ -469,6 +472,8 @@ class AsyncNodeConnection(_Node, AsyncCareful, AsyncConnection):
         if self.is_open():
             return
         errors: list[Exception] = []
+        if self._usual_s:
+            self._wait_as_usual()
         patience, self.socket_timeout = self.socket_timeout, self.socket_connect_timeout
         try:
             for host in self._addresses():
