@@ -32,12 +32,14 @@ from quoit.runtime.options import NodeOptions
 from quoit.runtime.paths import expanded
 
 __all__ = [
-    "SECRET_CHARACTERS_MIN", "STRIDE", "WORKER", "ServeConfig", "is_exposed", "load", "merged",
+    "JOINER", "SECRET_CHARACTERS_MIN", "STRIDE", "WORKER", "ServeConfig", "is_exposed", "load", "merged",
     "node_options", "parse_peer", "peer_entry", "secret_of", "settled", "typed",
 ]  # fmt: skip
 
 WORKER = "QUOIT_WORKER"
 """This variable marks a process that `quoit serve --workers` has started (cli/workers.py)."""
+JOINER = "joiner"
+"""The value of that variable for a worker that is no founder, and so must never create a store."""
 STRIDE = 10
 """The distance between the ports of neighbouring nodes on one machine."""
 NOT_SETTINGS = (

@@ -26,7 +26,7 @@ from quoit.runtime.transport import BACKOFF_MAX_S, HANDSHAKE_S, TLS_START
 from quoit.wire import handshake
 from quoit.wire.frames import FrameReader
 
-__all__ = ["check_empty"]
+__all__ = ["check_empty", "check_joiner"]
 
 _MARGIN_S = 0.3
 _CALLERS_MAX = 64
@@ -61,6 +61,17 @@ def check_empty(nodes: Sequence[ServeConfig], data_dir: str, sockets: Sockets) -
             f"{data_dir} has no data, but {caller} expects a member of its cluster at this address. "
             "Programs would take an empty store for that cluster, so none was created. "
             + _advice(first, " all the same")
+        )
+
+
+def check_joiner(worker: ServeConfig) -> None:
+    """Raise Unusable if this worker, which is no founder, would create a store. Its supervisor restarts it
+    with the same settings after its directory has vanished."""
+    if not (worker.join or _has_data(worker)):
+        raise Unusable(
+            f"{worker.data_dir} has no data, but this worker was a member of a cluster, so no store was "
+            "created. Bring the directory back, or decommission the worker "
+            "(docs/how-to/change-a-cluster.md#use-more-cores)"
         )
 
 

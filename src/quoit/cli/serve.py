@@ -12,8 +12,16 @@ import typer
 
 from quoit.base.errors import QuoitError
 from quoit.cli.auto_join import placed
-from quoit.cli.config import SECRET_CHARACTERS_MIN, WORKER, ServeConfig, is_exposed, merged, settled
-from quoit.cli.empty_directory import check_empty
+from quoit.cli.config import (
+    JOINER,
+    SECRET_CHARACTERS_MIN,
+    WORKER,
+    ServeConfig,
+    is_exposed,
+    merged,
+    settled,
+)
+from quoit.cli.empty_directory import check_empty, check_joiner
 from quoit.cli.join import NotNow, joined, must_refuse_plain
 from quoit.cli.key import unsealed
 from quoit.cli.listening import Unusable, known_cluster, open_ports
@@ -100,6 +108,8 @@ def serve(
             settings, sockets = open_ports(settings, values)
             if WORKER not in os.environ:
                 check_empty([settings], directory.data_dir, sockets)
+            elif os.environ[WORKER] == JOINER:
+                check_joiner(settings)
             directory.create()
             _warn_of_backups(Path(settings.data_dir))
             keep_foreign_data(Path(settings.data_dir), _warn)

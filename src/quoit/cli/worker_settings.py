@@ -55,6 +55,8 @@ class Worker(msgspec.Struct, kw_only=True):
     """The arguments with which `quoit serve` gets these settings."""
     place: int = 0
     """How many of the machine's workers come before this one, including those that are left out."""
+    is_joiner: bool = False
+    """Whether it is no founder of the machine's cluster."""
 
     @property
     def name(self) -> str:
@@ -108,7 +110,8 @@ def workers_of(
             own["cluster_port"] = base.cluster_port + STRIDE * place
         configs.append(settled(own))
     _check_ports(configs)
-    strangers = _strangers(base, configs)
+    joiners = _joiners(base, configs)
+    strangers = [config for config in joiners if not _is_a_node(Path(config.data_dir))]
     peers: list[str] = []
     # Workers that got their numbers from the cluster have the list of nodes in their directories.
     if not listed and base.node_id and (known or not base.join):
@@ -125,6 +128,7 @@ def workers_of(
             # It would found a cluster of its own, and could never join this one.
             warn(f"{config.data_dir} has not joined the cluster, so it is not started; give --join")
             continue
+        is_joiner = config in joiners
         alone = bool(peers) and config not in strangers
         if alone:
             config = msgspec.structs.replace(config, peers=peers, replication_factor=copies)
@@ -132,7 +136,7 @@ def workers_of(
             node_options(config)
         is_new = config.data_dir not in begun
         words = _words({**flags, **_own_cluster(base)} if is_new else flags, config, alone)
-        workers.append(Worker(config=config, words=words, place=place))
+        workers.append(Worker(config=config, words=words, place=place, is_joiner=is_joiner))
     return workers
 
 
@@ -171,14 +175,13 @@ def _usual_copies(base: ServeConfig) -> int:
     return 1 if view is None else view.replication_factor
 
 
-def _strangers(base: ServeConfig, configs: list[ServeConfig]) -> list[ServeConfig]:
-    """The workers that can get into the machine's cluster only by joining it."""
-    new = [config for config in configs if not _is_a_node(Path(config.data_dir))]
+def _joiners(base: ServeConfig, configs: list[ServeConfig]) -> list[ServeConfig]:
+    """The workers that can get into the machine's cluster only by joining it, or have done so."""
     _, view = first_known(base.data_dir, base.workers)
     if view is None:
-        return [] if base.node_id else new
+        return [] if base.node_id else configs
     founders = _possible_founders(view, base.node_id)
-    return [config for config in new if config.node_id not in founders]
+    return [config for config in configs if config.node_id not in founders]
 
 
 def _possible_founders(view: ClusterView, first: int) -> list[int]:

@@ -22,7 +22,7 @@ import structlog
 
 from quoit.base.errors import QuoitError
 from quoit.cli.banner import machine_banner
-from quoit.cli.config import WORKER, ServeConfig
+from quoit.cli.config import JOINER, WORKER, ServeConfig
 from quoit.cli.interpreter import python
 from quoit.cli.join import is_shut_out
 from quoit.cli.logs import configure_logging
@@ -116,10 +116,11 @@ class _Process:
         # A killed worker leaves its file behind, and the new one is not ready yet.
         self.ready_file.unlink(missing_ok=True)
         environment = {key: value for key, value in os.environ.items() if key != NOTIFY}
+        environment[WORKER] = JOINER if self.worker.is_joiner else "1"
         with sigquit_blocked():
             process = await asyncio.create_subprocess_exec(
                 *python(), "-m", "quoit", "serve", *self.worker.words, "--log-format", log_format,
-                stdin=PIPE, stdout=PIPE, stderr=PIPE, env={**environment, WORKER: "1"},
+                stdin=PIPE, stdout=PIPE, stderr=PIPE, env=environment,
                 # Ctrl-C then reaches only the supervisor, which asks the workers to stop.
                 start_new_session=True,
             )  # fmt: skip

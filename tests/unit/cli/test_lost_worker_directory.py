@@ -1,0 +1,62 @@
+"""The supervisor restarts a worker that has joined a cluster, and whose directory has vanished since."""
+
+import asyncio
+import io
+import shutil
+from pathlib import Path
+
+import pytest
+
+from quoit.cli import workers
+from quoit.cli.config import ServeConfig
+from quoit.cli.ports import choose
+from quoit.cli.shared import FAILED
+from quoit.cli.worker_settings import Worker, remember_workers, workers_of
+from quoit.node.config import NodeConfig, PeerAddress
+from quoit.runtime.disk import RealDisk
+from quoit.runtime.nodes_file import view_of, write_view
+from quoit.runtime.output import Output
+
+
+def machine_in(directory: Path, node_id: int, founders: tuple[int, ...]) -> list[Worker]:
+    """The nodes 4 and 5 of a cluster, as the workers of a machine that starts without `--join`."""
+    resp, admin, peer = choose(5, 0)[0]
+    remember_workers(ServeConfig(data_dir=str(directory), node_id=node_id, workers=2))
+    for place in range(2):
+        ports = (port + 10 * place for port in (peer, resp, admin))
+        own = PeerAddress(place + 4, f"n{place + 4}", "127.0.0.1", *ports, "zone")
+        node = NodeConfig(
+            node_id=own.id, cluster_id="local", nodes=(own,), founders=founders, lease_us=300_000
+        )
+        write_view(RealDisk(str(directory / f"worker-{place + 1}")), view_of(node, [own]))
+        (directory / f"worker-{place + 1}" / "node.json").touch()
+    ports = {"resp_port": resp, "admin_port": admin, "peer_port": peer}
+    return workers_of({}, {"data_dir": str(directory), "workers": 2, **ports})
+
+
+async def serves(worker: Worker) -> bool:
+    """Whether the worker begins to serve clients. Otherwise it must fail."""
+    process = workers._Process(worker, Output(io.StringIO()))
+    running = asyncio.create_task(process.run("json"))
+    while not (running.done() or process.up.is_set()):
+        await asyncio.sleep(0.02)
+    process.kill()
+    code = await running
+    assert process.up.is_set() or code == FAILED
+    return process.up.is_set()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("node_id", [0, 4], ids=["numbered by the cluster", "with --node-id"])
+def test_it_founds_no_store_of_its_own(tmp_path: Path, node_id: int) -> None:
+    worker = machine_in(tmp_path, node_id, founders=(1,))[1]
+    shutil.rmtree(worker.config.data_dir)
+    assert not asyncio.run(serves(worker))
+    assert not Path(worker.config.data_dir).exists()
+
+
+@pytest.mark.slow
+def test_a_founder_still_starts_so_that_the_others_can_refuse_it(tmp_path: Path) -> None:
+    worker = machine_in(tmp_path, 4, founders=(4, 5))[1]
+    shutil.rmtree(worker.config.data_dir)
+    assert asyncio.run(serves(worker))
