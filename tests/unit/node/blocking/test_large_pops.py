@@ -1,4 +1,4 @@
-"""A large job reaches its worker although the reply of the old leader comes too late."""
+"""A large job reaches its worker although the reply of the old leader comes too late, or never."""
 
 import pytest
 
@@ -12,7 +12,8 @@ JOB = "x" * 500_000
 @pytest.mark.parametrize(
     ("command", "steps"), [("LPOP A", 2), ("BLPOP A 0", 2), ("BLPOP A B 0", 9)]
 )
-def test_a_job_survives_a_hand_over(command, steps):
+@pytest.mark.parametrize("is_lost", [False, True])
+def test_a_job_survives_a_hand_over(command, steps, is_lost):
     for delay in range(steps - 1, steps + 2):
         cluster = Cluster(shards=4)
         keys = {"A": key_in(cluster, 0), "B": key_in(cluster, another_leaders_shard(cluster))}
@@ -27,7 +28,11 @@ def test_a_job_survives_a_hand_over(command, steps):
         replica.core.transfer(next_leader, cluster.clock.us)
         replica.wake()
         cluster.pass_ms(30)
+        if is_lost:
+            cluster.disconnect(leader, own)
         cluster.release()
+        if is_lost:
+            cluster.connect(leader, own)
         cluster.pass_ms(1500)
         reply = worker.replies[ticket]
         assert len(reply) > len(JOB), (delay, reply)
