@@ -255,3 +255,9 @@ def test_sorting_in_runs_is_stable(reverse):
     pairs = [(number * 7 % 10, number) for number in range(40_000)]
     found = sorted_in_runs(pairs, lambda work: None, itemgetter(0), reverse=reverse)
     assert found == sorted(pairs, key=itemgetter(0), reverse=reverse)
+
+
+@pytest.mark.parametrize("command", ["ZUNION", "ZINTER", "ZDIFF"])
+def test_a_command_that_repeats_a_key_very_often_ends_before_it_has_prepared_all(client, command):
+    """The syntax error comes after that."""
+    assert client.ask(command, "5000", *["sorted"] * 5000, "nonsense").startswith(OVERDUE)

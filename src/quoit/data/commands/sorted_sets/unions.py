@@ -6,7 +6,7 @@ from copy import copy
 from quoit.data.collections import Map, SortedSet
 from quoit.data.commands.parse import at_least, double, integer
 from quoit.data.commands.sorted_sets.scored import GROUP, MEMBERS_PER_READ, members_reply, store
-from quoit.data.deadline import sorted_in_runs
+from quoit.data.deadline import counted, sorted_in_runs
 from quoit.data.errors import SYNTAX, BatchFull, CommandError
 from quoit.data.record import SET, TYPE
 from quoit.data.table import Context, Handler, command, numbered_keys
@@ -88,7 +88,7 @@ def _combine(
     keys = args[1 : count + 1]
     opened = {key: _Source(view, context.db, key) for key in dict.fromkeys(keys)}
     # The copies of a repeated key each have their own weight.
-    sources = [copy(opened[key]) for key in keys]
+    sources = [copy(opened[key]) for key in counted(keys, view.spend)]
     aggregate = _AGGREGATES[b"SUM"]
     weighs = "diff" not in name and name != "zintercard"
     extra = 0
