@@ -63,5 +63,6 @@ async def asked(request: web.Request, shape: Any) -> Any:
         return msgspec.json.decode(await request.read(), type=shape)
     except (msgspec.MsgspecError, UnicodeError, RecursionError) as reason:
         wanted = wanted_choices(shape, reason)
-        why = f"{wanted[0]} must be {wanted[1]}" if wanted else reason
+        # The exception refers to this frame. Keeping it here would keep the body until a garbage collection.
+        why = f"{wanted[0]} must be {wanted[1]}" if wanted else str(reason)
         raise Wrong(error(400, "BAD_REQUEST", f"the request body is invalid: {why}")) from None
