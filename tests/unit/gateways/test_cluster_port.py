@@ -535,3 +535,26 @@ def test_client_kill_works_on_this_port() -> None:
     client = ClusterClient(Cluster())
     assert client.ask(1, "CLIENT", "KILL", "SKIPME", "no") == 1
     assert client.transports[1].closed
+
+
+_OWN_CURSORS = "only a plain SCAN on the cluster port understands that port's cursors"
+
+
+@pytest.mark.parametrize(
+    "way", ["plain", beyond(_OWN_CURSORS, "transaction"), beyond(_OWN_CURSORS, "script")]
+)
+def test_a_scan_goes_on_at_its_cursor(way: str) -> None:
+    client = ClusterClient(Cluster(size=1))
+    client.fill()
+    cursor, first = client.ask(1, "SCAN", 0, "COUNT", 7)
+    scan = ("SCAN", cursor, "COUNT", 1000)
+    if way == "transaction":
+        for words in (("MULTI",), scan):
+            client.send(1, *words)
+        assert client.replies(1) == b"+OK\r\n+QUEUED\r\n"
+        ((_, rest),) = client.ask(1, "EXEC")
+    elif way == "script":
+        _, rest = client.ask(1, "EVAL", "return redis.call(unpack(ARGV))", 0, *scan)
+    else:
+        _, rest = client.ask(1, *scan)
+    assert Counter(first + rest) == Counter(KEYS)
