@@ -38,9 +38,10 @@ class Subscriptions:
     memory  about how many bytes they take on this node
     kinds  the letter of each kind -> how many of `names` have it
     _owed   what `Deliveries.taken` has to reach before the command that `holds` may run; None without one
+    _has_missed  whether messages may be lost, so that the client gets no later ones
     """
 
-    __slots__ = ("_connection", "_owed", "kinds", "memory", "names")
+    __slots__ = ("_connection", "_has_missed", "_owed", "kinds", "memory", "names")
 
     def __init__(self, connection: "RespConnection") -> None:
         self._connection = connection
@@ -48,6 +49,7 @@ class Subscriptions:
         self.memory = 0
         self.kinds = dict.fromkeys(_KINDS.values(), 0)
         self._owed: int | None = None
+        self._has_missed = False
 
     def __len__(self) -> int:
         return len(self.names)
@@ -118,6 +120,8 @@ class Subscriptions:
     def receive(self, pattern: bytes | None, name: bytes, text: bytes) -> None:
         """See channels.Subscriber."""
         connection = self._connection
+        if self._has_missed:
+            return
         if connection.rights is not None and connection.rights.hides(name[1:], text):
             return
         if connection.hears_prefixes:
@@ -129,8 +133,22 @@ class Subscriptions:
         connection.push(message([resp.bulk(word) for word in words], connection.session.proto))
 
     def miss(self) -> None:
-        """See channels.Subscriber."""
-        self._connection.kill()
+        """See channels.Subscriber. With RESP3, a subscriber may also wait for a pop, whose reply has the only
+        copy of an element. So the replies that the present turn completes are sent first."""
+        connection = self._connection
+        soon = connection.gateway.intake.soon
+        if soon is None or connection.session.proto == 2:
+            connection.kill()
+        elif not self._has_missed:
+            self._has_missed = True
+            soon(self._end_after_replies)
+
+    def _end_after_replies(self) -> None:
+        connection = self._connection
+        if not connection.session.closed:
+            connection.gateway.deliver_held({connection.session})
+            connection.host.commands.deliver_now({connection.session})
+            connection.kill(sends_replies=True)
 
     def _count(self, kind: bytes) -> int:
         """The number in a confirmation. Sharded channels have one of their own."""

@@ -1,0 +1,41 @@
+"""With RESP3, one connection can subscribe and wait for a job. A lost message ends that connection."""
+
+from quoit.gateways.resp.gateway import RespGateway, RespSettings
+from tests.unit.gateways.crowd import Host, Visitor
+from tests.unit.node.harness import Client, Cluster
+
+
+def test_a_subscriber_gets_its_job_but_no_further_message_before_it_is_disconnected():
+    cluster = Cluster()
+    if cluster.leader() == 1:
+        cluster.move_leader()
+    leader, host, gateway = cluster.leader(), Host(cluster), RespGateway(RespSettings())
+    gateway.events.later = gateway.room.later = host.later
+    host._adopt(gateway)
+    worker, broken = Visitor(host, gateway), []
+
+    def run(ticks):
+        for _ in range(ticks):
+            worker.arrive()
+            for _ in range(4):
+                host.step()
+            host.tick()
+
+    def lose_the_reply_and_a_message(source, target, frame):
+        if broken or target != 1 or not any(b"the job" in reply for _, reply in frame.replies):
+            return frame
+        broken.append(frame)
+        cluster.nodes[leader].on_peer(1, False)
+        cluster.members[leader].channels.publish(b"cnews", b"lost")
+        cluster.nodes[leader].on_peer(1, True)
+        cluster.members[leader].channels.publish(b"cnews", b"after the gap")
+        return None
+
+    for command in ("SUBSCRIBE news", "BLPOP jobs 0"):
+        worker.send(command)
+        run(5)
+    Client(cluster, leader).send("RPUSH", "jobs", "the job")
+    cluster.edit = lose_the_reply_and_a_message
+    run(100)
+    assert broken and worker.closing
+    assert b"the job" in worker.got and b"after the gap" not in worker.got
