@@ -130,6 +130,17 @@ def test_a_bucket_that_cannot_be_used_says_why(backup, s3, monkeypatch):
         assert "AWS_ALLOW_HTTP" in backup("ls", "s3://backups")["message"]
 
 
+def test_an_error_does_not_repeat_the_password_of_the_endpoint(s3, monkeypatch):
+    monkeypatch.setitem(bucket._RETRIES, "max_retries", 0)
+    with socket.socket() as deaf:
+        deaf.bind(("127.0.0.1", 0))
+        server = f"127.0.0.1:{deaf.getsockname()[1]}"
+        monkeypatch.setenv("AWS_ENDPOINT_URL", f"http://name:hidden@{server}")
+        with pytest.raises(Unreachable, match=f"{server} does not answer") as raised:
+            open_place("s3://backups").read("store")
+    assert "hidden" not in str(raised.value)
+
+
 @pytest.mark.parametrize(
     "fault", [(503, "SlowDown"), (400, "RequestTimeout"), (409, "ConditionalRequestConflict")]
 )

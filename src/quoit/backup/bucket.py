@@ -151,7 +151,8 @@ class Bucket:
 
 def _explained(url: str, error: Exception) -> BackupError:
     """obstore has one exception for most failures, so this reads its text."""
-    text = str(error)
+    # The text names the endpoint, whose address may contain a password.
+    text = re.sub(r"(?<=://)[^/\s]*@", "", str(error))
     status = re.search(r"status code: (\d+)[\w ]*", text)
     # The rest of a server's answer may repeat the request with its session token.
     code = re.search(r"<Code>(\w+)</Code>", text) or re.search(r"\(code: (\w+)\)", text)
