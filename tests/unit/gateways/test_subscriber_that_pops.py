@@ -39,3 +39,26 @@ def test_a_subscriber_gets_its_job_but_no_further_message_before_it_is_disconnec
     run(100)
     assert broken and worker.closing
     assert b"the job" in worker.got and b"after the gap" not in worker.got
+
+
+def _subscribers(count):
+    host, gateway = Host(Cluster(size=1)), RespGateway(RespSettings())
+    host._adopt(gateway)
+    subscribers = [Visitor(host, gateway) for _ in range(count)]
+    for one in subscribers:
+        one.send("SUBSCRIBE news")
+        one.arrive()
+        host.step()
+        assert b"subscribe" in one.got
+    return host, subscribers
+
+
+def test_a_lost_message_searches_the_waiting_replies_once_for_all_subscribers(monkeypatch):
+    """Thousands of subscribers times thousands of replies would hold up the node for seconds."""
+    host, subscribers = _subscribers(5)
+    searches = []
+    monkeypatch.setattr(type(host.commands), "deliver_now", lambda _, found: searches.append(found))
+    host.member.channels.drop([(b"cnews", b"lost")])
+    host.step()
+    assert all(one.closing for one in subscribers)
+    assert len(searches) == 1

@@ -288,6 +288,7 @@ class RespGateway:
     intake        lets input wait if the node reads too much at once
     _unheard      the ids of the clients from which the node has stopped reading lately. While there are any,
                   a timer is set for `_look_at_unheard`
+    _to_kill      the clients that `kill_soon` disconnects in the next pass of the event loop
     """
 
     forgets_receipts = True
@@ -327,6 +328,7 @@ class RespGateway:
         self.pause = Pause(self)
         self.monitors = Monitors()
         self._unheard: dict[int, None] = {}
+        self._to_kill: list[RespConnection] = []
         self._last_id = settings.ids_after
         self._bytes_before = 0
         self._status: NodeStatus | None = None
@@ -365,6 +367,25 @@ class RespGateway:
         """Close each connection as soon as its running commands are answered, because the node stops."""
         for client in list(self.clients.values()):
             client.leave()
+
+    def fill_ready(self, clients: list[RespConnection]) -> None:
+        """Give these clients the replies that the node or the driver holds for a later turn. This searches
+        the replies of all clients, so call it once for many."""
+        if clients:
+            sessions = {client.session for client in clients}
+            self.deliver_held(sessions)
+            clients[0].host.commands.deliver_now(sessions)
+
+    def kill_soon(self, client: RespConnection) -> None:
+        """Disconnect the client in the next pass of the event loop, after the replies that are ready then."""
+        self._to_kill.append(client)
+        self.intake.once(self._kill_now)
+
+    def _kill_now(self) -> None:
+        clients, self._to_kill = [one for one in self._to_kill if not one.session.closed], []
+        self.fill_ready(clients)
+        for client in clients:
+            client.kill(sends_replies=True)
 
     def traffic(self) -> Traffic:
         """What clients have sent since the start."""

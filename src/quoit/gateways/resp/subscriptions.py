@@ -136,19 +136,11 @@ class Subscriptions:
         """See channels.Subscriber. With RESP3, a subscriber may also wait for a pop, whose reply has the only
         copy of an element. So the replies that the present turn completes are sent first."""
         connection = self._connection
-        soon = connection.gateway.intake.soon
-        if soon is None or connection.session.proto == 2:
+        if connection.gateway.intake.soon is None or connection.session.proto == 2:
             connection.kill()
         elif not self._has_missed:
             self._has_missed = True
-            soon(self._end_after_replies)
-
-    def _end_after_replies(self) -> None:
-        connection = self._connection
-        if not connection.session.closed:
-            connection.gateway.deliver_held({connection.session})
-            connection.host.commands.deliver_now({connection.session})
-            connection.kill(sends_replies=True)
+            connection.gateway.kill_soon(connection)
 
     def _count(self, kind: bytes) -> int:
         """The number in a confirmation. Sharded channels have one of their own."""

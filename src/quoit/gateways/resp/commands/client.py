@@ -391,8 +391,6 @@ def _disconnect(connection: "RespConnection", clients: list["RespConnection"]) -
     for client in others:
         client.cancel_pipeline()
     # A reply may have the only copy of an element, which nobody puts back once its wait has ended.
-    sessions = {client.session for client in others}
-    connection.gateway.deliver_held(sessions)
-    connection.host.commands.deliver_now(sessions)
+    connection.gateway.fill_ready(others)
     for client in others:
         client.kill(sends_replies=True)
