@@ -1,5 +1,7 @@
 """With RESP3, one connection can subscribe and wait for a job. A lost message ends that connection."""
 
+import pytest
+
 from quoit.gateways.resp.gateway import RespGateway, RespSettings
 from tests.unit.gateways.crowd import Host, Visitor
 from tests.unit.node.harness import Client, Cluster
@@ -62,3 +64,14 @@ def test_a_lost_message_searches_the_waiting_replies_once_for_all_subscribers(mo
     host.step()
     assert all(one.closing for one in subscribers)
     assert len(searches) == 1
+
+
+@pytest.mark.parametrize("line", ["UNSUBSCRIBE", "QUIT", "PING"])
+def test_no_reply_lets_a_subscriber_believe_that_it_has_had_a_lost_message(line):
+    host, [subscriber] = _subscribers(1)
+    subscriber.got.clear()
+    host.member.channels.drop([(b"cnews", b"lost")])
+    subscriber.send(line)
+    subscriber.arrive()
+    host.step()
+    assert subscriber.closing and not subscriber.got

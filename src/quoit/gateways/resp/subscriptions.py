@@ -60,7 +60,12 @@ class Subscriptions:
 
     def holds(self, command: str) -> bool:
         """Whether the client's next command has to wait for the messages in the node's queue, because it
-        would end their subscriptions. The connection is resumed later."""
+        would end their subscriptions. The connection is resumed later.
+
+        After a lost message, all commands wait until the client is disconnected. A reply would tell it that
+        it has had all earlier messages."""
+        if self._has_missed:
+            return True
         if command not in _ENDING:
             return False
         queue = self._connection.host.member.channels.queue
