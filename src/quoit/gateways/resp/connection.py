@@ -767,10 +767,12 @@ class RespConnection(Footprint):
         Clients of a port only see that the connection ends. Many clients then send the last command again by
         themselves, but would pass an error on to their program."""
         waiting = self.host.member.waiting
-        has_messages = bool(self._ordered) and self.session in waiting.of
+        is_blocked = self.session in waiting.of
+        has_messages = bool(self._ordered) and is_blocked
         if has_messages:
             # The replies to commands that have run may wait behind them.
             self._run_before_wait()
+        if is_blocked:
             self._send()
         waits = waiting.leave(self.session, self.close)
         if self.trusted and self._phase < DRAINING and not waits:

@@ -365,7 +365,10 @@ class RespGateway:
 
     def leave(self) -> None:
         """Close each connection as soon as its running commands are answered, because the node stops."""
-        for client in list(self.clients.values()):
+        clients = list(self.clients.values())
+        # Blocked clients are disconnected at once, so the replies to their earlier commands cannot wait.
+        self.fill_ready([one for one in clients if one.session in one.host.member.waiting.of])
+        for client in clients:
             client.leave()
 
     def fill_ready(self, clients: list[RespConnection]) -> None:

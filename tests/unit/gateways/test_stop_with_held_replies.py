@@ -1,0 +1,37 @@
+"""A stopping node disconnects its blocked clients, but the replies to their earlier commands leave first."""
+
+import pytest
+
+from quoit.gateways.resp.gateway import RespGateway, RespSettings
+from tests.unit.gateways.crowd import Host, Visitor
+from tests.unit.node.harness import Cluster
+
+
+@pytest.mark.parametrize("steps", range(3, 8))
+def test_a_stopping_node_sends_the_replies_that_wait_for_a_later_turn(steps, monkeypatch):
+    monkeypatch.setattr("quoit.base.limits.REPLIES_TURN_CLIENTS_MAX", 1)
+    cluster = Cluster()
+    if cluster.leader() == 1:
+        cluster.move_leader()
+    host, gateway = Host(cluster), RespGateway(RespSettings())
+    gateway.events.later = gateway.room.later = host.later
+    host._adopt(gateway)
+    idle, *workers = [Visitor(host, gateway, trusted=False) for _ in range(6)]
+
+    def run():
+        for _ in range(20):
+            host.step()
+
+    idle.send("RPUSH urgent" + " job" * len(workers))
+    idle.send("BLPOP jobs 0")
+    idle.arrive()
+    run()
+    for worker in workers:
+        worker.send("LPOP urgent")
+        worker.send("BLPOP jobs 0")
+        worker.arrive()
+    for _ in range(steps):
+        host.step()
+    gateway.leave()
+    run()
+    assert all(b"job" in worker.got for worker in workers)
