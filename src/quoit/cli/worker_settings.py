@@ -56,7 +56,7 @@ class Worker(msgspec.Struct, kw_only=True):
     place: int = 0
     """How many of the machine's workers come before this one, including those that are left out."""
     is_joiner: bool = False
-    """Whether it is no founder of the machine's cluster."""
+    """Whether it is no founder of the machine's cluster, or the machine has started with `join`."""
 
     @property
     def name(self) -> str:
@@ -128,7 +128,8 @@ def workers_of(
             # It would found a cluster of its own, and could never join this one.
             warn(f"{config.data_dir} has not joined the cluster, so it is not started; give --join")
             continue
-        is_joiner = config in joiners
+        # The worker reads the file of settings at each restart, and `join` may be gone from it by then.
+        is_joiner = bool(base.join) or config in joiners
         alone = bool(peers) and config not in strangers
         if alone:
             config = msgspec.structs.replace(config, peers=peers, replication_factor=copies)

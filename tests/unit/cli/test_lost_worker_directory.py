@@ -60,3 +60,19 @@ def test_a_founder_still_starts_so_that_the_others_can_refuse_it(tmp_path: Path)
     worker = machine_in(tmp_path, 4, founders=(4, 5))[1]
     shutil.rmtree(worker.config.data_dir)
     assert asyncio.run(serves(worker))
+
+
+@pytest.mark.slow
+def test_nor_does_it_found_one_after_join_was_deleted_from_its_file(tmp_path: Path) -> None:
+    """The supervisor has run since the machine's first start, but each worker reads the file anew."""
+    resp, admin, peer = choose(5, 0)[0]
+    file = tmp_path / "quoit.toml"
+    file.write_text('if_empty = "refuse"\n')
+    values = {
+        "data_dir": str(tmp_path / "data"), "workers": 2, "node_id": 4,
+        "resp_port": resp, "admin_port": admin, "peer_port": peer,
+        "join": f"127.0.0.1:{admin}",
+    }  # fmt: skip
+    worker = workers_of({"config": str(file)}, values)[1]
+    assert not asyncio.run(serves(worker))
+    assert not Path(worker.config.data_dir).exists()
