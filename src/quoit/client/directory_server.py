@@ -137,6 +137,12 @@ def _options(directory: Path) -> NodeOptions:
         config = config_of(view, view.nodes[0])
     elif exists(directory / "workers.json"):
         raise BadRequest("it belongs to `quoit serve --workers`; connect to the workers' ports")
+    elif directory.name.startswith("worker-") and exists(directory.parent / "workers.json"):
+        # The worker would take a new store for its own, and serve it in place of the cluster's data.
+        raise BadRequest(
+            "it belongs to a worker of `quoit serve --workers` that does not run; connect to the other "
+            "workers' ports"
+        )
     # Nobody can undo a seal, so an unclear value holds the level.
     holds_level = os.environ.get("QUOIT_HOLD_LEVEL", "").strip().lower() not in _NO
     # A new directory has no older release to go back to.
