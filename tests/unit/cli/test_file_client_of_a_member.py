@@ -6,8 +6,11 @@ import pytest
 
 import quoit
 from quoit.cli.config import ServeConfig
+from quoit.cli.empty_directory import check_empty
+from quoit.cli.listening import Unusable
 from quoit.cli.worker_settings import remember_workers
 from quoit.client.errors import DirectoryUnusable
+from tests.known_limits import beyond
 
 
 def write_to(directory: Path) -> None:
@@ -21,3 +24,15 @@ def test_it_creates_no_store_that_a_restarted_worker_would_serve(tmp_path: Path)
     with pytest.raises(DirectoryUnusable, match="belongs to a worker"):
         write_to(tmp_path / "worker-2")
     assert not (tmp_path / "worker-2" / "node.json").exists()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "has_client",
+    [False, beyond("a client cannot tell it from a new one", True, raises=pytest.fail.Exception)],
+)
+def test_a_node_refuses_its_emptied_directory(tmp_path: Path, has_client: bool) -> None:
+    if has_client:
+        write_to(tmp_path)
+    with pytest.raises(Unusable, match="if_empty is refuse"):
+        check_empty([ServeConfig(data_dir=str(tmp_path), if_empty="refuse")], str(tmp_path), {})
