@@ -26,6 +26,7 @@ from quoit.storage.identity import Identity, claim, seal
 from quoit.storage.log import Log
 from quoit.storage.log_format import segment_name
 from quoit.wire.handshake import PROTOCOL
+from tests.known_limits import beyond
 from tests.unit.storage.helpers import write
 
 OWN = PeerAddress(1, "n1")
@@ -87,6 +88,16 @@ def test_a_directory_can_be_named_as_for_the_node(
     """The path may come from a file such as `.env`, so that no shell has replaced the `~`."""
     monkeypatch.setenv("HOME", str(directory.parent))
     assert main.dispatch(["repair", f"~/{directory.name}"]) == 0
+
+
+@pytest.mark.parametrize("name", ["link", beyond("rocksdict needs a path in UTF-8", "caf\udce9")])
+def test_a_directory_whose_name_is_not_utf_8_can_be_repaired(
+    directory: Path, tmp_path_factory: pytest.TempPathFactory, name: str
+) -> None:
+    """A node opens it through /proc/self/fd, so it never passes that name to RocksDB."""
+    parent = tmp_path_factory.mktemp("parent")
+    (parent / "link").symlink_to(directory.rename(parent / "caf\udce9"))
+    assert main.dispatch(["repair", str(parent / name)]) == 0
 
 
 @pytest.mark.slow
