@@ -1,13 +1,17 @@
-"""A login has a short time-out of its own. Afterwards, the connection must have the usual one again."""
+"""Logins and pops have time-outs of their own. Afterwards, the connection must have the usual one again."""
 
 import asyncio
+from contextlib import closing, suppress
+from itertools import count
 from typing import Any
 
 import pytest
+import redis
 from redis._parsers import _HiredisParser, _RESP2Parser, _RESP3Parser
 
 import quoit
 from tests.client.fake import FakeNode
+from tests.client.interruptions import interrupted
 
 
 @pytest.mark.parametrize("timeout_s", [30, None])
@@ -43,3 +47,32 @@ def test_a_pop_that_was_ended_with_disconnect_leaves_no_longer_time_out(
         assert connection.socket_timeout == 30
 
     asyncio.run(use())
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("handler", ["raises", "runs a command"])
+def test_a_signal_at_the_reply_to_a_pop_leaves_the_usual_time_out(handler: str) -> None:
+    """Otherwise later commands would wait for a frozen node for ever, or for no node at all."""
+    places: list[int] = []
+
+    def handle() -> None:
+        places.append(place)
+        if handler == "raises":
+            raise KeyboardInterrupt
+        if not connection._unread:  # Otherwise the pop may wait for a reply that is gone.
+            db.get("a")
+
+    with closing(FakeNode()) as node:
+        for place in count(1):
+            url = f"redis://{node.address}"
+            with quoit.connect(url, socket_timeout=30, single_connection_client=True) as db:
+                connection = db.connection
+                connection.send_command("BLPOP", "jobs", 0)
+                with suppress(KeyboardInterrupt, redis.RedisError), interrupted(place, handle):
+                    connection.read_response()
+                if place not in places:
+                    break
+                connection.connect()
+                connection.send_command("GET", "a")
+                assert (connection.socket_timeout, connection._sock.gettimeout()) == (30, 30), place
+    assert places

@@ -188,6 +188,13 @@ class Careful(Rule, NewsReader):
             if not self._was_closed(error):
                 raise
 
+    def _end_long_wait(self) -> None:
+        """Restore the usual time-out. The socket comes first, so that `_usual_s` stays set if an exception
+        of the program ends this, and the next command completes it."""
+        if usual_s := self._usual_s:
+            self.update_current_socket_timeout(usual_s)
+            self._wait_as_usual()
+
     def _was_closed(self, error: Exception) -> bool:
         """Whether `error` shows that another thread has closed the socket, the parser or its buffer."""
         if isinstance(error, OSError):
@@ -290,6 +297,8 @@ class Careful(Rule, NewsReader):
         command, sending, replies, blocks_s = self._describe(command)
         if sending is Sent.PIPELINE and self._would_lose_change(command.names):
             self.disconnect()
+        if self._usual_s and not self._unread:
+            self._end_long_wait()
         if self._must_connect():
             # The caller tries again after a failure, so connecting must not retry by itself.
             self.connect_check_health(check_health=False, retry_socket_connect=False)
@@ -423,5 +432,4 @@ class Careful(Rule, NewsReader):
             raise self._unanswered(redis.ConnectionError(CLOSED)) from None
         finally:
             if self._usual_s and not (self._unread > 0 and self.is_connected):
-                self._wait_as_usual()
-                self.update_current_socket_timeout(self.socket_timeout)
+                self._end_long_wait()

@@ -695,7 +695,8 @@ class Rule(_Connection):
         return True
 
     def _wait_as_usual(self) -> None:
-        self.socket_timeout, self._usual_s = self._usual_s, 0.0
+        # A command of a signal handler may have done this since the caller looked.
+        self.socket_timeout, self._usual_s = self._usual_s or self.socket_timeout, 0.0
 
     def _check_login(self) -> None:
         """Raise an exception if the connection must not be opened now."""
