@@ -77,11 +77,35 @@ class Denial(NamedTuple):
         return f"User {user} has no permissions to {verb} the '{name}' {self.reason}"
 
 
+class _Keys:
+    """The keys that any of several patterns matches. A user can have hundreds of rules, and one command can
+    ask about thousands of keys, so names and plain prefixes are not tried one by one."""
+
+    def __init__(self, globs: list[Glob]) -> None:
+        self._names: set[bytes] = set()
+        self._others: list[Glob] = []
+        prefixes = []
+        for glob in globs:
+            if glob.literal is not None:
+                self._names.add(glob.literal)
+            elif _PLAIN_PREFIX.fullmatch(glob.pattern):
+                prefixes.append(glob.pattern[:-1])
+            else:
+                self._others.append(glob)
+        self._prefixes = tuple(prefixes)
+
+    def __contains__(self, key: bytes) -> bool:
+        if key.startswith(self._prefixes) or key in self._names:
+            return True
+        return any(glob.matches(key) for glob in self._others)
+
+
 class _Compiled:
     """A selector, prepared for many questions.
 
     keys      (access, pattern) of each rule for keys
     _allowed  full name of a command -> whether it is allowed, or the first arguments with which it is
+    _usable   the rights that a command has needed -> the keys for which the user has them
     """
 
     def __init__(self, selector: Selector) -> None:
@@ -93,6 +117,7 @@ class _Compiled:
         self.channels = [Glob(rule[1:].encode("latin-1")) for rule in selector.channels]
         self.reads_all = any("R" in access and glob.everything for access, glob in self.keys)
         self._allowed: dict[str, bool | list[bytes]] = {}
+        self._usable: dict[str, _Keys] = {}
 
     def allowed(self, name: str) -> bool | list[bytes]:
         """See `_allowed`."""
@@ -116,7 +141,11 @@ class _Compiled:
 
     def may_use(self, key: bytes, need: str) -> bool:
         """Whether a pattern with all rights in `need` matches the key."""
-        return any(need in access and glob.matches(key) for access, glob in self.keys)
+        usable = self._usable.get(need)
+        if usable is None:
+            globs = [glob for access, glob in self.keys if need in access]
+            usable = self._usable[need] = _Keys(globs)
+        return key in usable
 
     def may_hear(self, channel: bytes, *, is_pattern: bool) -> bool:
         """Whether the channel is allowed. A pattern must be one of the rules, letter for letter."""
