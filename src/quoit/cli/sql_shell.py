@@ -59,6 +59,7 @@ class SqlShell(Shell):
 
     _fitting_widths  in `.mode column`, the widths for the result that is being printed
     _closing         what ends the quote or comment that a script's latest line has left open, or ""
+    _lines           what a script has given so far of its latest statement
     """
 
     widths: list[int]
@@ -71,6 +72,7 @@ class SqlShell(Shell):
         self.history_file = "~/.quoit_sql_history"
         self._ends = False
         self._closing = ""
+        self._lines: list[str] = []
         self._fitting_widths: list[int] = []
 
     def run(self, given: list[str]) -> None:
@@ -98,6 +100,7 @@ class SqlShell(Shell):
 
     def get_complete_line(self) -> str | None:
         """The next statement or command, or None at the end."""
+        self._lines = []
         try:
             line: str | None = super().get_complete_line()  # type: ignore[no-untyped-call]
         except OSError:
@@ -105,9 +108,11 @@ class SqlShell(Shell):
             # the same error for ever.
             self.bail = True
             raise
-        except UnicodeError as error:
+        except ValueError as error:  # Invalid bytes, or a null character.
             # The script could go on inside a trigger or a text, and run that. An error ends `.read` anyway.
-            if self.stdin is sys.stdin and not (self.interactive or _has_whole_statements(error)):
+            # After a failure to decode, Python drops some kilobytes, which may end anywhere.
+            is_torn = isinstance(error, UnicodeDecodeError) or not _is_whole(self._lines)
+            if is_torn and self.stdin is sys.stdin and not self.interactive:
                 self.bail = True
             raise
         return line
@@ -121,9 +126,12 @@ class SqlShell(Shell):
         if line is not None:
             self._ends = False
             if prompt == self.moreprompt != self.prompt:
-                return self._up_to_an_end(line)
-            self._closing = _closing_after(line, "")
-            return line.removeprefix("\ufeff") if self.input_line_number == 1 else line
+                line = self._up_to_an_end(line)
+            else:
+                self._closing = _closing_after(line, "")
+                line = line.removeprefix("\ufeff") if self.input_line_number == 1 else line
+            self._lines.append(line)
+            return line
         # If a semicolon does not complete the statement, the next call ends it with an error.
         self._ends = prompt == self.moreprompt and not self._ends
         return ";" if self._ends else None
@@ -271,13 +279,10 @@ def _closing_after(line: str, closing: str) -> str:
     return closing
 
 
-def _has_whole_statements(error: UnicodeError) -> bool:
-    """Whether the input that is lost with `error` ends between two statements. After a failure to decode,
-    Python drops some kilobytes, which may end anywhere."""
-    if not isinstance(error, UnicodeEncodeError):
-        return False
-    status = apsw.incomplete(error.object.encode(errors="replace").decode()).status
-    return status in (apsw.SQLITE_OK, apsw.SQLITE_EMPTY)
+def _is_whole(lines: list[str]) -> bool:
+    """Whether these lines end between two statements. They may have characters that apsw refuses."""
+    sql = "\n".join(lines).encode(errors="replace").decode().replace("\0", " ")
+    return apsw.incomplete(sql + "\n").status in (apsw.SQLITE_OK, apsw.SQLITE_EMPTY)
 
 
 def _csv_field(value: str, separator: str) -> str:

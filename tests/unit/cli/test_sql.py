@@ -873,8 +873,23 @@ def test_bail_off_does_not_go_on_in_the_middle_of_a_statement(sql, capsys, monke
     assert (code, capsys.readouterr().out) == (1, "1\n")
 
 
-@pytest.mark.parametrize("line", ["select 'caf\udce9';", "-- caf\udce9"])
+@pytest.mark.parametrize(
+    "line", ["select 'caf\udce9';", "-- caf\udce9", "select\n'a\0b';", "-- a\0b", "\0\0\0"]
+)
 def test_bail_off_goes_on_after_a_whole_statement_with_invalid_text(sql, capsys, monkeypatch, line):
     monkeypatch.setattr(sys, "stdin", io.StringIO(f".bail off\n{line}\nselect 2;\n"))
     assert sql("shop") == 0
     assert capsys.readouterr().out == "2\n"
+
+
+@pytest.mark.parametrize("start", ["begin -- a\0b\n", "begin\nselect 'a\0b';\n"])
+def test_bail_off_does_not_run_the_rest_of_a_statement_with_a_null_character(
+    sql, capsys, monkeypatch, start
+):
+    assert sql("shop", "create table t(x); create table u(x); insert into t values (1)") == 0
+    script = f".bail off\ncreate trigger clean after delete on u {start}delete from t;\nend;\n"
+    monkeypatch.setattr(sys, "stdin", io.StringIO(script))
+    code = sql("shop")
+    capsys.readouterr()
+    assert sql("shop", "select count(*) from t") == 0
+    assert (code, capsys.readouterr().out) == (1, "1\n")
