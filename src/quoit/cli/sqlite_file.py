@@ -6,7 +6,7 @@ import tempfile
 from collections.abc import Iterator
 from contextlib import ExitStack, closing, contextmanager
 from pathlib import Path
-from typing import IO
+from typing import IO, Any
 
 from quoit.client.sql.transfer import PAGE_BYTES
 from quoit.runtime.paths import exists
@@ -49,6 +49,7 @@ def steady(path: Path) -> Iterator[IO[bytes]]:
                 path = _copy_with_journals(path, _temporary(stack))
                 file = stack.enter_context(path.open("rb", buffering=0))
                 source = _reading(stack, path.as_uri(), head)
+            _check_length(source, path)
             if (
                 _pragma(source, "page_size") != PAGE_BYTES
                 or _pragma(source, "journal_mode") == "wal"
@@ -84,6 +85,16 @@ def _reading(stack: ExitStack, address: str, head: bytes) -> sqlite3.Connection:
     return connection
 
 
+def _check_length(source: sqlite3.Connection, path: Path) -> None:
+    """Raise Unsuitable if a part of the last page is missing. SQLite would read zeros there."""
+    wal = Path(f"{path}-wal")
+    if exists(wal) and wal.stat().st_size:
+        return  # The last pages may be there.
+    length = _pragma(source, "page_count") * _pragma(source, "page_size")
+    if (size := path.stat().st_size) < length:
+        raise Unsuitable(f"it is truncated: it has {size:,} of {length:,} bytes")
+
+
 def _copy_with_journals(path: Path, copy: Path) -> Path:
     """Copy a database without SQLite's locks. Raises Unsuitable if somebody writes it meanwhile."""
 
@@ -100,7 +111,7 @@ def _copy_with_journals(path: Path, copy: Path) -> Path:
     return copy
 
 
-def _pragma(connection: sqlite3.Connection, text: str) -> object:
+def _pragma(connection: sqlite3.Connection, text: str) -> Any:
     return connection.execute(f"pragma {text}").fetchone()[0]
 
 

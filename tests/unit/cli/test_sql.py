@@ -893,3 +893,17 @@ def test_bail_off_does_not_run_the_rest_of_a_statement_with_a_null_character(
     capsys.readouterr()
     assert sql("shop", "select count(*) from t") == 0
     assert (code, capsys.readouterr().out) == (1, "1\n")
+
+
+@pytest.mark.parametrize("pragma", ["page_size = 4096", "page_size = 65536", "journal_mode = wal"])
+def test_a_file_that_ends_inside_its_last_page_replaces_nothing(
+    sql, tmp_path, quoit_memory, pragma
+):
+    """SQLite itself reads zeros in place of the missing bytes."""
+    file = tmp_path / "in.db"
+    with make(file, pragma):
+        assert sql("import", "shop", file) == 0
+    before = quoit_memory.client().get("shop")
+    os.truncate(file, file.stat().st_size - 3000)
+    assert sql("import", "shop", file, "--replace") == 2
+    assert quoit_memory.client().get("shop") == before
