@@ -35,3 +35,37 @@ def test_a_stopping_node_sends_the_replies_that_wait_for_a_later_turn(steps, mon
     gateway.leave()
     run()
     assert all(b"job" in worker.got for worker in workers)
+
+
+@pytest.mark.parametrize("steps", range(8))
+@pytest.mark.parametrize("first", ["LPOP urgent", "BLPOP urgent 0"])
+def test_a_command_that_begins_to_block_during_a_stop_ends_its_connection(first, steps):
+    cluster = Cluster()
+    if cluster.leader() == 1:
+        cluster.move_leader()
+    host, gateway = Host(cluster), RespGateway(RespSettings())
+    gateway.events.later = gateway.room.later = host.later
+    host._adopt(gateway)
+    producer, worker = [Visitor(host, gateway, trusted=False) for _ in range(2)]
+    producer.send("RPUSH urgent job")
+    producer.arrive()
+    for _ in range(10):
+        host.tick()
+    for line in (first, "BLPOP jobs 0", "SET later 1"):
+        worker.send(line)
+    worker.arrive()
+    for _ in range(steps):
+        host.step()
+    gateway.leave()
+    for _ in range(20):
+        host.tick()
+        producer.arrive()
+        worker.arrive()
+    assert worker.got.endswith(b"$3\r\njob\r\n")
+    assert worker.lost and not host.commands.pending
+    reader = Visitor(host, gateway)
+    reader.send("EXISTS later")
+    reader.arrive()
+    for _ in range(10):
+        host.tick()
+    assert reader.got.endswith(b":0\r\n")

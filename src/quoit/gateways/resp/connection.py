@@ -759,6 +759,11 @@ class RespConnection(Footprint):
             return True
         return bool(self._transport.get_write_buffer_size())
 
+    @property
+    def is_blocked(self) -> bool:
+        """Whether a blocking command of the client has begun, and has no reply yet."""
+        return self.session in self.host.member.waiting.of
+
     def leave(self) -> None:
         """End the connection because the node stops. Commands that have begun are answered, and no others
         run.
@@ -767,7 +772,7 @@ class RespConnection(Footprint):
         Clients of a port only see that the connection ends. Many clients then send the last command again by
         themselves, but would pass an error on to their program."""
         waiting = self.host.member.waiting
-        is_blocked = self.session in waiting.of
+        is_blocked = self.is_blocked
         has_messages = bool(self._ordered) and is_blocked
         if has_messages:
             # The replies to commands that have run may wait behind them.

@@ -49,6 +49,8 @@ __all__ = ["Commands", "Host", "RespGateway", "RespSettings", "settings_of_proce
 _STATUS_MAX_AGE_S = 0.1
 _UNHEARD_S = 0.1
 """How often to look whether blocked or paused clients have hung up, if the node does not read from them."""
+_LEAVING_S = 0.02
+"""How often a stopping node looks for clients that have begun to block."""
 _NEVER_NS = 1 << 63
 
 # Importing these packages registers their commands. The names are used so that linters keep the imports.
@@ -365,11 +367,19 @@ class RespGateway:
 
     def leave(self) -> None:
         """Close each connection as soon as its running commands are answered, because the node stops."""
-        clients = list(self.clients.values())
+        self._leave(list(self.clients.values()))
+
+    def _leave(self, clients: list[RespConnection]) -> None:
         # Blocked clients are disconnected at once, so the replies to their earlier commands cannot wait.
-        self.fill_ready([one for one in clients if one.session in one.host.member.waiting.of])
+        self.fill_ready([one for one in clients if one.is_blocked])
         for client in clients:
             client.leave()
+        if any(one.is_waiting for one in self.clients.values()):
+            self.events.later(_LEAVING_S, self._leave_blocked)
+
+    def _leave_blocked(self) -> None:
+        """Disconnect the clients whose blocking commands were still behind earlier ones at `leave`."""
+        self._leave([one for one in self.clients.values() if one.is_ending and one.is_blocked])
 
     def fill_ready(self, clients: list[RespConnection]) -> None:
         """Give these clients the replies that the node or the driver holds for a later turn. This searches
