@@ -69,3 +69,41 @@ def test_a_command_that_begins_to_block_during_a_stop_ends_its_connection(first,
     for _ in range(10):
         host.tick()
     assert reader.got.endswith(b":0\r\n")
+
+
+@pytest.mark.parametrize("steps", [0, 6, 20])
+def test_a_blocked_client_can_go_on_sending_until_it_has_read_its_earlier_replies(steps):
+    """If input reaches a closed socket, the kernel drops the replies that it has yet to send."""
+    cluster = Cluster()
+    if cluster.leader() == 1:
+        cluster.move_leader()
+    host, gateway = Host(cluster), RespGateway(RespSettings())
+    gateway.events.later = gateway.room.later = host.later
+    host._adopt(gateway)
+    worker = Visitor(host, gateway, trusted=False)
+
+    def send(*lines):
+        for line in lines:
+            worker.send(line)
+        worker.arrive()
+
+    def run():
+        for _ in range(10):
+            host.tick()
+
+    send("RPUSH urgent job")
+    run()
+    worker.jammed = 0
+    send("LPOP urgent", "BLPOP jobs 0", "PUBLISH news late")
+    for _ in range(steps):
+        host.step()
+    gateway.leave()
+    run()
+    send("PING")
+    run()
+    assert worker.eof_written and not worker.closing
+    worker.read()
+    worker.arrive()
+    run()
+    assert worker.lost and worker.got.endswith(b"$3\r\njob\r\n")
+    assert not host.commands.pending

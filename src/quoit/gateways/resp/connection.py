@@ -173,7 +173,7 @@ class RespConnection(Footprint):
     def eof_received(self) -> bool:
         """The client will send nothing more. Returns True to stay open until it has all its replies."""
         self._eof = True
-        if not (self._slots or self._backlog):
+        if self._phase == LINGERING or not (self._slots or self._backlog):
             if self._congested:
                 self._transport.flush()
             return False
@@ -779,7 +779,7 @@ class RespConnection(Footprint):
             self._run_before_wait()
         if is_blocked:
             self._send()
-        waits = waiting.leave(self.session, self.close)
+        waits = waiting.leave(self.session, self._end_blocked)
         if self.trusted and self._phase < DRAINING and not waits:
             self._refuse_the_rest()
             return
@@ -789,6 +789,13 @@ class RespConnection(Footprint):
         self.flush()
         if has_messages:
             self.kick()
+
+    def _end_blocked(self) -> None:
+        """Close the connection without a reply to its blocking command. It lingers only if earlier replies
+        are still unsent, because they may have the only copy of an element."""
+        if self._phase < LINGERING:
+            self._linger_bytes = 0
+            self._end()
 
     def _refuse_the_rest(self) -> None:
         """Answer all commands that the client has sent with an error. From now on, it cannot send any more.
