@@ -25,6 +25,9 @@ def _seconds(text: bytes) -> float:
     value = None if b"x" in text.lower() else double_or_none(text)
     if value is None or value != value or abs(value) > _TIMEOUT_S_MAX:
         raise CommandError("ERR timeout is not a float or out of range")
+    if not value and text.lower().partition(b"e")[0].strip(b"+-.0"):
+        # It is too small for a float, and must not mean for ever.
+        value = -1e-6 if text.startswith(b"-") else 1e-6
     if value < 0:
         raise CommandError("ERR timeout is negative")
     return value

@@ -23,6 +23,9 @@ def test_a_deleted_consumer_exists_again_if_it_waits():
         (f"XREAD BLOCK {2**63 - 1} STREAMS s 0", None),
         (f"BLPOP jobs {2**53 - 1}", None),
         ("BLPOP jobs 1e16", b"-ERR timeout is not a float or out of range\r\n"),
+        ("BLPOP jobs 1e-400", b"*-1\r\n"),
+        ("BLPOP jobs -0.0e-400", None),
+        ("BLPOP jobs -1e-400", b"-ERR timeout is negative\r\n"),
         ("BLPOP jobs -0.0001", b"-ERR timeout is negative\r\n"),
     ],
 )
