@@ -3,6 +3,7 @@
 from collections.abc import Iterator
 
 import pytest
+from tests.known_limits import limit
 from tests.unit.data.conftest import NOW_MS, Shard
 
 from quoit.data.effects import encode_effects
@@ -173,3 +174,11 @@ def test_a_pop_returns_all_elements_that_it_removes(shard: Shard, pop: str, coun
         assert set(after) == set(before)
         has_doubled |= len(after) > len(before)
     assert has_doubled == (count == 61 and pop in ("RPOP", "ZPOPMAX"))
+
+
+@limit("a sorted set that lacks a page has a wrong count", raises=IndexError)
+def test_a_pop_from_a_sorted_set_that_lacks_a_page_is_no_internal_error(shard: Shard) -> None:
+    for number, name in enumerate(NAMES[:12]):
+        shard.run("ZADD", "k", number, name)
+    for _ in without_each_page(shard, 1):
+        assert shard.run("ZPOPMAX", "k")
