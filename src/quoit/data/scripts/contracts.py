@@ -63,16 +63,26 @@ class Contracts:
     may_apply   False if the shard is known to have none. Then writes need not ask
     is_locked   whether a transaction has locked a key that a command (database, spec, arguments) may use
     first_slot  that of the shard for which calls are counted, or None for the view's own
+    is_binding  False while the commands run only to find their keys. A refusal then counts as a mere call
     _rules      each contract with its compiled pattern, or None if they have to be read again
     _prefixes   every key that has a contract begins with one of these
     _term       the term in which this node has read them as the shard's leader
     """
 
-    __slots__ = ("_prefixes", "_rules", "_term", "first_slot", "is_locked", "may_apply")
+    __slots__ = (
+        "_prefixes",
+        "_rules",
+        "_term",
+        "first_slot",
+        "is_binding",
+        "is_locked",
+        "may_apply",
+    )
 
     def __init__(self) -> None:
         self.is_locked: Callable[[int, Spec, list[bytes]], bool] | None = None
         self.first_slot: int | None = None
+        self.is_binding = True
         self.may_apply = True
         self._rules: list[tuple[Glob, Contract]] | None = None
         self._prefixes: tuple[bytes, ...] = ()
@@ -185,7 +195,8 @@ class Contracts:
             usage.time_us += scripts.now_us() - began_us
         usage.calls += 1
         if problem is not None:
-            usage.refusals += 1
+            if self.is_binding:
+                usage.refusals += 1
             # Clients act on the first word of an error. They would repeat the write after TRYAGAIN.
             if not problem.startswith("REFUSED "):
                 name = contract.name.decode()
