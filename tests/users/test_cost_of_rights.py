@@ -1,4 +1,4 @@
-"""A node compares keys with a user's rules in its event loop, where no deadline stops it."""
+"""A node compares keys and channels with a user's rules in its event loop, where no deadline stops it."""
 
 from itertools import product
 
@@ -32,6 +32,29 @@ def test_keys_are_not_compared_with_each_name_and_prefix_in_turn(compared, rule)
     assert rights.denial(COMMANDS[b"MGET"], [b"MGET", *keys]) is None
     assert not any(rights.sees(b"other:" + key) for key in keys)
     assert len(compared) <= 2 * len(keys)
+
+
+@pytest.mark.parametrize("rule", ["&room:{}", "&room:{}*"])
+def test_a_change_of_rules_does_not_compare_each_subscription_with_each_rule(
+    cluster, compared, rule
+):
+    channels = [f"room:{number}" for number in range(100, 200)]
+    cluster.add("chat", " ".join(["+@all", *map(rule.format, range(100, 200))]))
+    subscriber, admin = cluster.line(1, "chat"), cluster.line()
+    subscriber("SUBSCRIBE", *channels)
+    compared.clear()
+    assert admin("ACL SETUSER chat &lobby") == b"OK"
+    assert len(compared) <= len(channels)
+    assert admin("PUBLISH room:199 hello") == 1
+
+
+def test_each_rule_for_channels_allows_its_matches_and_its_own_pattern():
+    patterns = ["", "*", "**", "a", "a*", "a**", "*a", "a?", "[ab]*", r"a\*", r"\a*", "a\\"]
+    names = [bytes(one) for size in range(4) for one in product(b"ab*\\", repeat=size)]
+    for pattern, name in product(patterns, names):
+        rights, glob = Rights("chat", (Selector((), (), (f"&{pattern}",)),)), Glob(pattern.encode())
+        assert rights.may_hear(name) == glob.matches(name)
+        assert rights.may_hear(name, is_pattern=True) == (glob.everything or name == glob.pattern)
 
 
 @pytest.mark.parametrize("access", ["", "%R", "%W"])

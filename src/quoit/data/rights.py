@@ -77,9 +77,9 @@ class Denial(NamedTuple):
         return f"User {user} has no permissions to {verb} the '{name}' {self.reason}"
 
 
-class _Keys:
-    """The keys that any of several patterns matches. A user can have hundreds of rules, and one command can
-    ask about thousands of keys, so names and plain prefixes are not tried one by one."""
+class _Matches:
+    """The keys or channels that any of several patterns matches. A user can have hundreds of rules, and one
+    command can ask about thousands of subjects, so names and plain prefixes are not tried one by one."""
 
     def __init__(self, globs: list[Glob]) -> None:
         self._names: set[bytes] = set()
@@ -94,18 +94,20 @@ class _Keys:
                 self._others.append(glob)
         self._prefixes = tuple(prefixes)
 
-    def __contains__(self, key: bytes) -> bool:
-        if key.startswith(self._prefixes) or key in self._names:
+    def __contains__(self, subject: bytes) -> bool:
+        if subject.startswith(self._prefixes) or subject in self._names:
             return True
-        return any(glob.matches(key) for glob in self._others)
+        return any(glob.matches(subject) for glob in self._others)
 
 
 class _Compiled:
     """A selector, prepared for many questions.
 
-    keys      (access, pattern) of each rule for keys
-    _allowed  full name of a command -> whether it is allowed, or the first arguments with which it is
-    _usable   the rights that a command has needed -> the keys for which the user has them
+    keys       (access, pattern) of each rule for keys
+    _allowed   full name of a command -> whether it is allowed, or the first arguments with which it is
+    _usable    the rights that a command has needed -> the keys for which the user has them
+    _channels  the channels that the user may use
+    _patterns  the patterns of the rules for channels, and `_hears_all` whether one of them matches everything
     """
 
     def __init__(self, selector: Selector) -> None:
@@ -114,10 +116,13 @@ class _Compiled:
             (access[1:] or "RW", Glob(pattern.encode("latin-1")))
             for access, _, pattern in (rule.partition("~") for rule in selector.keys)
         ]
-        self.channels = [Glob(rule[1:].encode("latin-1")) for rule in selector.channels]
+        channels = [Glob(rule[1:].encode("latin-1")) for rule in selector.channels]
+        self._channels = _Matches(channels)
+        self._patterns = {glob.pattern for glob in channels}
+        self._hears_all = any(glob.everything for glob in channels)
         self.reads_all = any("R" in access and glob.everything for access, glob in self.keys)
         self._allowed: dict[str, bool | list[bytes]] = {}
-        self._usable: dict[str, _Keys] = {}
+        self._usable: dict[str, _Matches] = {}
 
     def allowed(self, name: str) -> bool | list[bytes]:
         """See `_allowed`."""
@@ -144,14 +149,14 @@ class _Compiled:
         usable = self._usable.get(need)
         if usable is None:
             globs = [glob for access, glob in self.keys if need in access]
-            usable = self._usable[need] = _Keys(globs)
+            usable = self._usable[need] = _Matches(globs)
         return key in usable
 
     def may_hear(self, channel: bytes, *, is_pattern: bool) -> bool:
         """Whether the channel is allowed. A pattern must be one of the rules, letter for letter."""
         if is_pattern:
-            return any(glob.everything or glob.pattern == channel for glob in self.channels)
-        return any(glob.matches(channel) for glob in self.channels)
+            return self._hears_all or channel in self._patterns
+        return channel in self._channels
 
     def denial(self, name: str, spec: Spec, args: list[bytes]) -> tuple[int, Denial] | None:
         """Why this selector does not allow the command, and how many of its keys it does allow."""
