@@ -65,8 +65,8 @@ def check_empty(nodes: Sequence[ServeConfig], data_dir: str, sockets: Sockets) -
 
 
 def check_joiner(worker: ServeConfig) -> None:
-    """Raise Unusable if this worker, which may only join, would create a store. Its supervisor restarts it
-    with the same flags after its directory has vanished."""
+    """Raise Unusable if this worker, which may only join or has no peers, would create a store. Its
+    supervisor restarts it with the same flags after its directory has vanished."""
     if not (worker.join or _has_data(worker)):
         raise Unusable(
             f"{worker.data_dir} has no data, but this worker was a member of a cluster, so no store was "

@@ -108,7 +108,8 @@ def serve(
             settings, sockets = open_ports(settings, values)
             if WORKER not in os.environ:
                 check_empty([settings], directory.data_dir, sockets)
-            elif os.environ[WORKER] == JOINER:
+            elif os.environ[WORKER] == JOINER or not settings.peers:
+                # A founder has peers, unless they were deleted from the file of settings since it started.
                 check_joiner(settings)
             directory.create()
             _warn_of_backups(Path(settings.data_dir))

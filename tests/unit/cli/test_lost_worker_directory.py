@@ -76,3 +76,17 @@ def test_nor_does_it_found_one_after_join_was_deleted_from_its_file(tmp_path: Pa
     worker = workers_of({"config": str(file)}, values)[1]
     assert not asyncio.run(serves(worker))
     assert not Path(worker.config.data_dir).exists()
+
+
+@pytest.mark.slow
+def test_nor_does_a_founder_after_peers_were_deleted_from_its_file(tmp_path: Path) -> None:
+    resp, admin, peer = choose(5, 0)[0]
+    file = tmp_path / "quoit.toml"
+    file.write_text('if_empty = "refuse"\n')
+    peers = [
+        f"{k + 1}=127.0.0.1:{peer + 10 * k}/{resp + 10 * k}/{admin + 10 * k}@a" for k in (0, 1)
+    ]
+    values = {"data_dir": str(tmp_path / "data"), "workers": 2, "node_id": 1, "peers": peers}
+    worker = workers_of({"config": str(file)}, values)[1]
+    assert not asyncio.run(serves(worker))
+    assert not Path(worker.config.data_dir).exists()
