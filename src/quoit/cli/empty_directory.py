@@ -26,7 +26,7 @@ from quoit.runtime.transport import BACKOFF_MAX_S, HANDSHAKE_S, TLS_START
 from quoit.wire import handshake
 from quoit.wire.frames import FrameReader
 
-__all__ = ["check_empty", "check_joiner"]
+__all__ = ["check_empty", "check_joiner", "check_still_there", "has_data"]
 
 _MARGIN_S = 0.3
 _CALLERS_MAX = 64
@@ -36,7 +36,7 @@ def check_empty(nodes: Sequence[ServeConfig], data_dir: str, sockets: Sockets) -
     """Raise Unusable if these nodes of one machine would create a store in `data_dir`, and must not.
     `sockets` are their ports that are already open."""
     first = nodes[0]
-    if first.if_empty == "create" or first.join or any(map(_has_data, nodes)):
+    if first.if_empty == "create" or first.join or any(map(has_data, nodes)):
         return
     if first.if_empty == "refuse":
         raise Unusable(
@@ -67,11 +67,20 @@ def check_empty(nodes: Sequence[ServeConfig], data_dir: str, sockets: Sockets) -
 def check_joiner(worker: ServeConfig) -> None:
     """Raise Unusable if this worker, which may only join or has no peers, would create a store. Its
     supervisor restarts it with the same flags after its directory has vanished."""
-    if not (worker.join or _has_data(worker)):
+    if not (worker.join or has_data(worker)):
         raise Unusable(
             f"{worker.data_dir} has no data, but this worker was a member of a cluster, so no store was "
             "created. Bring the directory back, or decommission the worker "
             "(docs/how-to/change-a-cluster.md#use-more-cores)"
+        )
+
+
+def check_still_there(node: ServeConfig, place: Path) -> None:
+    """Raise Unusable if the data with which this node passed the other checks are gone from `place`."""
+    if not _is_used(place):
+        raise Unusable(
+            f"the data in {node.data_dir} were deleted or moved during the start, so no store was created; "
+            "bring the directory back"
         )
 
 
@@ -89,8 +98,12 @@ def _advice(node: ServeConfig, though: str) -> str:
     )
 
 
-def _has_data(node: ServeConfig) -> bool:
-    place = Path(node.data_dir)
+def has_data(node: ServeConfig) -> bool:
+    """Whether the directory belongs to a node that has run, or has got its number from a cluster."""
+    return _is_used(Path(node.data_dir))
+
+
+def _is_used(place: Path) -> bool:
     return may_exist(place / "node.json") or may_exist(place / "nodes.json") or has_log(place)
 
 

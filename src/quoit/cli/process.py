@@ -20,6 +20,7 @@ from quoit.cli.arrival import find_others, say_if_spare, warn_of_one_copy
 from quoit.cli.auto_join import explain_failure, find_refusal, replaces_lost_disk
 from quoit.cli.banner import banner
 from quoit.cli.config import WORKER, ServeConfig
+from quoit.cli.empty_directory import check_still_there
 from quoit.cli.logs import configure_logging
 from quoit.cli.ready import remove_ready_file, say_ready, say_stopping
 from quoit.cli.refusal import laid_out
@@ -91,6 +92,7 @@ class _Process:
     ) -> None:
         self.settings = settings
         self.output = output
+        self.expects_data = options.expects_data
         self.driver = Driver(options, sockets)
         self.driver.explain = partial(explain_failure, settings)
         self.asked = 0
@@ -186,7 +188,10 @@ class _Process:
         gateway = RespGateway(settings_of_process(settings.password, settings.resp_port))
         gateway.events.later = asyncio.get_running_loop().call_later
         host = settings.listen or settings.host
+        # Check before the lock, too, because taking it would create the directory.
+        self._check_data(Path(settings.data_dir))
         with take_over(Path(settings.data_dir)) as lock:
+            self._check_data(lock.place)
             remove_ready_file(settings.ready_file)  # A killed node leaves it behind.
             await self.driver.start(lock)
             mark_password(lock.place, has_one=bool(settings.password))
@@ -231,6 +236,10 @@ class _Process:
             self.driver.encryption, self.driver.audit, gateway.access.logins,
             lambda: gateway.connect(self.driver), stalls=self.driver.stalls,
         )  # fmt: skip
+
+    def _check_data(self, place: Path) -> None:
+        if self.expects_data:
+            check_still_there(self.settings, place)
 
     def _catch(self, loops_handler: Any, number: int, frame: object) -> None:
         self.caught = True

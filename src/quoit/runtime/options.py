@@ -53,6 +53,8 @@ class NodeOptions(msgspec.Struct, kw_only=True):
     """Whether quoit has secured the node by itself (cli/securing.py)."""
     ports_opened_us: int | None = None
     """When a new node opened its ports (cli/listening.py). None if they are not open before it serves."""
+    expects_data: bool = False
+    """Whether the node has found or joined its cluster during this start, so its directory cannot be new."""
     shown: Callable[[], list[Described]] = list
     """Returns the settings of `quoit serve` for people, without secrets."""
 

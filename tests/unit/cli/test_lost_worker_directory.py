@@ -3,6 +3,7 @@
 import asyncio
 import io
 import shutil
+import sys
 from pathlib import Path
 
 import pytest
@@ -90,3 +91,34 @@ def test_nor_does_a_founder_after_peers_were_deleted_from_its_file(tmp_path: Pat
     worker = workers_of({"config": str(file)}, values)[1]
     assert not asyncio.run(serves(worker))
     assert not Path(worker.config.data_dir).exists()
+
+
+MOVES_ITS_DIRECTORY = """
+import os, sys
+from quoit.cli import process, serve
+
+step = {step}
+
+def late(*arguments):
+    os.rename({directory!r}, {directory!r} + ".moved")
+    return step(*arguments)
+
+{step} = late
+sys.exit(serve.main(sys.argv[sys.argv.index("serve") + 1 :]))
+"""
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("step", ["serve.joined", "process.run_node", "process.take_over"])
+def test_it_creates_no_store_if_its_directory_vanishes_while_it_loads(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, step: str
+) -> None:
+    worker = machine_in(tmp_path, 0, founders=(1,))[1]
+    directory = Path(worker.config.data_dir)
+    program = MOVES_ITS_DIRECTORY.format(step=step, directory=str(directory))
+    monkeypatch.setattr(workers, "python", lambda: [sys.executable, "-c", program])
+    assert not asyncio.run(serves(worker))
+    assert directory.with_suffix(".moved").exists()
+    assert not list(directory.glob("node*.json"))
+    # Taking the lock creates the directory, and `mv` would then put the real one inside it.
+    assert step == "process.take_over" or not directory.exists()

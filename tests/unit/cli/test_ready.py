@@ -56,7 +56,7 @@ def node(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Any:
     monkeypatch.setattr(process, "start_again", MagicMock(side_effect=Replaced))
     (tmp_path / "ready").write_text("1\n")
     settings = ServeConfig(data_dir=str(tmp_path / "data"), ready_file=str(tmp_path / "ready"))
-    return process._Process(MagicMock(), settings, {}, MagicMock())
+    return process._Process(MagicMock(expects_data=False), settings, {}, MagicMock())
 
 
 def test_a_node_that_starts_again_by_itself_does_not_tell_systemd_that_it_stops(
