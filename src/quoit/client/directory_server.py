@@ -32,7 +32,7 @@ from quoit.runtime.nodes_file import config_of, read_view
 from quoit.runtime.options import NodeOptions
 from quoit.runtime.output import Output
 from quoit.runtime.password_mark import had_password
-from quoit.runtime.paths import exists
+from quoit.runtime.paths import exists, is_file
 from quoit.runtime.process import run_process, start_again
 from quoit.runtime.sealed_directory import advice_for_copy, is_sealed
 from quoit.runtime.threads import NO_THREADS, got_no_thread
@@ -137,7 +137,7 @@ def _options(directory: Path) -> NodeOptions:
         config = config_of(view, view.nodes[0])
     elif exists(directory / "workers.json"):
         raise BadRequest("it belongs to `quoit serve --workers`; connect to the workers' ports")
-    elif directory.name.startswith("worker-") and exists(directory.parent / "workers.json"):
+    elif _is_of_a_worker(directory):
         # The worker would take a new store for its own, and serve it in place of the cluster's data.
         raise BadRequest(
             "it belongs to a worker of `quoit serve --workers` that does not run; connect to the other "
@@ -149,6 +149,14 @@ def _options(directory: Path) -> NodeOptions:
     if holds_level and exists(directory / "node.json"):
         config = msgspec.structs.replace(config, hold_level=True)
     return NodeOptions(node=config, secret=b"", data_dir=str(directory), peer_port=0)
+
+
+def _is_of_a_worker(directory: Path) -> bool:
+    """Whether `quoit serve --workers` uses this directory. A program may have a workers.json of its own."""
+    file = directory.parent / "workers.json"
+    if not (directory.name.startswith("worker-") and is_file(file)):
+        return False
+    return file.read_bytes().startswith(b'{"node_id":')
 
 
 async def _serve(options: NodeOptions, lock: DirectoryLock, idle_s: float, output: Output) -> None:

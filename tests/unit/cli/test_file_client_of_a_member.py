@@ -36,3 +36,9 @@ def test_a_node_refuses_its_emptied_directory(tmp_path: Path, has_client: bool) 
         write_to(tmp_path)
     with pytest.raises(Unusable, match="if_empty is refuse"):
         check_empty([ServeConfig(data_dir=str(tmp_path), if_empty="refuse")], str(tmp_path), {})
+
+
+@pytest.mark.slow
+def test_a_program_may_have_a_file_workers_json_of_its_own(tmp_path: Path) -> None:
+    (tmp_path / "workers.json").write_text('{"workers": 2}')
+    write_to(tmp_path / "worker-1")
