@@ -151,12 +151,14 @@ class Bucket:
 
 def _explained(url: str, error: Exception) -> BackupError:
     """obstore has one exception for most failures, so this reads its text."""
-    # The text names the endpoint, whose address may contain a password.
-    text = re.sub(r"(?<=://)[^/\s]*@", "", str(error))
+    text = str(error)
+    # The text names the endpoint, whose address may contain a password with any characters. This can remove
+    # more than the password, so the status and the code come from the whole text.
+    first_line = re.sub(r"(?<=://).*@", "", text.partition("\n")[0])
     status = re.search(r"status code: (\d+)[\w ]*", text)
     # The rest of a server's answer may repeat the request with its session token.
     code = re.search(r"<Code>(\w+)</Code>", text) or re.search(r"\(code: (\w+)\)", text)
-    reason = code[1] if code else status[0] if status else text.partition("\n")[0]
+    reason = code[1] if code else status[0] if status else first_line
     is_refused = isinstance(error, PermissionDeniedError | UnauthenticatedError)
     # S3 denies a deletion with status 200.
     is_refused |= reason in ("AccessDenied", *_BAD_TOKEN)
