@@ -10,6 +10,7 @@ from quoit.shard.intents import ABORT, Change, Intent
 from quoit.shard.receipts import UNCHANGED
 from quoit.storage.api import ShardUpdate
 from quoit.storage.log import Log
+from tests.known_limits import beyond
 from tests.unit.node.blocking.test_large_pops import JOB
 from tests.unit.node.disk.test_full_disk import fill
 from tests.unit.node.harness import Client, Cluster
@@ -272,6 +273,25 @@ def test_two_full_followers_still_elect_a_leader_that_serves_reads(monkeypatch):
     cluster.stop(leader)
     cluster.pass_s(3)
     assert Client(cluster, followers[0]).ask("GET", "a") == b"$1\r\nb\r\n"
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "gets_room", [True, beyond("a new leader cannot commit its first entry", False)]
+)
+def test_reads_survive_an_election_whose_quorum_needs_a_full_follower_that_is_behind(gets_room):
+    cluster = Cluster(segment_bytes=1 << 18)
+    leader, (full, other) = cluster.leader(), cluster.followers()
+    client = Client(cluster, leader)
+    client.ask("SET", "a", "b")
+    fill(cluster, full)
+    for number in range(40):
+        client.ask("SET", f"key{number}", "v" * 20_000)
+    cluster.stop(leader)
+    cluster.pass_s(5)
+    cluster.disks[full].full(not gets_room)
+    cluster.pass_s(5)
+    assert Client(cluster, other).ask("GET", "a") == b"$1\r\nb\r\n"
 
 
 def test_digests_leave_room_for_elections(monkeypatch):
