@@ -7,6 +7,7 @@ import asyncio
 import contextlib
 import logging
 import os
+import re
 import signal
 import sys
 import time
@@ -154,7 +155,7 @@ def _options(directory: Path) -> NodeOptions:
 def _is_of_a_worker(directory: Path) -> bool:
     """Whether `quoit serve --workers` uses this directory. A program may have a workers.json of its own."""
     file = directory.parent / "workers.json"
-    if not (directory.name.startswith("worker-") and is_file(file)):
+    if not (re.fullmatch(r"worker-\d+", directory.name) and is_file(file)):
         return False
     return file.read_bytes().startswith(b'{"node_id":')
 

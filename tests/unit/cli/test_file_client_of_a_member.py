@@ -42,3 +42,11 @@ def test_a_node_refuses_its_emptied_directory(tmp_path: Path, has_client: bool) 
 def test_a_program_may_have_a_file_workers_json_of_its_own(tmp_path: Path) -> None:
     (tmp_path / "workers.json").write_text('{"workers": 2}')
     write_to(tmp_path / "worker-1")
+    assert (tmp_path / "worker-1" / "node.json").exists()
+
+
+@pytest.mark.slow
+def test_it_creates_a_store_whose_name_only_begins_like_that_of_a_worker(tmp_path: Path) -> None:
+    remember_workers(ServeConfig(data_dir=str(tmp_path), workers=2))
+    write_to(tmp_path / "worker-cache")
+    assert (tmp_path / "worker-cache" / "node.json").exists()
