@@ -18,6 +18,7 @@ from quoit.client.errors import OutcomeUnknown
 from quoit.client.sql import transfer
 from quoit.client.sql.remote import Remote
 from quoit.client.sql.transfer import ANY_VERSION, PAGE_BYTES, download, upload
+from tests.known_limits import beyond
 
 
 @pytest.fixture
@@ -907,3 +908,15 @@ def test_a_file_that_ends_inside_its_last_page_replaces_nothing(
     os.truncate(file, file.stat().st_size - 3000)
     assert sql("import", "shop", file, "--replace") == 2
     assert quoit_memory.client().get("shop") == before
+
+
+@pytest.mark.parametrize("has_wal", [False, beyond("the missing pages may be in the WAL", True)])
+def test_a_truncated_copy_of_a_database_in_use_is_refused(sql, tmp_path, has_wal):
+    file, copy = tmp_path / "in.db", tmp_path / "copy.db"
+    with make(file, "journal_mode = wal") as source:
+        source.execute("pragma wal_checkpoint(truncate)")
+        source.execute("pragma user_version = 1")  # Only the first page is in the WAL now.
+        copy.write_bytes(file.read_bytes()[: -5 * PAGE_BYTES])
+        if has_wal:
+            shutil.copy(f"{file}-wal", f"{copy}-wal")
+    assert sql("import", "shop", copy) == 2
