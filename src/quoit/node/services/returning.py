@@ -335,7 +335,7 @@ class Return(Origin):
             self._go_on_overdue()
 
     def _go_on_overdue(self) -> None:
-        """The command's time is over. A pop gets more once it is proven that its receipt has no old copy."""
+        """Give up a command whose time is over, unless it is a pop whose receipt can have no old copy."""
         now_us, proven_us = self.returns.commands.clock.now_us(), None
         if self._pops and self.first_key is not None:
             # The client's earlier attempts may have written the receipt.

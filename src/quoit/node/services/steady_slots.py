@@ -1,7 +1,7 @@
 """Proves that a shard has not split or merged since some time, from this node's own replica.
 
-A split copies receipts, and a merge can bring an old copy back. Without both, a receipt is either up to date
-or forgotten, so a node may trust it after an outage of any length (returning.py).
+A split copies receipts, and a merge can bring an old copy back. If neither has happened, a receipt is either
+up to date or forgotten, so a node may trust it after an outage of any length (returning.py).
 """
 
 from quoit.base.slots import slot_for
@@ -11,7 +11,7 @@ from quoit.node.shards import Shards
 __all__ = ["SteadySlots"]
 
 _AGE_US = 5_000_000
-"""The age of data that this asks `Freshness` for. Proofs may be much older."""
+"""This only sets how often `Freshness` asks the leaders. Much older proofs are still useful."""
 
 
 class SteadySlots:
