@@ -18,7 +18,7 @@ from typing import cast
 
 from quoit.base.errors import PeerFault
 from quoit.cli.config import ServeConfig, is_exposed, parse_peer
-from quoit.cli.listening import Unusable, bind_ports, close_all
+from quoit.cli.listening import Unusable, bind_ports, close_all, known_cluster
 from quoit.runtime.former_peers import has_log
 from quoit.runtime.paths import may_exist
 from quoit.runtime.ports import Sockets
@@ -36,31 +36,31 @@ def check_empty(nodes: Sequence[ServeConfig], data_dir: str, sockets: Sockets) -
     """Raise Unusable if these nodes of one machine would create a store in `data_dir`, and must not.
     `sockets` are their ports that are already open."""
     first = nodes[0]
-    if first.if_empty == "create" or first.join or any(map(has_data, nodes)):
+    if first.if_empty == "create" or first.join:
+        return
+    if any(map(has_data, nodes)):
+        if _is_of_a_file_client(first) and (caller := _listen(nodes, sockets)):
+            raise Unusable(
+                f"{data_dir} has only a store that a file: client has created, but {caller} expects a "
+                "member of its cluster at this address. Programs would take this store for that cluster, "
+                "so it is not served. Stop the programs that open the directory, and move its files "
+                "away. " + _advice(first, "To serve this store all the same")
+            )
         return
     if first.if_empty == "refuse":
         raise Unusable(
             f"{data_dir} has no data, and if_empty is refuse, so no store was created. "
-            + _advice(first, "")
+            + _advice(first, "To create a new store")
         )
     own = {node.node_id or 1 for node in nodes}
     # Other founders refuse an emptied directory themselves (node/rollback_guard.py).
     if first.auto_join or any(parse_peer(peer).id not in own for peer in first.peers):
         return
-    with ExitStack() as stack:
-        ports: list[socket.socket] = []
-        for node in nodes:
-            if not (opened := sockets):
-                opened = bind_ports(node, ("resp_port", "admin_port", "peer_port"))[1]
-                stack.callback(close_all, opened)
-            ports += opened[node.peer_port]
-        # If the address has only just appeared, an attempt from before may have to time out first.
-        caller = _caller(ports, (HANDSHAKE_S if is_exposed(first) else BACKOFF_MAX_S) + _MARGIN_S)
-    if caller:
+    if caller := _listen(nodes, sockets):
         raise Unusable(
             f"{data_dir} has no data, but {caller} expects a member of its cluster at this address. "
             "Programs would take an empty store for that cluster, so none was created. "
-            + _advice(first, " all the same")
+            + _advice(first, "To create a new store all the same")
         )
 
 
@@ -84,7 +84,7 @@ def check_still_there(node: ServeConfig, place: Path) -> None:
         )
 
 
-def _advice(node: ServeConfig, though: str) -> str:
+def _advice(node: ServeConfig, otherwise: str) -> str:
     first = "If the disk is not mounted or data_dir is wrong, correct that. If the data are lost,"
     if node.auto_join:  # A listed node ignores `join` until the others have refused it.
         return f"{first} or the cluster is new, start the node once with --if-empty check"
@@ -94,7 +94,7 @@ def _advice(node: ServeConfig, though: str) -> str:
         "(docs/how-to/change-a-cluster.md). That needs a majority of the nodes with their data. "
         "Leave node_id and peers out of the new node's settings; set its ports and zone there instead. "
         "If ANY_NODE is on another machine, get a "
-        f"token there with `quoit node token`. To create a new store{though}: --if-empty create"
+        f"token there with `quoit node token`. {otherwise}: --if-empty create"
     )
 
 
@@ -105,6 +105,29 @@ def has_data(node: ServeConfig) -> bool:
 
 def _is_used(place: Path) -> bool:
     return may_exist(place / "node.json") or may_exist(place / "nodes.json") or has_log(place)
+
+
+def _is_of_a_file_client(node: ServeConfig) -> bool:
+    """Whether only the server of `file:` has used the directory. It has no ports. A client cannot tell the
+    empty directory of a member from a new one."""
+    if not may_exist(Path(node.data_dir, "server.log")):
+        return False
+    view = known_cluster(node.data_dir)
+    return view is not None and [one.peer_port for one in view.nodes] == [0]
+
+
+def _listen(nodes: Sequence[ServeConfig], sockets: Sockets) -> str:
+    """Describes a node that tries to reach one of these nodes; "" if none does."""
+    with ExitStack() as stack:
+        ports: list[socket.socket] = []
+        for node in nodes:
+            if not (opened := sockets):
+                opened = bind_ports(node, ("resp_port", "admin_port", "peer_port"))[1]
+                stack.callback(close_all, opened)
+            ports += opened[node.peer_port]
+        # If the address has only just appeared, an attempt from before may have to time out first.
+        seconds = HANDSHAKE_S if is_exposed(nodes[0]) else BACKOFF_MAX_S
+        return _caller(ports, seconds + _MARGIN_S)
 
 
 def _caller(ports: Iterable[socket.socket], seconds: float) -> str:

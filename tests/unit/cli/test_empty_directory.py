@@ -9,9 +9,12 @@ from contextlib import ExitStack, suppress
 import msgspec
 import pytest
 
+import quoit
 from quoit.cli import empty_directory, serve
 from quoit.cli.config import ServeConfig
 from quoit.cli.listening import Unusable
+from quoit.runtime.disk import RealDisk
+from quoit.runtime.nodes_file import read_view, write_view
 from quoit.wire import handshake
 from quoit.wire.frames import frame
 
@@ -83,6 +86,40 @@ def test_a_node_with_data_starts(check, tmp_path, name):
     (tmp_path / name).touch()
     check(HELLO)
     check(if_empty="refuse")
+
+
+@pytest.fixture
+def file_store(tmp_path):
+    with quoit.connect(f"file:{tmp_path}?idle_s=0") as client:
+        client.set("key", "value")
+    return tmp_path
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "settings",
+    [{}, {"if_empty": "refuse"}, {"peers": ["1=127.0.0.1:7401", "2=127.0.0.1:7411"]}],
+)
+def test_a_node_that_members_call_does_not_serve_the_store_of_a_file_client(
+    check, file_store, settings
+):
+    with pytest.raises(Unusable, match=r"a file: client has created, but node 2 on"):
+        check(HELLO, **settings)
+    check(patient=False, **settings)
+    check(HELLO, **settings | {"if_empty": "create"})
+
+
+@pytest.mark.slow
+def test_a_store_that_has_had_ports_starts_whoever_calls(check, file_store):
+    disk = RealDisk(str(file_store))
+    view = read_view(disk)
+    write_view(
+        disk,
+        msgspec.structs.replace(
+            view, nodes=(msgspec.structs.replace(view.nodes[0], peer_port=7401),)
+        ),
+    )
+    check(HELLO)
 
 
 def test_refuse_needs_no_caller(check):

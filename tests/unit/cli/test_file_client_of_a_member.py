@@ -31,7 +31,9 @@ def test_it_creates_no_store_that_a_restarted_worker_would_serve(tmp_path: Path)
     "has_client",
     [False, beyond("a client cannot tell it from a new one", True, raises=pytest.fail.Exception)],
 )
-def test_a_node_refuses_its_emptied_directory(tmp_path: Path, has_client: bool) -> None:
+def test_a_node_that_no_member_calls_refuses_its_emptied_directory(
+    tmp_path: Path, has_client: bool
+) -> None:
     if has_client:
         write_to(tmp_path)
     with pytest.raises(Unusable, match="if_empty is refuse"):
