@@ -76,3 +76,31 @@ def test_a_signal_at_the_reply_to_a_pop_leaves_the_usual_time_out(handler: str) 
                 connection.send_command("GET", "a")
                 assert (connection.socket_timeout, connection._sock.gettimeout()) == (30, 30), place
     assert places
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("pop_s", [0, 5])
+def test_a_signal_handlers_command_as_a_pop_is_sent_leaves_the_usual_time_out(
+    pop_s: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("quoit.client.retries._PATIENCE_S", 0.01)
+    places: list[int] = []
+
+    def handle() -> None:
+        places.append(place)
+        with suppress(redis.RedisError):
+            db.get("a")
+
+    with closing(FakeNode()) as node:
+        for place in count(1):
+            url = f"redis://{node.address}"
+            with quoit.connect(url, socket_timeout=30, single_connection_client=True) as db:
+                connection = db.connection
+                with suppress(redis.RedisError), interrupted(place, handle):
+                    connection.send_command("BLPOP", "jobs", pop_s)
+                if place not in places:
+                    break
+                connection.disconnect()
+                db.get("a")
+                assert (connection.socket_timeout, connection._sock.gettimeout()) == (30, 30), place
+    assert places

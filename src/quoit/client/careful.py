@@ -176,6 +176,7 @@ class Careful(Rule, NewsReader):
     def update_current_socket_timeout(self, relaxed_timeout: float | None = None) -> None:
         """Does nothing if another thread closes the connection meanwhile. An error would take the place of a
         pop's element, or hide that the pop was sent."""
+        sock = self._sock
         try:
             super().update_current_socket_timeout(relaxed_timeout)
             # redis-py does not tell its own parser for RESP2, which would restore the login's time-out after
@@ -185,7 +186,8 @@ class Careful(Rule, NewsReader):
                 buffer.socket_timeout = relaxed_timeout
         except (AttributeError, OSError) as error:
             raise_own(error)
-            if not self._was_closed(error):
+            # A command of a signal handler may have opened another socket.
+            if self._sock is sock and not self._was_closed(error):
                 raise
 
     def _end_long_wait(self) -> None:

@@ -690,8 +690,9 @@ class Rule(_Connection):
             self._deadline.blocks(more_s)
         if self.socket_timeout is None:
             return False
-        self._usual_s = self._usual_s or self.socket_timeout
-        self.socket_timeout = None if more_s == math.inf else self._usual_s + more_s
+        self._usual_s = usual_s = self._usual_s or self.socket_timeout
+        self.socket_timeout = None if more_s == math.inf else usual_s + more_s
+        self._usual_s = usual_s  # A command of a signal handler in the setter has cleared it.
         return True
 
     def _wait_as_usual(self) -> None:
