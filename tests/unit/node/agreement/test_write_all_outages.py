@@ -265,3 +265,17 @@ def test_a_chore_is_given_up_with_the_leadership():
     outcomes = outcomes_of_a_chore(cluster.nodes[leader].replicas[0])
     cluster.pass_s(2)
     assert outcomes == ["given up"]
+
+
+def test_a_write_with_an_unknown_outcome_applies_when_the_replica_is_back():
+    """docs/how-to/errors.md lists this among the causes of late writes."""
+    cluster = Cluster(quorum="all")
+    client, away = Client(cluster, cluster.leader()), cluster.follower()
+    client.ask("SET", "k", "1")
+    cluster.stop(away)
+    ticket = client.send("SET", "k", "2")
+    cluster.pass_s(30)
+    assert client.replies[ticket].startswith(b"-UNKNOWN")
+    cluster.start(away)
+    cluster.pass_s(5)
+    assert client.ask("GET", "k") == b"$1\r\n2\r\n"
