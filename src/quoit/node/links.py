@@ -18,10 +18,10 @@ from collections.abc import Callable
 import msgspec
 
 from quoit.base import limits
-from quoit.node.frames import Frame, encode_frame, fits
+from quoit.node.frames import CoreMessage, Frame, encode_frame, fits
 from quoit.node.kept_replies import KeptReplies
 from quoit.node.rollback_guard import RollbackGuard
-from quoit.paxos.messages import Accept, Promise
+from quoit.paxos.messages import Accept, AskReply, Promise
 from quoit.raft.messages import AppendEntries
 from quoit.shard.history_clock import HistoryClock
 
@@ -65,6 +65,7 @@ class Links:
     passing     peer for which replies wait -> the number and the size of those at the front that have passed
     _drained    the busy peers that get replies in this turn
     _kept       peer -> the replies that were sent to it lately
+    _promised   peer -> the shards for which a Paxos promise with entries may still wait for its connection
     _now_us     the time of the latest tick
     _sign_us    peer -> when it last gave a sign of life
     _listened_us  when the node last looked for silent peers
@@ -73,10 +74,10 @@ class Links:
     """
 
     __slots__ = (
-        "_drained", "_held_us", "_kept", "_listened_us", "_listeners", "_now_us", "_sign_us", "_sweep_us",
-        "_tell_all_us", "_tell_us", "_told", "_told_all", "busy", "connected", "frames", "guard", "heard_us",
-        "history_clock", "lost_us", "near", "observers", "overtaking", "own", "passing", "silent", "synced",
-        "to_self",
+        "_drained", "_held_us", "_kept", "_listened_us", "_listeners", "_now_us", "_promised", "_sign_us",
+        "_sweep_us", "_tell_all_us", "_tell_us", "_told", "_told_all", "busy", "connected", "frames", "guard",
+        "heard_us", "history_clock", "lost_us", "near", "observers", "overtaking", "own", "passing", "silent",
+        "synced", "to_self",
     )  # fmt: skip
 
     def __init__(self, guard: RollbackGuard, own: int = 0) -> None:
@@ -102,6 +103,7 @@ class Links:
         self.history_clock = HistoryClock()
         self._told = self._told_all = self._tell_us = self._tell_all_us = self._now_us = 0
         self._kept: dict[int, KeptReplies] = {}
+        self._promised: dict[int, set[int]] = {}
         self._listeners: list[Callable[[int, int], None]] = []
 
     # Peers
@@ -131,6 +133,7 @@ class Links:
             self._keep(peer, frame, limits.FRAME_BYTES_MAX)
         self.overtaking.pop(peer, None)
         self.passing.pop(peer, None)
+        self._promised.pop(peer, None)
         self.busy.discard(peer)
 
     def drained(self, peer: int) -> None:
@@ -288,14 +291,15 @@ class Links:
             payload = encode_frame(frame)
             if frame.replies or frame.refused:
                 self._keep(peer, frame, len(payload))
+            if self._promised and peer not in self.busy:
+                self._promised.pop(peer, None)
             is_small = len(payload) <= limits.FRAME_BYTES_SOFT
             if is_small and peer not in self.busy:
                 ordinary.append((peer, payload))
                 continue
-            small = [pair for pair in frame.core if not _keeps_order(pair[1])]
+            small = self._take_urgent(peer, frame)
             if small:
                 urgent.append((peer, encode_frame(Frame(small, synced=self.synced, moment=moment))))
-                frame.core = [pair for pair in frame.core if _keeps_order(pair[1])]
                 if not _size(frame):
                     continue
             _split(peer, frame, ordinary)
@@ -309,13 +313,25 @@ class Links:
             self.overtaking = {}
         return ordinary, urgent
 
-
-def _keeps_order(message: object) -> bool:
-    """Whether a message of an agreement protocol must not overtake others. The question whether the logs
-    match has no entries, but if it came before those on their way, the leader would send them again."""
-    return isinstance(message, (AppendEntries, Accept)) or (
-        isinstance(message, Promise) and bool(message.entries)
-    )
+    def _take_urgent(self, peer: int, frame: Frame) -> list[tuple[int, CoreMessage]]:
+        """Remove the agreement messages that may overtake others from `frame`, and return them."""
+        urgent: list[tuple[int, CoreMessage]] = []
+        ordered: list[tuple[int, CoreMessage]] = []
+        for shard, message in frame.core:
+            if isinstance(message, Promise) and message.entries:
+                self._promised.setdefault(peer, set()).add(shard)
+                keeps_order = True
+            elif isinstance(message, AskReply):
+                # If it overtook a promise, the candidate would begin a new ballot. That needs the same
+                # entries again, which would wait behind the outdated ones, and so on for ever.
+                keeps_order = message.granted and shard in self._promised.get(peer, ())
+            else:
+                # The question whether the logs match has no entries, but if it came before those on their
+                # way, the leader would send them again.
+                keeps_order = isinstance(message, (AppendEntries, Accept))
+            (ordered if keeps_order else urgent).append((shard, message))
+        frame.core = ordered
+        return urgent
 
 
 def _size(frame: Frame) -> int:

@@ -1,0 +1,102 @@
+"""Elections beside a voter that lags, on links that need several time-outs for what it lacks."""
+
+from collections import deque
+
+import pytest
+
+from quoit.base import limits
+from quoit.node.frames import decode_frame
+from quoit.paxos.messages import AskReply, Promise
+from tests.agreement.cluster import FixedTimeouts
+from tests.unit.node.harness import Client, Cluster
+
+pytestmark = pytest.mark.only("paxos")
+
+
+class SlowPromises(Cluster):
+    """Each promise with entries takes a second from node 2 to node 3. As on a real connection, urgent
+    frames wait only for the frame that is on its way.
+
+    ordinary, urgent  the frames that wait; the first ordinary one is on its way
+    arrives_us        when that one arrives
+    """
+
+    def __init__(self, **settings):
+        self.ordinary, self.urgent, self.arrives_us = deque(), [], 0
+        super().__init__(**settings)
+
+    def turn(self, number):
+        if number != 2:
+            super().turn(number)
+            return
+        effects = self.nodes[2].end_turn()
+        if effects.write is not None:
+            self.writes[2] = effects.write
+        for peer, payload in effects.urgent:
+            (self.urgent if peer == 3 and self.ordinary else self.frames).append((2, peer, payload))
+        for peer, payload in effects.frames:
+            if peer == 3 and self.ordinary:
+                self.ordinary.append(payload)
+            else:
+                self._send(peer, payload)
+
+    def _send(self, peer, payload):
+        if any(isinstance(one, Promise) and one.entries for _, one in decode_frame(payload).core):
+            self.ordinary.appendleft(payload)
+            self.arrives_us = self.clock.us + 1_000_000
+            self.nodes[2].on_busy(3, True)
+            return False
+        self.frames.append((2, peer, payload))
+        return True
+
+    def run(self):
+        if self.ordinary and self.clock.us >= self.arrives_us:
+            self.frames += [(2, 3, self.ordinary.popleft()), *self.urgent]
+            self.urgent = []
+            while self.ordinary and self._send(3, self.ordinary.popleft()):
+                pass
+            self.nodes[2].on_busy(3, bool(self.ordinary))
+        super().run()
+
+
+@pytest.mark.slow
+def test_a_lagging_voter_lets_its_shards_get_leaders_although_their_promises_wait_for_each_other(
+    monkeypatch,
+):
+    monkeypatch.setattr(limits, "FRAME_BYTES_SOFT", 10_000)
+    cluster = SlowPromises(shards=3)
+    cluster.stop(3)
+    cluster.settle()
+    client = Client(cluster, 1)
+    for number in range(12):
+        assert client.ask("SET", f"k{number}", "v" * 20_000) == b"+OK\r\n"
+    cluster.stop(1)
+    cluster.pass_ms(1_000)
+    cluster.start(3)
+    for number, node in cluster.nodes.items():
+        for replica in node.replicas.values():
+            replica.core.rng = FixedTimeouts(0 if number == 3 else 20)
+            replica.core.reset_election(cluster.clock.us)
+    cluster.pass_s(8)
+    assert sum(len(node.serving) for node in cluster.nodes.values()) == 3
+    assert Client(cluster, 3).ask("SET", "k0", "new") == b"+OK\r\n"
+
+
+def test_only_an_answer_that_would_make_a_waiting_promise_useless_stays_behind_it():
+    cluster = Cluster()
+    links = cluster.nodes[1].links
+    entries = cluster.nodes[1].replicas[0].core.entries_between(1, 2, 0)
+
+    def overtakes(shard, message):
+        links.outgoing(2).core.append((shard, message))
+        return bool(links.drain()[1])
+
+    links.busy.add(2)
+    assert not overtakes(0, Promise(1, True, 0, entries))
+    assert not overtakes(0, AskReply(2, True))
+    assert overtakes(0, AskReply(1, False))
+    assert overtakes(1, AskReply(2, True))
+    links.busy.clear()
+    overtakes(0, AskReply(1, False))
+    links.busy.add(2)
+    assert overtakes(0, AskReply(2, True))
