@@ -1,9 +1,13 @@
-"""Documented limits of scripts and of the change feed under wrong clocks."""
+"""Documented limits of scripts, merges and the change feed under wrong clocks."""
 
+import pytest
+
+from tests.known_limits import beyond
 from tests.unit.node.backups.test_feed import Consumer
 from tests.unit.node.expiry.test_clock_errors import HOUR_MS, OK, Cluster
 from tests.unit.node.harness import Client
 from tests.unit.node.held_letters import another_leaders_shard, key_in
+from tests.unit.node.splits.test_splitting import merge
 
 
 def test_a_script_on_several_shards_ignores_a_time_that_is_far_ahead():
@@ -49,3 +53,29 @@ def test_the_feed_reports_no_progress_until_the_time_of_a_wrong_clock_has_come()
         cluster.clock.wall_shift_ms += passed_ms
         assert Client(cluster, 1).ask("SET", "busy", "v") == OK
         assert consumer.read() == reply
+
+
+@pytest.mark.parametrize(
+    ("is_merged", "is_corrected"),
+    [
+        (False, False),
+        (True, True),
+        beyond("the taker's leader judges the giver's keys by its own clock", True, False),
+    ],
+    ids=["rename", "merge-afterwards", "merge-meanwhile"],
+)
+def test_a_key_survives_its_move_to_a_leader_whose_clock_is_ahead(is_merged, is_corrected):
+    cluster = Cluster(shards=2)
+    assert another_leaders_shard(cluster) == 1
+    clock, client = cluster.clocks[cluster.leader(0)], Client(cluster, cluster.leader(1))
+    key, other = key_in(cluster, 1), key_in(cluster, 0)
+    clock.ahead_ms = HOUR_MS
+    assert client.ask("SET", other, "v") == OK
+    assert client.ask("SET", key, "v", "EX", "1800") == OK
+    if is_corrected:
+        clock.ahead_ms = 0
+    if is_merged:
+        merge(cluster)
+    else:
+        assert client.ask("RENAME", key, other) == OK
+    assert 1790 <= int(client.ask("TTL", key if is_merged else other)[1:]) <= 1800
