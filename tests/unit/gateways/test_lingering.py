@@ -117,3 +117,22 @@ def test_a_connection_stays_while_its_client_takes_replies_from_the_kernel(*, re
             for _ in range(5):  # The kernel may send a little more after the last read.
                 ended.wait()
             assert ended.transport.closed and not ended.transport.aborted
+
+
+def test_a_stopping_node_waits_until_the_kernel_has_sent_its_replies() -> None:
+    """Once the process has ended, the client's next command would make the kernel drop them."""
+    with socket.create_server(("127.0.0.1", 0)) as port, socket.socket() as far:
+        far.connect(port.getsockname())
+        with port.accept()[0] as near:
+            left = 0
+            with suppress(BlockingIOError):
+                while True:
+                    left += near.send(bytes(65_536), socket.MSG_DONTWAIT)
+            ended = Ended()
+            ended.transport.socket = near
+            gateway = ended.client.connection.gateway
+            gateway.leave()
+            assert not gateway.is_quiet()
+            while left:
+                left -= len(far.recv(left))
+            assert gateway.is_quiet()

@@ -757,7 +757,10 @@ class RespConnection(Footprint):
             return False
         if self._slots or self._backlog or self._postponed:
             return True
-        return bool(self._transport.get_write_buffer_size())
+        if self._transport.get_write_buffer_size():
+            return True
+        # The kernel would drop these replies if the client sent anything after the end of the process.
+        return self._phase == LINGERING and self._left_in_kernel() > 0
 
     @property
     def is_blocked(self) -> bool:
