@@ -1,8 +1,11 @@
 """Logins and pops have time-outs of their own. Afterwards, the connection must have the usual one again."""
 
 import asyncio
+import socket
+import threading
 from contextlib import closing, suppress
 from itertools import count
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -10,7 +13,8 @@ import redis
 from redis._parsers import _HiredisParser, _RESP2Parser, _RESP3Parser
 
 import quoit
-from tests.client.fake import FakeNode
+from quoit.client import directory
+from tests.client.fake import SILENCE, FakeNode
 from tests.client.interruptions import interrupted
 
 
@@ -47,6 +51,33 @@ def test_a_pop_that_was_ended_with_disconnect_leaves_no_longer_time_out(
         assert connection.socket_timeout == 30
 
     asyncio.run(use())
+
+
+def test_the_login_to_a_directory_has_a_time_out_after_a_pop_was_ended_with_disconnect(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Otherwise the next command would wait for a frozen server for ever."""
+
+    def connect(path: Path) -> socket.socket:
+        ours, theirs = socket.socketpair()
+        node.open.append(theirs)
+        threading.Thread(target=node._serve, args=(theirs,), daemon=True).start()
+        return ours
+
+    async def use() -> None:
+        db = quoit.connect_async(f"file:{tmp_path}", socket_timeout=30, protocol=3)
+        connection = await db.connection_pool.get_connection()
+        connection.socket_timeout = 0.1
+        await connection.send_command("BLPOP", "jobs", 0)
+        await connection.disconnect()
+        node.greeting = SILENCE
+        with pytest.raises(redis.TimeoutError):
+            async with asyncio.timeout(10):
+                await connection.send_command("GET", "a")
+
+    with closing(FakeNode(SILENCE)) as node:
+        monkeypatch.setattr(directory, "connected_socket", connect)
+        asyncio.run(use())
 
 
 @pytest.mark.slow

@@ -647,8 +647,6 @@ class Rule(_Connection):
         self._forget_replies()
         self._answered = self.numbers.owed = False
         self.numbers.leave()
-        if self._usual_s:
-            self._wait_as_usual()
         if self._is_inherited():
             self.numbers.rename()
         self._born = os.getpid()
@@ -659,6 +657,8 @@ class Rule(_Connection):
             self.numbers.leave()
         self.numbers.forget_writes()
         self._unread = 0
+        if self._usual_s:
+            self._wait_as_usual()
 
     def _leave_early(self, words: tuple[Any, ...]) -> None:
         """An exception has come before `_wait_longer`, but the node may have got this command."""
