@@ -23,6 +23,7 @@ from quoit.sim.options import Options
 from tests.known_limits import beyond
 
 _LOST_CANCEL = "before Python 3.13, a failing TaskGroup discards a cancellation"
+_LEFT_CANCEL = "before Python 3.13, a failed TaskGroup looks like a cancellation"
 _QUEUED = "after a lost connection, redis-py queues a read instead of running it"
 
 
@@ -297,6 +298,39 @@ def test_a_task_begins_again_if_it_goes_on_after_a_read_that_has_lost_the_connec
 
     assert quoit.once(quoit_memory.client(), 1, writes, *keys)
     assert len(calls) == 2 and other.get("count") == b"1"
+
+
+@pytest.mark.parametrize(
+    "has_failed",
+    [
+        False,
+        beyond(_LEFT_CANCEL, True, raises=ExceptionGroup) if sys.version_info < (3, 13) else True,
+    ],
+)
+def test_a_task_begins_again_if_its_second_task_group_loses_the_connection(
+    quoit_memory: MemoryStore, has_failed: bool
+) -> None:
+    other, calls = quoit_memory.client(), []
+
+    async def fetch() -> None:
+        if has_failed:
+            raise KeyError
+
+    async def writes(tx: Any) -> None:
+        calls.append(1)
+        with suppress(ExceptionGroup):
+            async with asyncio.TaskGroup() as group:
+                group.create_task(fetch())
+        if len(calls) == 1:
+            other.client_kill_filter(_type="normal")
+        async with asyncio.TaskGroup() as group:
+            group.create_task(tx.get("a"))
+
+    async def work() -> None:
+        async with quoit_memory.async_client() as db:
+            assert await quoit.once(db, 1, writes, "a") and len(calls) == 2
+
+    asyncio.run(work())
 
 
 @pytest.mark.slow
