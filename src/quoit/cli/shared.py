@@ -118,6 +118,11 @@ def _show_usage_error(error: Any, argv: list[str]) -> None:
         options = {name for one in error.ctx.command.params for name in one.opts}
         if "--admin" in options and "--url" not in options:
             message = "this command has no --url; name a node's admin port with --admin HOST:PORT"
+            if any(word.removeprefix("--url=").startswith("file:") for word in argv):
+                message += (
+                    ". A `file:` store has such a port only while "
+                    "`quoit serve --data-dir DIRECTORY` runs"
+                )
     _print_error(
         USAGE, "USAGE", _hiding_passwords(message, argv), f"{path} --help", "--json" in argv
     )

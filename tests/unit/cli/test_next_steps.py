@@ -36,6 +36,12 @@ def test_a_command_for_the_admin_port_says_what_it_takes_instead_of_url(command,
     assert "--admin HOST:PORT" in capsys.readouterr().err
 
 
+@pytest.mark.parametrize("words", [["--url", "file:./data"], ["--url=file:./data"]])
+def test_a_command_for_the_admin_port_says_how_a_directory_gets_one(words, capsys):
+    assert status.main(words) == USAGE
+    assert "quoit serve --data-dir" in capsys.readouterr().err
+
+
 def test_a_command_without_an_admin_address_does_not_suggest_one(capsys):
     assert backup.main(["ls", "backups", "--url", f"redis://{ADMIN}"]) == USAGE
     assert "--admin" not in capsys.readouterr().err
