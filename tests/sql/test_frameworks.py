@@ -779,6 +779,35 @@ def test_django_warns_of_a_directory_without_the_name_of_a_database(tmp_path, mo
     _run(_DJANGO_WITHOUT_NAME)
 
 
+_DJANGO_CACHE_HINT = """
+import types
+from django.conf import settings
+cache = {"BACKEND": "RedisCache", "OPTIONS": {"pool_class": "quoit.client.Pool"}}
+settings.configure(CACHES={"default": cache})
+from quoit.client.sql.django.validation import DatabaseValidation
+
+def hints(store, location):
+    cache["LOCATION"] = [location]
+    connection = types.SimpleNamespace(settings_dict={"NAME": f"{store}/shop"}, alias="default")
+    return [one.hint for one in DatabaseValidation(connection).check()]
+
+for store, example in (
+    ("file:./data", "file:./data?db=1"),
+    ("memory:", "memory:?db=1"),
+    ("redis://host1,host2,host3", "redis://host1,host2,host3/1"),
+):
+    [hint] = hints(store, store)
+    assert example in hint, hint
+    assert not hints(store, example)
+"""
+
+
+@pytest.mark.long
+def test_django_suggests_a_cache_address_for_the_kind_of_store(tmp_path, monkeypatch) -> None:
+    monkeypatch.chdir(tmp_path)
+    _run(_DJANGO_CACHE_HINT)
+
+
 _DJANGO_RELEASE = """
 from contextlib import nullcontext
 

@@ -54,13 +54,24 @@ class DatabaseValidation(BaseDatabaseValidation):  # type: ignore[misc]
             checks.Warning(
                 f"clear() of the cache {alias!r} would delete the database {self.connection.alias!r}, "
                 "because it sends FLUSHDB",
-                hint='Give the cache another database number, as in ["redis://host1,host2,host3/1"]. '
-                "LOCATION must be a list, because Django splits a plain string at commas.",
+                hint=f"Give the cache another database number, as in {_cache_example(store)}",
                 id="quoit.W001",
             )
             for alias, cache in settings.CACHES.items()
             if "redis" in str(cache.get("BACKEND")).lower() and own & _cache_places(cache)
         ]
+
+
+def _cache_example(store: str) -> str:
+    """A LOCATION with a database number for this kind of store. After `file:`, `/1` would name a directory."""
+    if store.startswith("file:"):
+        return '["file:./data?db=1"].'
+    if store.startswith("memory:"):
+        return '["memory:?db=1"].'
+    return (
+        '["redis://host1,host2,host3/1"]. '
+        "LOCATION must be a list, because Django splits a plain string at commas."
+    )
 
 
 def _cache_places(cache: dict[str, Any]) -> set[tuple[object, str]]:
