@@ -63,7 +63,7 @@ class DatabaseValidation(BaseDatabaseValidation):  # type: ignore[misc]
 
 
 def _cache_example(store: str) -> str:
-    """A LOCATION with a database number for this kind of store. After `file:`, `/1` would name a directory."""
+    """A LOCATION in database 1 of this kind of store. After `file:`, `/1` would name a directory."""
     if store.startswith("file:"):
         return '["file:./data?db=1"].'
     if store.startswith("memory:"):
