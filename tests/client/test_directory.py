@@ -214,7 +214,7 @@ def test_the_server_outlives_the_client_that_started_it_and_its_terminal(directo
 def test_the_server_keeps_the_resource_limits_of_the_program_that_started_it(
     directory: Path,
 ) -> None:
-    """This limit is stated in docs/how-to/connect-redis-clients.md."""
+    """This limit is stated in docs/how-to/ship-with-a-directory.md."""
     size = 10 * 1024 * 1024
     program = (
         "import quoit, resource, sys; hard = resource.getrlimit(resource.RLIMIT_FSIZE)[1]; "
