@@ -17,6 +17,7 @@ from quoit.node.config import NodeConfig, PeerAddress
 from quoit.runtime.disk import RealDisk
 from quoit.runtime.nodes_file import view_of, write_view
 from quoit.runtime.output import Output
+from tests.known_limits import limit
 
 
 def machine_in(directory: Path, node_id: int, founders: tuple[int, ...]) -> list[Worker]:
@@ -54,6 +55,21 @@ def test_it_founds_no_store_of_its_own(tmp_path: Path, node_id: int) -> None:
     shutil.rmtree(worker.config.data_dir)
     assert not asyncio.run(serves(worker))
     assert not Path(worker.config.data_dir).exists()
+
+
+@pytest.mark.slow
+@limit("docs/how-to/upgrade-from-an-early-build.md: a worker goes on serving such a store")
+def test_it_does_not_serve_the_store_that_an_older_build_has_founded(tmp_path: Path) -> None:
+    config = machine_in(tmp_path, 0, founders=(1,))[1].config
+    shutil.rmtree(config.data_dir)
+    own = PeerAddress(
+        1, "n1", "127.0.0.1", config.peer_port, config.resp_port, config.admin_port, "zone"
+    )
+    node = NodeConfig(node_id=1, cluster_id="local", nodes=(own,), lease_us=300_000)
+    write_view(RealDisk(config.data_dir), view_of(node, [own]))
+    ports = {name: getattr(config, name) - 10 for name in ("resp_port", "admin_port", "peer_port")}
+    machine = workers_of({}, {"data_dir": str(tmp_path), "workers": 2, **ports})
+    assert not any(asyncio.run(serves(worker)) for worker in machine if worker.place == 1)
 
 
 @pytest.mark.slow
