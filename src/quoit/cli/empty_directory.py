@@ -44,12 +44,12 @@ def check_empty(nodes: Sequence[ServeConfig], data_dir: str, sockets: Sockets) -
                 f"{data_dir} has only a store that a file: client has created, but {caller} expects a "
                 "member of its cluster at this address. Programs would take this store for that cluster, "
                 "so it is not served. Stop the programs that open the directory, and move its files "
-                "away. " + _advice(first, "To serve this store all the same")
+                "away." + _advice(first, "To serve this store all the same")
             )
         return
     if first.if_empty == "refuse":
         raise Unusable(
-            f"{data_dir} has no data, and if_empty is refuse, so no store was created. "
+            f"{data_dir} has no data, and if_empty is refuse, so no store was created."
             + _advice(first, "To create a new store")
         )
     own = {node.node_id or 1 for node in nodes}
@@ -59,7 +59,7 @@ def check_empty(nodes: Sequence[ServeConfig], data_dir: str, sockets: Sockets) -
     if caller := _listen(nodes, sockets):
         raise Unusable(
             f"{data_dir} has no data, but {caller} expects a member of its cluster at this address. "
-            "Programs would take an empty store for that cluster, so none was created. "
+            "Programs would take an empty store for that cluster, so none was created."
             + _advice(first, "To create a new store all the same")
         )
 
@@ -85,16 +85,18 @@ def check_still_there(node: ServeConfig, place: Path) -> None:
 
 
 def _advice(node: ServeConfig, otherwise: str) -> str:
-    first = "If the disk is not mounted or data_dir is wrong, correct that. If the data are lost,"
+    first = "\n  If the disk is not mounted or data_dir is wrong, correct that.\n  If the data are lost,"
     if node.auto_join:  # A listed node ignores `join` until the others have refused it.
         return f"{first} or the cluster is new, start the node once with --if-empty check"
     return (
-        f"{first} replace the node: run `quoit settings rebalance off`, `quoit serve --join ANY_NODE`, "
-        "`quoit node decommission OLD_NODE` and `quoit settings rebalance on` "
-        "(docs/how-to/change-a-cluster.md). That needs a majority of the nodes with their data. "
-        "Leave node_id and peers out of the new node's settings; set its ports and zone there instead. "
-        "If ANY_NODE is on another machine, get a "
-        f"token there with `quoit node token`. {otherwise}: --if-empty create"
+        f"{first} replace the node (docs/how-to/change-a-cluster.md).\n"
+        "    That needs a majority of the nodes with their data.\n"
+        "    1. Run `quoit settings rebalance off`.\n"
+        "    2. Remove node_id and peers from its settings; set its ports and zone there instead.\n"
+        "    3. Run `quoit serve --join ANY_NODE`.\n"
+        "       If ANY_NODE is on another machine, get a token there with `quoit node token`.\n"
+        "    4. Run `quoit node decommission OLD_NODE` and `quoit settings rebalance on`.\n"
+        f"  {otherwise}: --if-empty create"
     )
 
 

@@ -50,7 +50,7 @@ def check(tmp_path, monkeypatch):
 
 @pytest.mark.parametrize("settings", [{}, {"peers": ["1=127.0.0.1:7401"]}])
 def test_a_member_that_calls_prevents_a_new_store(check, settings):
-    with pytest.raises(Unusable, match=r"node 2 on 127\.0\.0\.1 expects .* --if-empty create"):
+    with pytest.raises(Unusable, match=r"(?s)node 2 on 127\.0\.0\.1 expects .* --if-empty create"):
         check(HELLO, **settings)
 
 
@@ -129,7 +129,7 @@ def test_refuse_needs_no_caller(check):
 
 def test_the_advice_switches_rebalancing_off_before_the_join(check):
     """Otherwise the new node counts as a fourth one, and the cluster splits its data."""
-    with pytest.raises(Unusable, match=r"rebalance off.*--join.*decommission.*rebalance on"):
+    with pytest.raises(Unusable, match=r"(?s)rebalance off.*--join.*decommission.*rebalance on"):
         check(if_empty="refuse")
 
 
@@ -200,3 +200,13 @@ def test_a_key_does_not_turn_an_empty_data_dir_into_the_working_directory(start,
 def test_the_advice_says_what_a_replacement_needs(check, need):
     with pytest.raises(Unusable, match=need):
         check(if_empty="refuse")
+
+
+def test_the_advice_lists_the_steps_of_a_replacement_in_their_order(check):
+    with pytest.raises(Unusable) as refusal:
+        check(if_empty="refuse")
+    lines = [line.strip() for line in str(refusal.value).splitlines()]
+    steps = [line for line in lines if line[0].isdigit()]
+    expected = ["rebalance off", "node_id and peers", "--join ANY_NODE", "decommission OLD_NODE"]
+    assert len(steps) == len(expected)
+    assert all(words in step for words, step in zip(expected, steps, strict=True))
