@@ -5,7 +5,8 @@ would take the new store for the cluster. The other members still try to connect
 listens for them before it creates a store.
 
 It cannot authenticate them, because the secret may have been in the lost directory. So whoever reaches the
-peer port can keep a new store from being created, but not an existing one from starting.
+peer port can keep a new store from being created, or that of a `file:` client from being served for the first
+time. Any other store starts whoever calls.
 """
 
 import selectors
@@ -36,9 +37,10 @@ def check_empty(nodes: Sequence[ServeConfig], data_dir: str, sockets: Sockets) -
     """Raise Unusable if these nodes of one machine would create a store in `data_dir`, and must not.
     `sockets` are their ports that are already open."""
     first = nodes[0]
-    if first.if_empty == "create" or first.join:
+    if first.if_empty == "create":
         return
     if any(map(has_data, nodes)):
+        # `join` does not prevent this, because a node with data and a list of peers does not join.
         if _is_of_a_file_client(first) and (caller := _listen(nodes, sockets)):
             raise Unusable(
                 f"{data_dir} has only a store that a file: client has created, but {caller} expects a "
@@ -46,6 +48,8 @@ def check_empty(nodes: Sequence[ServeConfig], data_dir: str, sockets: Sockets) -
                 "so it is not served. Stop the programs that open the directory, and move its files "
                 "away." + _advice(first, "To serve this store all the same")
             )
+        return
+    if first.join:
         return
     if first.if_empty == "refuse":
         raise Unusable(

@@ -98,7 +98,12 @@ def file_store(tmp_path):
 @pytest.mark.slow
 @pytest.mark.parametrize(
     "settings",
-    [{}, {"if_empty": "refuse"}, {"peers": ["1=127.0.0.1:7401", "2=127.0.0.1:7411"]}],
+    [
+        {},
+        {"if_empty": "refuse"},
+        {"peers": ["1=127.0.0.1:7401", "2=127.0.0.1:7411"]},
+        {"peers": ["1=127.0.0.1:7401", "2=127.0.0.1:7411"], "join": "127.0.0.1:7410"},
+    ],
 )
 def test_a_node_that_members_call_does_not_serve_the_store_of_a_file_client(
     check, file_store, settings
