@@ -43,10 +43,11 @@ def check_empty(nodes: Sequence[ServeConfig], data_dir: str, sockets: Sockets) -
         # `join` does not prevent this, because a node with data and a list of peers does not join.
         if _is_of_a_file_client(first) and (caller := _listen(nodes, sockets)):
             raise Unusable(
-                f"{data_dir} has only a store that a file: client has created, but {caller} expects a "
+                f"{data_dir} has a store that only file: clients have used, but {caller} expects a "
                 "member of its cluster at this address. Programs would take this store for that cluster, "
-                "so it is not served. Stop the programs that open the directory, and move its files "
-                "away." + _advice(first, "To serve this store all the same")
+                "so it is not served. If you have restored it to replace that cluster, stop the old nodes. "
+                "Otherwise stop the programs that open the directory, and move its files away."
+                + _advice(first, "To serve this store all the same")
             )
         return
     if first.join:

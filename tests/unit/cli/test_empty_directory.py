@@ -108,7 +108,7 @@ def file_store(tmp_path):
 def test_a_node_that_members_call_does_not_serve_the_store_of_a_file_client(
     check, file_store, settings
 ):
-    with pytest.raises(Unusable, match=r"a file: client has created, but node 2 on"):
+    with pytest.raises(Unusable, match=r"have used, but node 2 on .* restored it"):
         check(HELLO, **settings)
     check(patient=False, **settings)
     check(HELLO, **settings | {"if_empty": "create"})
