@@ -17,13 +17,16 @@ from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import cast
 
-from quoit.base.errors import PeerFault
+from quoit.base.errors import PeerFault, QuoitError
 from quoit.cli.config import ServeConfig, is_exposed, parse_peer
 from quoit.cli.listening import Unusable, bind_ports, close_all, known_cluster
+from quoit.node.rollback_guard import RESTORED
+from quoit.runtime.disk import RealDisk
 from quoit.runtime.former_peers import has_log
 from quoit.runtime.paths import may_exist
 from quoit.runtime.ports import Sockets
 from quoit.runtime.transport import BACKOFF_MAX_S, HANDSHAKE_S, TLS_START
+from quoit.storage.identity import IDENTITY_FILE
 from quoit.wire import handshake
 from quoit.wire.frames import FrameReader
 
@@ -43,10 +46,9 @@ def check_empty(nodes: Sequence[ServeConfig], data_dir: str, sockets: Sockets) -
         # `join` does not prevent this, because a node with data and a list of peers does not join.
         if _is_of_a_file_client(first) and (caller := _listen(nodes, sockets)):
             raise Unusable(
-                f"{data_dir} has a store that only file: clients have used, but {caller} expects a "
+                f"{data_dir} has only a store that a file: client has created, but {caller} expects a "
                 "member of its cluster at this address. Programs would take this store for that cluster, "
-                "so it is not served. If you have restored it to replace that cluster, stop the old nodes. "
-                "Otherwise stop the programs that open the directory, and move its files away."
+                "so it is not served. Stop the programs that open the directory, and move its files away."
                 + _advice(first, "To serve this store all the same")
             )
         return
@@ -115,10 +117,14 @@ def _is_used(place: Path) -> bool:
 
 
 def _is_of_a_file_client(node: ServeConfig) -> bool:
-    """Whether only the server of `file:` has used the directory. It has no ports. A client cannot tell the
-    empty directory of a member from a new one."""
+    """Whether the server of `file:`, which has no ports, has created the store, and nothing else has served
+    it. A client cannot tell the empty directory of a member from a new one."""
     if not may_exist(Path(node.data_dir, "server.log")):
         return False
+    with suppress(QuoitError):  # The node reports that when it opens the directory.
+        stored = IDENTITY_FILE.read(RealDisk(node.data_dir))
+        if stored and stored.directory > RESTORED:
+            return False
     view = known_cluster(node.data_dir)
     return view is not None and [one.peer_port for one in view.nodes] == [0]
 

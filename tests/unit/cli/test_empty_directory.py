@@ -10,6 +10,9 @@ import msgspec
 import pytest
 
 import quoit
+from quoit.backup.archive import Archive
+from quoit.backup.place import open_place
+from quoit.backup.restore import restore
 from quoit.cli import empty_directory, serve
 from quoit.cli.config import ServeConfig
 from quoit.cli.listening import Unusable
@@ -17,6 +20,8 @@ from quoit.runtime.disk import RealDisk
 from quoit.runtime.nodes_file import read_view, write_view
 from quoit.wire import handshake
 from quoit.wire.frames import frame
+from tests.unit.node.backups.test_history import back_up
+from tests.unit.node.harness import Client, Cluster
 
 HELLO = frame(
     msgspec.msgpack.encode(handshake.Hello(9, "shop", 2, 3, bytes(16), "raft", "", (1, 1, 1), 6))
@@ -108,7 +113,7 @@ def file_store(tmp_path):
 def test_a_node_that_members_call_does_not_serve_the_store_of_a_file_client(
     check, file_store, settings
 ):
-    with pytest.raises(Unusable, match=r"have used, but node 2 on .* restored it"):
+    with pytest.raises(Unusable, match=r"a file: client has created, but node 2 on"):
         check(HELLO, **settings)
     check(patient=False, **settings)
     check(HELLO, **settings | {"if_empty": "create"})
@@ -124,6 +129,18 @@ def test_a_store_that_has_had_ports_starts_whoever_calls(check, file_store):
             view, nodes=(msgspec.structs.replace(view.nodes[0], peer_port=7401),)
         ),
     )
+    check(HELLO)
+
+
+@pytest.mark.slow
+def test_a_restored_store_starts_whoever_calls(check, tmp_path, tmp_path_factory):
+    """The operator may have looked into it with `file:`."""
+    cluster, archive = Cluster(1), Archive(open_place(str(tmp_path_factory.mktemp("backups"))))
+    Client(cluster, 1).ask("SET", "key", "value")
+    back_up(cluster, archive)
+    restore(archive, tmp_path)
+    with quoit.connect(f"file:{tmp_path}?idle_s=0") as client:
+        assert client.get("key") == b"value"
     check(HELLO)
 
 
