@@ -1,0 +1,43 @@
+"""A node stops while it has accepted a pipeline whose commands run one after the other."""
+
+from types import SimpleNamespace
+
+import pytest
+
+from quoit.gateways.resp.gateway import RespGateway, RespSettings
+from quoit.node.runner import Ending
+from tests.known_limits import beyond
+from tests.unit.gateways.harness import Client as Connection
+from tests.unit.gateways.harness import encode
+from tests.unit.node.harness import Client, Cluster
+
+GRACE_US = 5_000_000
+STEP_US = 20_000
+JOBS = 200
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "pops", [3, beyond("a stopping node goes on with an accepted pipeline until it ends", JOBS)]
+)
+def test_a_stopping_node_answers_the_pops_that_it_has_accepted(pops):
+    cluster = Cluster(shards=2)
+    node = cluster.nodes[1]
+    Client(cluster, 1).ask("RPUSH", "a", *["job"] * JOBS)
+    gateway = RespGateway(RespSettings())
+    host = SimpleNamespace(commands=node.commands, member=cluster.members[1], kick=lambda: None)
+    client = Connection(host, gateway)
+    client.send(encode("LMPOP", 2, "a", "b", "LEFT") * pops)  # The keys are in different shards.
+    node.begin_stop()
+    ending = Ending(node, gateway, cluster.clock.now_us(), GRACE_US)
+    while not ending.is_over(cluster.clock.now_us(), turn_due=False):
+        cluster.clock.us += STEP_US
+        for one in cluster.nodes.values():
+            one.tick()
+        cluster.step()
+        client.connection.flush()
+    assert not client.connection.is_waiting, "the node may have begun a pop that has no reply"
+    cluster.stop(1)
+    cluster.settle()
+    left = JOBS - client.taken().count(b"job")
+    assert Client(cluster, 2).ask("LLEN", "a") == b":%d\r\n" % left
