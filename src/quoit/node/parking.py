@@ -17,7 +17,7 @@ from quoit.node.fanout import MOVED, begins_script, holds_pipeline, leaderless
 from quoit.node.numbering import TOO_OLD
 from quoit.node.rerouting import flushes_scripts, is_gone, route_again
 from quoit.node.router import Router
-from quoit.node.session import Pipeline, Session
+from quoit.node.session import NO_LIMIT, Pipeline, Session
 from quoit.shard.batch import BLOCKED, EXEC, MOMENT, SPANNING
 from quoit.shard.forgetting import FORGET_MS
 from quoit.shard.items import Item, OldRead
@@ -114,14 +114,24 @@ class Parking:
 
     pipelines   those that have commands waiting here (a dict used as an ordered set)
     wants_turn  whether a read that accepts old data, or a command's next part, can go on after this turn
+    _last_tickets  pipeline -> the last of its commands that may begin, because the node stops
     """
 
-    __slots__ = ("_commands", "pipelines", "wants_turn")
+    __slots__ = ("_commands", "_last_tickets", "pipelines", "wants_turn")
 
     def __init__(self, commands: "Dispatcher") -> None:
         self._commands = commands
         self.pipelines: dict[Pipeline, None] = {}
         self.wants_turn = False
+        self._last_tickets: dict[Pipeline, int] = {}
+
+    def cut_pipelines(self) -> None:
+        """The node is about to end. Refuse the waiting commands of each client except the first, which may
+        have begun in part. Otherwise one of them would be under way at the end, and get no reply. That does
+        no harm to a client that numbers its commands."""
+        for owner in self.pipelines:
+            if isinstance(owner, Session) and owner.waiting and not owner.counts_commands:
+                self._last_tickets.setdefault(owner, min(map(itemgetter(0), owner.waiting)))
 
     def park(self, owner: Pipeline, shard: int, item: Item, until_us: int) -> None:
         """Keep the item for a later burst. Without a leader it is refused at `until_us`. If that is 0, it
@@ -183,6 +193,7 @@ class Parking:
             owner.delay_us += now_us - owner.delay_since_us
         count = listed = 0
         holds = is_after_aside = False
+        last_ticket = self._last_tickets.get(owner, NO_LIMIT)
         for place, (ticket, shard, item, undelayed) in enumerate(waiting[: owner.window]):
             until = undelayed and undelayed + owner.delay_us
             item.parked_until_us = undelayed
@@ -221,8 +232,9 @@ class Parking:
             is_given_up = owner.given_up and not (
                 owner.gives_back and once is not None and once.is_again
             )
+            is_cut = ticket > last_ticket
             awaited = shard
-            if is_needed and not (is_given_up or is_old or is_overdue or is_doubtful):
+            if is_needed and not (is_given_up or is_cut or is_old or is_overdue or is_doubtful):
                 reply = self._release_old(owner, shard, item) if type(item) is OldRead else None
                 if reply is None and commands.reads_anywhere:
                     reply = self._read_without_leader(owner, shard, item, until)
@@ -250,6 +262,7 @@ class Parking:
             owner.sent()
             commands.counters["refused"] += 1
             refusal = _refusal_behind(owner) if is_doubtful else self._refusal(owner, awaited, item)
+            refusal = _GIVEN_UP if is_cut else refusal
             commands.answer(shard, item, TOO_OLD if is_overdue else refusal)
         if holds and owner.under_way:
             owner.hold()

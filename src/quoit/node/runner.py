@@ -64,7 +64,8 @@ class Ending:
 
     A node keeps the shards that nobody can take over, so other nodes may go on forwarding commands and
     locking keys. It stays for them, because the workers of a machine stop together and must finish their
-    clients' commands. In the last quarter of the period, it refuses forwarded commands.
+    clients' commands. In the last quarter of the period, it refuses forwarded commands, and the rest of
+    its clients' long pipelines.
 
     requests    how many forwarded commands and requests for locks the node had got at the last poll
     peer_polls  for how many more polls the node waits for another one
@@ -94,6 +95,7 @@ class Ending:
         clients, node = self.clients, self.node
         if now_us >= self.refuse_us:
             node.commands.receiver.close()
+            node.commands.parking.cut_pipelines()
         self.quiet = self.quiet + 1 if clients is None or clients.is_quiet() else 0
         idle = self.quiet > _QUIET_POLLS or clients is None or not clients.clients
         is_needed = self._serves_peers() or node.shards.can_hand_over

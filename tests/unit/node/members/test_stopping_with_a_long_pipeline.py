@@ -6,7 +6,6 @@ import pytest
 
 from quoit.gateways.resp.gateway import RespGateway, RespSettings
 from quoit.node.runner import Ending
-from tests.known_limits import beyond
 from tests.unit.gateways.harness import Client as Connection
 from tests.unit.gateways.harness import encode
 from tests.unit.node.harness import Client, Cluster
@@ -17,9 +16,7 @@ JOBS = 200
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(
-    "pops", [3, beyond("a stopping node goes on with an accepted pipeline until it ends", JOBS)]
-)
+@pytest.mark.parametrize("pops", [3, JOBS])
 def test_a_stopping_node_answers_the_pops_that_it_has_accepted(pops):
     cluster = Cluster(shards=2)
     node = cluster.nodes[1]
@@ -39,5 +36,9 @@ def test_a_stopping_node_answers_the_pops_that_it_has_accepted(pops):
     assert not client.connection.is_waiting, "the node may have begun a pop that has no reply"
     cluster.stop(1)
     cluster.settle()
-    left = JOBS - client.taken().count(b"job")
+    replies = client.taken()
+    popped = replies.count(b"job")
+    assert replies.count(b"-CLUSTERDOWN this connection is ending") == pops - popped
+    assert popped >= 3
+    left = JOBS - popped
     assert Client(cluster, 2).ask("LLEN", "a") == b":%d\r\n" % left
