@@ -6,7 +6,7 @@ import pytest
 
 from quoit.base import limits
 from quoit.paxos.messages import Accept, AskReply, Beat, BeatReply, Prepare, Promise
-from quoit.quorum.agreement import HardState
+from quoit.quorum.agreement import EMPTY, Entry, HardState
 from quoit.quorum.core import CANDIDATE, FOLLOWER, PRE_CANDIDATE
 from quoit.quorum.members import Members
 from quoit.raft.messages import PreVoteReply, RequestVoteReply
@@ -213,3 +213,19 @@ def test_the_time_of_its_own_slow_promise_does_not_count_against_a_write_all_lea
     assert core.is_leader
     pass_without_writes(cluster.now_us + 4 * T)
     assert core.is_leader
+
+
+@pytest.mark.parametrize(
+    ("higher", "first", "damaged", "learned"),
+    [(0, 1, False, 2), (1, 1, False, 0), (0, 2, False, 0), (0, 1, True, 0)],
+)
+def test_an_outdated_promise_gives_its_chosen_entries_only_to_a_log_that_they_continue(
+    higher, first, damaged, learned
+):
+    cluster = Cluster(3, protocol="paxos")
+    core = cluster.core(1)
+    core.become_follower(5, 0, cluster.now_us)
+    core.damaged = damaged
+    entries = [Entry(index, 2, EMPTY, b"") for index in range(first, 4)]
+    core.step(2, Promise(core.term + higher, True, 2, entries), cluster.now_us)
+    assert core.commit_index == core.last_index == learned

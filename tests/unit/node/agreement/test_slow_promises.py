@@ -1,6 +1,6 @@
 """Elections beside a voter that lags, on links that need several time-outs for what it lacks."""
 
-from collections import deque
+from collections import defaultdict, deque
 
 import pytest
 
@@ -14,15 +14,15 @@ pytestmark = pytest.mark.only("paxos")
 
 
 class SlowPromises(Cluster):
-    """Each promise with entries takes a second from node 2 to node 3. As on a real connection, urgent
+    """Each promise with entries takes a second from node 2 to a peer. As on a real connection, urgent
     frames wait only for the frame that is on its way.
 
-    ordinary, urgent  the frames that wait; the first ordinary one is on its way
-    arrives_us        when that one arrives
+    ordinary, urgent  peer -> the frames that wait; the first ordinary one is on its way
+    arrives_us        peer -> when that one arrives
     """
 
     def __init__(self, **settings):
-        self.ordinary, self.urgent, self.arrives_us = deque(), [], 0
+        self.ordinary, self.urgent, self.arrives_us = defaultdict(deque), defaultdict(list), {}
         super().__init__(**settings)
 
     def turn(self, number):
@@ -33,29 +33,29 @@ class SlowPromises(Cluster):
         if effects.write is not None:
             self.writes[2] = effects.write
         for peer, payload in effects.urgent:
-            (self.urgent if peer == 3 and self.ordinary else self.frames).append((2, peer, payload))
+            (self.urgent[peer] if self.ordinary[peer] else self.frames).append((2, peer, payload))
         for peer, payload in effects.frames:
-            if peer == 3 and self.ordinary:
-                self.ordinary.append(payload)
+            if self.ordinary[peer]:
+                self.ordinary[peer].append(payload)
             else:
                 self._send(peer, payload)
 
     def _send(self, peer, payload):
         if any(isinstance(one, Promise) and one.entries for _, one in decode_frame(payload).core):
-            self.ordinary.appendleft(payload)
-            self.arrives_us = self.clock.us + 1_000_000
-            self.nodes[2].on_busy(3, True)
+            self.ordinary[peer].appendleft(payload)
+            self.arrives_us[peer] = self.clock.us + 1_000_000
+            self.nodes[2].on_busy(peer, True)
             return False
         self.frames.append((2, peer, payload))
         return True
 
     def run(self):
-        if self.ordinary and self.clock.us >= self.arrives_us:
-            self.frames += [(2, 3, self.ordinary.popleft()), *self.urgent]
-            self.urgent = []
-            while self.ordinary and self._send(3, self.ordinary.popleft()):
-                pass
-            self.nodes[2].on_busy(3, bool(self.ordinary))
+        for peer, waiting in self.ordinary.items():
+            if waiting and self.clock.us >= self.arrives_us[peer]:
+                self.frames += [(2, peer, waiting.popleft()), *self.urgent.pop(peer, ())]
+                while waiting and self._send(peer, waiting.popleft()):
+                    pass
+                self.nodes[2].on_busy(peer, bool(waiting))
         super().run()
 
 
@@ -80,6 +80,27 @@ def test_a_lagging_voter_lets_its_shards_get_leaders_although_their_promises_wai
     cluster.pass_s(8)
     assert sum(len(node.serving) for node in cluster.nodes.values()) == 3
     assert Client(cluster, 3).ask("SET", "k0", "new") == b"+OK\r\n"
+
+
+def test_two_lagging_voters_do_not_outbid_each_other_for_ever_while_their_promises_are_on_the_way():
+    cluster = SlowPromises(size=5, replication_factor=5)
+    cluster.stop(3)
+    cluster.stop(4)
+    cluster.settle()
+    assert Client(cluster, 1).ask("SET", "k", "old") == b"+OK\r\n"
+    cluster.pass_ms(100)
+    cluster.stop(1)
+    cluster.stop(5)
+    cluster.pass_s(1)
+    cluster.start(3)
+    cluster.start(4)
+    for number, order in ((3, 0), (4, 10), (2, 20)):
+        core = cluster.nodes[number].replicas[0].core
+        core.rng = FixedTimeouts(order)
+        core.reset_election(cluster.clock.us)
+    cluster.pass_ms(5_000, tick_ms=20)
+    assert any(node.serving for node in cluster.nodes.values())
+    assert Client(cluster, 3).ask("SET", "k", "new", "GET") == b"$3\r\nold\r\n"
 
 
 def test_only_an_answer_that_would_make_a_waiting_promise_useless_stays_behind_it():
