@@ -723,4 +723,26 @@ LOAD_MUTANTS = [
         test="tests/unit/runtime/test_admin_after_freeze.py"
         "::test_a_node_that_was_frozen_runs_no_admin_request_that_waited_for_it",
     ),
+    Mutant(
+        id="xStopsInPipeline",
+        what="a stopping node begins the commands of a pipeline until it ends",
+        module="quoit.node.parking",
+        function="Parking._release",
+        old="ticket > last_ticket",
+        new="False",
+        checks="test",
+        test="tests/unit/node/members/test_stopping_with_a_long_pipeline.py"
+        "::test_a_stopping_node_answers_the_pops_that_it_has_accepted",
+    ),
+    Mutant(
+        id="xStopsUnsent",
+        what="a stopping node does not wait for the replies that the kernel has yet to send",
+        module="quoit.gateways.resp.connection",
+        function="RespConnection.busy",
+        old="self._left_in_kernel() > 0",
+        new="False",
+        checks="test",
+        test="tests/unit/gateways/test_lingering.py"
+        "::test_a_stopping_node_waits_until_the_kernel_has_sent_its_replies",
+    ),
 ]

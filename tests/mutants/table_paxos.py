@@ -424,4 +424,37 @@ PAXOS_MUTANTS = [
         test="tests/unit/node/agreement/test_full_candidates.py"
         "::test_a_full_voter_lets_the_others_elect_leaders_although_its_shards_keep_them_busy_in_turns",
     ),
+    Mutant(
+        id="xLearnsAbove",
+        what="a replica takes chosen entries from a ballot that it has not promised",
+        module="quoit.paxos.election",
+        function="_can_learn_from",
+        old=" or promise.term > core.term",
+        new="",
+        checks="test",
+        test="tests/agreement/test_late_votes.py"
+        "::test_an_outdated_promise_gives_its_chosen_entries_only_to_a_log_that_they_continue",
+    ),
+    Mutant(
+        id="xLearnsGap",
+        what="a replica takes chosen entries that do not continue its own",
+        module="quoit.paxos.election",
+        function="_can_learn_from",
+        old="entries[0].index <= core.commit_index + 1 <=",
+        new="core.commit_index + 1 <=",
+        checks="test",
+        test="tests/agreement/test_late_votes.py"
+        "::test_an_outdated_promise_gives_its_chosen_entries_only_to_a_log_that_they_continue",
+    ),
+    Mutant(
+        id="xAskOvertakes",
+        what="a granted pre-vote overtakes the promise of its shard",
+        module="quoit.node.links",
+        function="Links._take_urgent",
+        old="message.granted and shard in self._promised.get(peer, ())",
+        new="False",
+        checks="test",
+        test="tests/unit/node/agreement/test_slow_promises.py"
+        "::test_only_an_answer_that_would_make_a_waiting_promise_useless_stays_behind_it",
+    ),
 ]
