@@ -795,6 +795,7 @@ for store, example in (
     ("file:./data", "file:./data?db=1"),
     ("memory:", "memory:?db=1"),
     ("redis://host1,host2,host3", "redis://host1,host2,host3/1"),
+    ("redis://host1,host2,host3/1", "redis://host1,host2,host3/2"),
 ):
     [hint] = hints(store, store)
     assert example in hint, hint

@@ -63,13 +63,14 @@ class DatabaseValidation(BaseDatabaseValidation):  # type: ignore[misc]
 
 
 def _cache_example(store: str) -> str:
-    """A LOCATION in database 1 of this kind of store. After `file:`, `/1` would name a directory."""
+    """A LOCATION in another database of this kind of store. After `file:`, `/1` would name a directory."""
+    db = 2 if any(number == "1" for _, number in _places(store)) else 1
     if store.startswith("file:"):
-        return '["file:./data?db=1"].'
+        return f'["file:./data?db={db}"].'
     if store.startswith("memory:"):
-        return '["memory:?db=1"].'
+        return f'["memory:?db={db}"].'
     return (
-        '["redis://host1,host2,host3/1"]. '
+        f'["redis://host1,host2,host3/{db}"]. '
         "LOCATION must be a list, because Django splits a plain string at commas."
     )
 
