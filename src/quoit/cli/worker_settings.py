@@ -118,6 +118,9 @@ def workers_of(
         peers = [peer_entry(_address(config)) for config in configs if config not in strangers]
     copies = base.replication_factor if "replication_factor" in values else _usual_copies(base)
     begun = [config.data_dir for config in configs if _is_a_node(Path(config.data_dir))]
+    empty = {config.node_id for config in configs if config.data_dir not in begun}
+    # Founders wait only for each other, and would serve an empty store until another worker refuses them.
+    would_found = bool(begun) and not base.join and listed.keys() <= empty
     workers = []
     for place, config in enumerate(configs):
         if config.data_dir not in begun and is_removed(config.node_id, begun):
@@ -127,6 +130,12 @@ def workers_of(
         if config in strangers and not base.join:
             # It would found a cluster of its own, and could never join this one.
             warn(f"{config.data_dir} has not joined the cluster, so it is not started; give --join")
+            continue
+        if would_found and config.node_id in listed and base.if_empty != "create":
+            warn(
+                f"{config.data_dir} has no data, but the machine belongs to a cluster, so it is not started; "
+                f"bring the directory back, or decommission {config.name}"
+            )
             continue
         # The worker reads the file of settings at each restart, and `join` may be gone from it by then.
         is_joiner = bool(base.join) or config in joiners

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from quoit.cli import workers
-from quoit.cli.config import ServeConfig
+from quoit.cli.config import ServeConfig, peer_entry
 from quoit.cli.ports import choose
 from quoit.cli.shared import FAILED
 from quoit.cli.worker_settings import Worker, remember_workers, workers_of
@@ -107,6 +107,42 @@ def test_nor_does_a_founder_after_peers_were_deleted_from_its_file(tmp_path: Pat
     worker = workers_of({"config": str(file)}, values)[1]
     assert not asyncio.run(serves(worker))
     assert not Path(worker.config.data_dir).exists()
+
+
+@pytest.mark.parametrize(
+    ("kept", "started"),
+    [((3,), [3]), ((2, 3), [1, 2, 3])],
+    ids=["all founders are empty", "one founder has data"],
+)
+def test_listed_founders_begin_no_store_beside_a_worker_that_has_joined(
+    tmp_path: Path, kept: tuple[int, ...], started: list[int]
+) -> None:
+    """They would not wait for that worker, and acknowledge writes until it has read its log."""
+    resp, admin, peer = choose(5, 0)[0]
+    nodes = [
+        PeerAddress(
+            k + 1, f"n{k + 1}", "127.0.0.1", peer + 10 * k, resp + 10 * k, admin + 10 * k, "a"
+        )
+        for k in range(3)
+    ]
+    remember_workers(ServeConfig(data_dir=str(tmp_path), node_id=1, workers=3))
+    for number in kept:
+        node = NodeConfig(
+            node_id=number,
+            cluster_id="local",
+            nodes=tuple(nodes),
+            founders=(1, 2),
+            lease_us=300_000,
+        )
+        write_view(RealDisk(str(tmp_path / f"worker-{number}")), view_of(node, nodes))
+        (tmp_path / f"worker-{number}" / "node.json").touch()
+    peers = [peer_entry(founder) for founder in nodes[:2]]
+    values = {"data_dir": str(tmp_path), "workers": 3, "zone": "a", "peers": peers}
+    warnings: list[str] = []
+    machine = workers_of({}, values, warnings.append)
+    assert [worker.config.node_id for worker in machine] == started
+    assert len(warnings) == 3 - len(started)
+    assert len(workers_of({}, values | {"if_empty": "create"})) == 3
 
 
 MOVES_ITS_DIRECTORY = """
