@@ -89,6 +89,7 @@ class _Process:
     has_data  whether the worker had run before the supervisor started
     has_served  whether it has served clients since then, so that it must have data now
     was_emptied  whether these have vanished, and it has not become ready with its new directory since
+    may_found  whether it may start without data and without `join`
     is_kept   whether it runs, or will be started again
     is_late   whether it has failed to join, and has not started since
     """
@@ -104,6 +105,7 @@ class _Process:
         self.has_started = False
         self.wait_s = BACKOFF_FIRST_S
         self.shut_out = False
+        self.may_found = not worker.is_joiner
         self.is_kept = True
         self.is_late = False
         self.has_served = self.was_emptied = False
@@ -116,7 +118,7 @@ class _Process:
         # A killed worker leaves its file behind, and the new one is not ready yet.
         self.ready_file.unlink(missing_ok=True)
         environment = {key: value for key, value in os.environ.items() if key != NOTIFY}
-        environment[WORKER] = JOINER if self.worker.is_joiner else "1"
+        environment[WORKER] = "1" if self.may_found else JOINER
         with sigquit_blocked():
             process = await asyncio.create_subprocess_exec(
                 *python(), "-m", "quoit", "serve", *self.worker.words, "--log-format", log_format,
@@ -299,21 +301,22 @@ class _Supervisor:
     def _are_up(self) -> bool:
         return all(process.up.is_set() for process in self._members)
 
-    def _has_lost_data(self) -> bool:
-        """Whether the directories of all workers have vanished. They would found an empty store together."""
+    def _has_lost_data(self, processes: list[_Process]) -> bool:
+        """Whether the directories of all these workers have vanished. They would found an empty store
+        together."""
         with contextlib.suppress(OSError):  # The worker reports that.
             has_data = False
-            for one in self.processes:
+            for one in processes:
                 if not may_exist(Path(one.worker.config.data_dir, "node.json")):
                     one.was_emptied = one.has_served
                 elif one.ready or not one.was_emptied:
                     has_data = True
-            return any(one.has_served for one in self.processes) and not has_data
+            return any(one.has_served for one in processes) and not has_data
         return False
 
     def _may_start(self, process: _Process) -> bool:
         """Whether the supervisor goes on. Ends it if all data have vanished."""
-        if not self.stop.is_set() and self._has_lost_data():
+        if not self.stop.is_set() and self._has_lost_data(self.processes):
             logger.error("worker_not_started", worker=process.name, reason=_DATA_GONE)
             self._end(FAILED)
         return not self.stop.is_set()
@@ -331,6 +334,9 @@ class _Supervisor:
     async def _run_once(self, process: _Process) -> int:
         if not process.has_served:
             return await process.run(self.log_format)
+        # Founders wait only for each other, so a worker that has joined may refuse them too late.
+        founders = [one for one in self.processes if not one.worker.is_joiner]
+        process.may_found = process in founders and not self._has_lost_data(founders)
         watching = asyncio.create_task(self._watch_restart(process))
         try:
             return await process.run(self.log_format)

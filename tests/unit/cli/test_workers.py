@@ -453,6 +453,31 @@ def test_workers_do_not_found_an_empty_store_if_their_directories_vanish_in_turn
     assert (keep_two(runs, monkeypatch, tmp_path), began) == (FAILED, ["n1", "n2", "n1"])
 
 
+@pytest.mark.parametrize(("is_joiner", "may_found"), [(False, True), (True, False)])
+def test_an_emptied_founder_restarts_only_if_another_founder_can_refuse_it(
+    is_joiner: bool, may_found: bool, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    monkeypatch.setattr(workers, "BACKOFF_FIRST_S", 0.001)
+    configs = [ServeConfig(data_dir=str(tmp_path / name)) for name in "12"]
+    machine = [
+        Worker(config=configs[0], words=[]),
+        Worker(config=configs[1], words=[], is_joiner=is_joiner),
+    ]
+    supervisor = workers._Supervisor(machine, configs[0], Output(io.StringIO()))
+    (tmp_path / "2").mkdir()
+    (tmp_path / "2" / "node.json").touch()
+    starts = []
+
+    async def runs(process: Any, log_format: str) -> int:
+        starts.append(process.may_found)
+        process._started(b"")
+        return FAILED if len(starts) == 1 else 0
+
+    monkeypatch.setattr(workers._Process, "run", runs)
+    asyncio.run(supervisor._keep(supervisor.processes[0]))
+    assert starts == [True, may_found]
+
+
 def keep_two(runs: Any, monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> int:
     """The exit code of a supervisor whose workers n1 and n2 are `runs(process, directory)`."""
     monkeypatch.setattr(workers, "BACKOFF_FIRST_S", 0.001)
