@@ -232,7 +232,8 @@ class Parking:
             is_given_up = owner.given_up and not (
                 owner.gives_back and once is not None and once.is_again
             )
-            is_cut = ticket > last_ticket
+            # A repetition may have run, and only its reply has what it has popped.
+            is_cut = ticket > last_ticket and not (once is not None and once.is_again)
             awaited = shard
             if is_needed and not (is_given_up or is_cut or is_old or is_overdue or is_doubtful):
                 reply = self._release_old(owner, shard, item) if type(item) is OldRead else None

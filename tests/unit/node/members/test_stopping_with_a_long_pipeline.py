@@ -42,3 +42,40 @@ def test_a_stopping_node_answers_the_pops_that_it_has_accepted(pops):
     assert popped >= 3
     left = JOBS - popped
     assert Client(cluster, 2).ask("LLEN", "a") == b":%d\r\n" % left
+
+
+def _connected(cluster, number, count):
+    commands = cluster.nodes[number].commands
+    host = SimpleNamespace(commands=commands, member=cluster.members[number], kick=lambda: None)
+    gateway = RespGateway(RespSettings())
+    return [Connection(host, gateway) for _ in range(count)]
+
+
+def _steps_until_the_end(cluster, number, clients):
+    """Stop the node, and yield the time since then after each step."""
+    node, began_us = cluster.nodes[number], cluster.clock.now_us()
+    node.begin_stop()
+    ending = Ending(node, clients[0].connection.gateway, began_us, GRACE_US)
+    while not ending.is_over(cluster.clock.now_us(), turn_due=False):
+        cluster.clock.us += STEP_US
+        for one in cluster.nodes.values():
+            one.tick()
+        cluster.step()
+        for client in clients:
+            client.connection.flush()
+        yield cluster.clock.now_us() - began_us
+
+
+def test_a_stopping_node_repeats_the_pops_whose_replies_were_lost():
+    cluster = Cluster()
+    leader, number = cluster.leader(), cluster.follower()
+    Client(cluster, leader).ask("RPUSH", "a", *["job"] * 10)
+    [client] = _connected(cluster, number, 1)
+    cluster.cut.add((leader, number))
+    client.send(encode("LPOP", "a") * 10)
+    for passed_us in _steps_until_the_end(cluster, number, [client]):
+        if cluster.cut and passed_us > GRACE_US * 3 // 4:
+            cluster.disconnect(leader, number)
+            cluster.connect(leader, number)
+    assert Client(cluster, leader).ask("LLEN", "a") == b":0\r\n"
+    assert client.taken() == b"$3\r\njob\r\n" * 10
