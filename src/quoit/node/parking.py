@@ -114,24 +114,30 @@ class Parking:
 
     pipelines   those that have commands waiting here (a dict used as an ordered set)
     wants_turn  whether a read that accepts old data, or a command's next part, can go on after this turn
+    _is_ending  whether `cut_pipelines` was called
     _last_tickets  pipeline -> the last of its commands that may begin, because the node stops
     """
 
-    __slots__ = ("_commands", "_last_tickets", "pipelines", "wants_turn")
+    __slots__ = ("_commands", "_is_ending", "_last_tickets", "pipelines", "wants_turn")
 
     def __init__(self, commands: "Dispatcher") -> None:
         self._commands = commands
         self.pipelines: dict[Pipeline, None] = {}
-        self.wants_turn = False
+        self.wants_turn = self._is_ending = False
         self._last_tickets: dict[Pipeline, int] = {}
 
     def cut_pipelines(self) -> None:
         """The node is about to end. Refuse the waiting commands of each client except the first, which may
         have begun in part. Otherwise one of them would be under way at the end, and get no reply. That does
         no harm to a client that numbers its commands."""
-        for owner in self.pipelines:
-            if isinstance(owner, Session) and owner.waiting and not owner.counts_commands:
-                self._last_tickets.setdefault(owner, min(map(itemgetter(0), owner.waiting)))
+        self._is_ending = True
+
+    def _last_ticket(self, owner: Pipeline) -> int:
+        """The last command of the pipeline that may begin. Call this only at the start of a burst, because
+        commands that are under way can come back, and then precede those that wait."""
+        if not (self._is_ending and isinstance(owner, Session)) or owner.counts_commands:
+            return NO_LIMIT
+        return self._last_tickets.setdefault(owner, owner.waiting[0][0])
 
     def park(self, owner: Pipeline, shard: int, item: Item, until_us: int) -> None:
         """Keep the item for a later burst. Without a leader it is refused at `until_us`. If that is 0, it
@@ -193,7 +199,7 @@ class Parking:
             owner.delay_us += now_us - owner.delay_since_us
         count = listed = 0
         holds = is_after_aside = False
-        last_ticket = self._last_tickets.get(owner, NO_LIMIT)
+        last_ticket = self._last_ticket(owner)
         for place, (ticket, shard, item, undelayed) in enumerate(waiting[: owner.window]):
             until = undelayed and undelayed + owner.delay_us
             item.parked_until_us = undelayed

@@ -2,8 +2,10 @@
 
 from types import SimpleNamespace
 
+import msgspec
 import pytest
 
+from quoit.data.table import COMMANDS
 from quoit.gateways.resp.gateway import RespGateway, RespSettings
 from quoit.node.runner import Ending
 from tests.unit.gateways.harness import Client as Connection
@@ -64,6 +66,28 @@ def _steps_until_the_end(cluster, number, clients):
         for client in clients:
             client.connection.flush()
         yield cluster.clock.now_us() - began_us
+
+
+@pytest.mark.parametrize("count", [1, 3, 4])
+def test_a_stopping_node_refuses_the_slow_scripts_that_its_replica_sends_back(monkeypatch, count):
+    cluster = Cluster(size=1)
+    Client(cluster, 1).ask("RPUSH", "a", *["job"] * JOBS)
+    spec, pops = COMMANDS[b"LPOP"], []
+
+    def slowly(*args):
+        cluster.clock.us += 80_000
+        pops.append(args)
+        return spec.handler(*args)
+
+    monkeypatch.setitem(COMMANDS, b"LPOP", msgspec.structs.replace(spec, handler=slowly))
+    cluster.nodes[1].commands.scripts.now_us = cluster.clock.now_us
+    clients = _connected(cluster, 1, count)
+    for client in clients:
+        client.send(encode("EVAL", "return redis.call('LPOP', KEYS[1])", 1, "a") * JOBS)
+    list(_steps_until_the_end(cluster, 1, clients))
+    replies = b"".join(client.taken() for client in clients)
+    assert replies.count(b"job") == len(pops)
+    assert replies.count(b"-CLUSTERDOWN this connection is ending") == count * JOBS - len(pops)
 
 
 def test_a_stopping_node_repeats_the_pops_whose_replies_were_lost():
