@@ -735,6 +735,17 @@ LOAD_MUTANTS = [
         "::test_a_stopping_node_answers_the_pops_that_it_has_accepted",
     ),
     Mutant(
+        id="xStopsRepeating",
+        what="a stopping node refuses the repetitions of writes whose replies were lost",
+        module="quoit.node.parking",
+        function="Parking._release",
+        old="last_ticket and not (once is not None and once.is_again)",
+        new="last_ticket",
+        checks="test",
+        test="tests/unit/node/members/test_stopping_with_a_long_pipeline.py"
+        "::test_a_stopping_node_repeats_the_pops_whose_replies_were_lost",
+    ),
+    Mutant(
         id="xStopsUnsent",
         what="a stopping node does not wait for the replies that the kernel has yet to send",
         module="quoit.gateways.resp.connection",
