@@ -228,4 +228,28 @@ def test_an_outdated_promise_gives_its_chosen_entries_only_to_a_log_that_they_co
     core.damaged = damaged
     entries = [Entry(index, 2, EMPTY, b"") for index in range(first, 4)]
     core.step(2, Promise(core.term + higher, True, 2, entries), cluster.now_us)
-    assert core.commit_index == core.last_index == learned
+    assert (core.commit_index, core.last_index) == (learned, 3 if learned else 0)
+
+
+@pytest.mark.parametrize(
+    ("quorum", "own", "commit", "taken"),
+    [
+        ("majority", [1], 1, True),
+        ("majority", [1, 2], 0, True),
+        ("majority", [2], 0, True),
+        ("majority", [1], 0, False),
+        ("majority", [1, 1], 1, False),
+        ("all", [1], 1, False),
+    ],
+)
+def test_an_outdated_promise_gives_its_open_entries_only_to_a_log_that_they_extend(
+    quorum, own, commit, taken
+):
+    cluster = Cluster(3, protocol="paxos", quorum=quorum)
+    core = cluster.core(1)
+    core.become_follower(5, 0, cluster.now_us)
+    core.accept([Entry(index, term, EMPTY, b"") for index, term in enumerate(own, 1)])
+    core.commit_to(1)
+    entries = [Entry(index, 2, EMPTY, b"") for index in (2, 3)]
+    core.step(2, Promise(core.term, True, commit, entries), cluster.now_us)
+    assert (core.commit_index, core.log.terms) == (1, [own[0], 2, 2] if taken else own)

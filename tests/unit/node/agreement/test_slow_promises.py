@@ -103,6 +103,26 @@ def test_two_lagging_voters_do_not_outbid_each_other_for_ever_while_their_promis
     assert Client(cluster, 3).ask("SET", "k", "new", "GET") == b"$3\r\nold\r\n"
 
 
+def test_two_lagging_voters_get_a_leader_although_the_entries_that_they_lack_are_not_chosen():
+    cluster = SlowPromises(size=5, replication_factor=5)
+    cluster.pass_ms(100)
+    assert cluster.leader() == 2
+    for number in (3, 4, 5):
+        cluster.stop(number)
+    assert Client(cluster, 2).ask("SET", "k", "old") is None
+    cluster.stop(1)
+    cluster.pass_s(1)
+    cluster.start(3)
+    cluster.start(4)
+    for number, order in ((3, 0), (4, 10), (2, 20)):
+        core = cluster.nodes[number].replicas[0].core
+        core.rng = FixedTimeouts(order)
+        core.reset_election(cluster.clock.us)
+    cluster.pass_ms(5_000, tick_ms=20)
+    assert any(node.serving for node in cluster.nodes.values())
+    assert Client(cluster, 3).ask("SET", "k", "new", "GET") == b"$3\r\nold\r\n"
+
+
 def test_only_an_answer_that_would_make_a_waiting_promise_useless_stays_behind_it():
     cluster = Cluster()
     links = cluster.nodes[1].links
