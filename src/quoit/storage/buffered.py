@@ -186,7 +186,8 @@ class BufferedEngine:
                 yield fetched[key] or None
             else:
                 self.hits += 1
-                self._use(key)
+                if key in self._cached:  # The fetch may have evicted it.
+                    self._use(key)
                 yield value or None
 
     def _fetch(self, keys: list[bytes]) -> dict[bytes, bytes]:

@@ -245,6 +245,16 @@ def test_pages_that_were_fetched_together_and_not_taken_count_as_unused():
     assert engine.counts() == counts | {"cache_hits": counts["cache_hits"] + 8}
 
 
+def test_the_cache_keeps_nothing_of_pages_that_a_fetch_of_their_neighbours_has_evicted():
+    """Nothing counts or removes such keys, so those of deleted collections would add up."""
+    _, engine = made(cache_bytes=3000)
+    for collection in range(20):
+        keys = [b"s%d.%d" % (collection, number) for number in range(8)]
+        engine.write([([], dict.fromkeys(keys, bytes(300)))])
+        assert list(engine.get_many(keys)) == [bytes(300)] * 8
+    assert engine.cache.used <= engine.cache.values.keys()
+
+
 def test_a_snapshot_keeps_index_entries_whose_deletion_was_buffered():
     inner, engine = made()
     engine.write([([], {b"x1": None, b"x2": None})])
