@@ -227,6 +227,8 @@ class View(Layers):
             self.deadline.spend(1 + (len(raw) >> 10) if raw else 1)
         if raw is None:
             return None
+        if len(raw) > LARGE_BYTES:
+            self.wary = WARY_COMMANDS
         head = raw[0]
         if head == STRING:
             return raw[9:]
@@ -239,7 +241,7 @@ class View(Layers):
             if head == STRING | EXPIRES:
                 return raw[17:]
         if head & TYPE == STRING:
-            return joined(physical, decode_record(raw).payload, self.page)
+            return self._joined(physical, decode_record(raw).payload)
         raise CommandError(WRONGTYPE)
 
     def get_string_record(self, db: int, key: bytes) -> Record | None:
@@ -248,11 +250,16 @@ class View(Layers):
         if record is not None and record.type != STRING:
             if record.type & TYPE != STRING:
                 raise CommandError(WRONGTYPE)
-            record.payload = joined(physical_key(db, key), record.payload, self.page)
+            record.payload = self._joined(physical_key(db, key), record.payload)
             record.type = STRING
-            if len(record.payload) > LARGE_BYTES:
-                self.wary = WARY_COMMANDS
         return record
+
+    def _joined(self, physical: bytes, payload: bytes) -> bytes:
+        """The whole of a string that is stored in chunks."""
+        value = joined(physical, payload, self.page)
+        if len(value) > LARGE_BYTES:
+            self.wary = WARY_COMMANDS
+        return value
 
     def pages_of(self, db: int, key: bytes, record: Record) -> Iterator[tuple[bytes, bytes]]:
         """(address, page) of all pages that belong to a key's record, in order."""
