@@ -735,6 +735,17 @@ LOAD_MUTANTS = [
         "::test_a_stopping_node_answers_the_pops_that_it_has_accepted",
     ),
     Mutant(
+        id="xStopsOneMore",
+        what="a stopping node begins one more command of each pipeline",
+        module="quoit.node.parking",
+        function="Parking._last_ticket",
+        old="ticket if goes_on else ticket - 1",
+        new="ticket",
+        checks="test",
+        test="tests/unit/node/members/test_stopping_with_a_long_pipeline.py"
+        "::test_a_stopping_node_refuses_the_slow_scripts_that_its_replica_sends_back",
+    ),
+    Mutant(
         id="xStopsRepeating",
         what="a stopping node refuses the repetitions of writes whose replies were lost",
         module="quoit.node.parking",

@@ -127,9 +127,9 @@ class Parking:
         self._last_tickets: dict[Pipeline, int] = {}
 
     def cut_pipelines(self) -> None:
-        """The node is about to end. Refuse the waiting commands of each client except the first, which may
-        have begun in part. Otherwise one of them would be under way at the end, and get no reply. That does
-        no harm to a client that numbers its commands."""
+        """The node is about to end. Refuse the rest of each client's pipeline. Otherwise one of its commands
+        would be under way at the end, and get no reply. That does no harm to a client that numbers its
+        commands."""
         self._is_ending = True
 
     def _last_ticket(self, owner: Pipeline) -> int:
@@ -137,7 +137,11 @@ class Parking:
         commands that are under way can come back, and then precede those that wait."""
         if not (self._is_ending and isinstance(owner, Session)) or owner.counts_commands:
             return NO_LIMIT
-        return self._last_tickets.setdefault(owner, owner.waiting[0][0])
+        ticket, _, item, _ = owner.waiting[0]
+        # The first command may have run in part. If it is the only one, it goes on, too: many clients repeat
+        # a single command when their connection ends, but pass an error on to their program.
+        goes_on = item.has_begun or not item.origin.direct or len(owner.waiting) == 1
+        return self._last_tickets.setdefault(owner, ticket if goes_on else ticket - 1)
 
     def park(self, owner: Pipeline, shard: int, item: Item, until_us: int) -> None:
         """Keep the item for a later burst. Without a leader it is refused at `until_us`. If that is 0, it

@@ -68,8 +68,10 @@ def _steps_until_the_end(cluster, number, clients):
         yield cluster.clock.now_us() - began_us
 
 
-@pytest.mark.parametrize("count", [1, 3, 4])
-def test_a_stopping_node_refuses_the_slow_scripts_that_its_replica_sends_back(monkeypatch, count):
+@pytest.mark.parametrize(("count", "depth"), [(1, JOBS), (3, JOBS), (4, JOBS), (10, 40)])
+def test_a_stopping_node_refuses_the_slow_scripts_that_its_replica_sends_back(
+    monkeypatch, count, depth
+):
     cluster = Cluster(size=1)
     Client(cluster, 1).ask("RPUSH", "a", *["job"] * JOBS)
     spec, pops = COMMANDS[b"LPOP"], []
@@ -83,11 +85,11 @@ def test_a_stopping_node_refuses_the_slow_scripts_that_its_replica_sends_back(mo
     cluster.nodes[1].commands.scripts.now_us = cluster.clock.now_us
     clients = _connected(cluster, 1, count)
     for client in clients:
-        client.send(encode("EVAL", "return redis.call('LPOP', KEYS[1])", 1, "a") * JOBS)
+        client.send(encode("EVAL", "return redis.call('LPOP', KEYS[1])", 1, "a") * depth)
     list(_steps_until_the_end(cluster, 1, clients))
     replies = b"".join(client.taken() for client in clients)
     assert replies.count(b"job") == len(pops)
-    assert replies.count(b"-CLUSTERDOWN this connection is ending") == count * JOBS - len(pops)
+    assert replies.count(b"-CLUSTERDOWN this connection is ending") == count * depth - len(pops)
 
 
 def test_a_stopping_node_repeats_the_pops_whose_replies_were_lost():
