@@ -39,7 +39,7 @@ __all__ = [
 WORKER = "QUOIT_WORKER"
 """This variable marks a process that `quoit serve --workers` has started (cli/workers.py)."""
 JOINER = "joiner"
-"""The value of that variable for a worker that must never create a store (Worker.is_joiner)."""
+"""The value of that variable for a worker that must not create a store (`may_found` in workers.py)."""
 STRIDE = 10
 """The distance between the ports of neighbouring nodes on one machine."""
 NOT_SETTINGS = (

@@ -89,7 +89,8 @@ class _Process:
     has_data  whether the worker had run before the supervisor started
     has_served  whether it has served clients since then, so that it must have data now
     was_emptied  whether these have vanished, and it has not become ready with its new directory since
-    may_found  whether it may start without data and without `join`
+    may_found  whether it may start without data and without `join`. It may not if it still has its own data,
+              because these can vanish while it loads its program
     is_kept   whether it runs, or will be started again
     is_late   whether it has failed to join, and has not started since
     """
@@ -105,11 +106,11 @@ class _Process:
         self.has_started = False
         self.wait_s = BACKOFF_FIRST_S
         self.shut_out = False
-        self.may_found = not worker.is_joiner
         self.is_kept = True
         self.is_late = False
         self.has_served = self.was_emptied = False
         self.has_data = may_exist(Path(worker.config.data_dir, "node.json"))
+        self.may_found = not (worker.is_joiner or self.has_data)
 
     async def run(self, log_format: str) -> int:
         """Start the worker, wait until it ends, and return its exit code, which is negative after a
@@ -336,7 +337,8 @@ class _Supervisor:
             return await process.run(self.log_format)
         # Founders wait only for each other, so a worker that has joined may refuse them too late.
         founders = [one for one in self.processes if not one.worker.is_joiner]
-        process.may_found = process in founders and not self._has_lost_data(founders)
+        can_be_refused = not self._has_lost_data(founders)
+        process.may_found = process in founders and process.was_emptied and can_be_refused
         watching = asyncio.create_task(self._watch_restart(process))
         try:
             return await process.run(self.log_format)

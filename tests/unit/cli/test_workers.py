@@ -478,6 +478,29 @@ def test_an_emptied_founder_restarts_only_if_another_founder_can_refuse_it(
     assert starts == [True, may_found]
 
 
+def test_a_founder_that_starts_with_data_may_not_found_a_store(
+    monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    """Its directory can vanish while it loads its program, and the other founders may be empty by then."""
+    monkeypatch.setattr(workers, "BACKOFF_FIRST_S", 0.001)
+    configs = [ServeConfig(data_dir=str(tmp_path / name)) for name in "12"]
+    for name in "12":
+        (tmp_path / name).mkdir()
+        (tmp_path / name / "node.json").touch()
+    machine = [Worker(config=config, words=[]) for config in configs]
+    supervisor = workers._Supervisor(machine, configs[0], Output(io.StringIO()))
+    starts = []
+
+    async def runs(process: Any, log_format: str) -> int:
+        starts.append(process.may_found)
+        process._started(b"")
+        return FAILED if len(starts) == 1 else 0
+
+    monkeypatch.setattr(workers._Process, "run", runs)
+    asyncio.run(supervisor._keep(supervisor.processes[0]))
+    assert starts == [False, False]
+
+
 def keep_two(runs: Any, monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> int:
     """The exit code of a supervisor whose workers n1 and n2 are `runs(process, directory)`."""
     monkeypatch.setattr(workers, "BACKOFF_FIRST_S", 0.001)
