@@ -29,6 +29,7 @@ from quoit.node.config import PeerAddress
 from quoit.runtime.disk import RealDisk
 from quoit.runtime.nodes_file import ClusterView
 from quoit.runtime.paths import exists, expanded, may_exist
+from quoit.runtime.record_file import RECORD_FILE
 from quoit.storage.small_file import replace_file
 
 __all__ = [
@@ -118,9 +119,13 @@ def workers_of(
         peers = [peer_entry(_address(config)) for config in configs if config not in strangers]
     copies = base.replication_factor if "replication_factor" in values else _usual_copies(base)
     begun = [config.data_dir for config in configs if _is_a_node(Path(config.data_dir))]
-    empty = {config.node_id for config in configs if config.data_dir not in begun}
+    # An emptied founder that has waited for the others has a new directory, but no record yet.
+    empty = {one.node_id for one in configs if not may_exist(Path(one.data_dir, RECORD_FILE.name))}
+    has_others = any(one.data_dir in begun and one.node_id not in listed for one in configs)
     # Founders wait only for each other, and would serve an empty store until another worker refuses them.
-    would_found = bool(begun) and not base.join and listed.keys() <= empty
+    would_found = (
+        has_others and listed.keys() <= empty and not base.join and base.if_empty != "create"
+    )
     workers = []
     for place, config in enumerate(configs):
         if config.data_dir not in begun and is_removed(config.node_id, begun):
@@ -131,7 +136,7 @@ def workers_of(
             # It would found a cluster of its own, and could never join this one.
             warn(f"{config.data_dir} has not joined the cluster, so it is not started; give --join")
             continue
-        if would_found and config.node_id in listed and base.if_empty != "create":
+        if would_found and config.node_id in listed and config.data_dir not in begun:
             warn(
                 f"{config.data_dir} has no data, but the machine belongs to a cluster, so it is not started; "
                 f"bring the directory back, or decommission {config.name}"

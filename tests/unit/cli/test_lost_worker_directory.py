@@ -13,10 +13,12 @@ from quoit.cli.config import ServeConfig, peer_entry
 from quoit.cli.ports import choose
 from quoit.cli.shared import FAILED
 from quoit.cli.worker_settings import Worker, remember_workers, workers_of
+from quoit.cluster.state import ClusterState
 from quoit.node.config import NodeConfig, PeerAddress
 from quoit.runtime.disk import RealDisk
 from quoit.runtime.nodes_file import view_of, write_view
 from quoit.runtime.output import Output
+from quoit.runtime.record_file import write_record
 from tests.known_limits import limit
 
 
@@ -110,12 +112,12 @@ def test_nor_does_a_founder_after_peers_were_deleted_from_its_file(tmp_path: Pat
 
 
 @pytest.mark.parametrize(
-    ("kept", "started"),
-    [((3,), [3]), ((2, 3), [1, 2, 3])],
-    ids=["all founders are empty", "one founder has data"],
+    ("kept", "new", "started"),
+    [((3,), (), [3]), ((2, 3), (), [1, 2, 3]), ((3,), (1,), [1, 3]), ((), (1,), [1, 2])],
+    ids=["all founders are empty", "one founder has data", "one has waited", "nobody has joined"],
 )
 def test_listed_founders_begin_no_store_beside_a_worker_that_has_joined(
-    tmp_path: Path, kept: tuple[int, ...], started: list[int]
+    tmp_path: Path, kept: tuple[int, ...], new: tuple[int, ...], started: list[int]
 ) -> None:
     """They would not wait for that worker, and acknowledge writes until it has read its log."""
     resp, admin, peer = choose(5, 0)[0]
@@ -126,7 +128,7 @@ def test_listed_founders_begin_no_store_beside_a_worker_that_has_joined(
         for k in range(3)
     ]
     remember_workers(ServeConfig(data_dir=str(tmp_path), node_id=1, workers=3))
-    for number in kept:
+    for number in (*kept, *new):
         node = NodeConfig(
             node_id=number,
             cluster_id="local",
@@ -136,13 +138,15 @@ def test_listed_founders_begin_no_store_beside_a_worker_that_has_joined(
         )
         write_view(RealDisk(str(tmp_path / f"worker-{number}")), view_of(node, nodes))
         (tmp_path / f"worker-{number}" / "node.json").touch()
+    for number in kept:
+        write_record(RealDisk(str(tmp_path / f"worker-{number}")), ClusterState())
     peers = [peer_entry(founder) for founder in nodes[:2]]
     values = {"data_dir": str(tmp_path), "workers": 3, "zone": "a", "peers": peers}
     warnings: list[str] = []
     machine = workers_of({}, values, warnings.append)
     assert [worker.config.node_id for worker in machine] == started
     assert len(warnings) == 3 - len(started)
-    assert len(workers_of({}, values | {"if_empty": "create"})) == 3
+    assert len(workers_of({}, values | {"if_empty": "create"})) == (3 if kept else 2)
 
 
 MOVES_ITS_DIRECTORY = """
