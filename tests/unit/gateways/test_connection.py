@@ -215,7 +215,7 @@ def test_clients_of_a_directory_learn_which_commands_a_server_that_ends_did_not_
     assert replies[:3] == [b":1", b":2", b"+OK"]
     assert [reply[:12] for reply in replies[3:]] == [b"-CLUSTERDOWN"] * 2
     assert client.transport.closed
-    assert place.client().run("GET", "n") == b"$1\r\n2\r\n"
+    assert place.client(trusted=True).run("GET", "n") == b"$1\r\n2\r\n"
 
 
 def test_commands_that_waited_in_the_gateway_during_a_freeze_are_not_run() -> None:

@@ -86,6 +86,7 @@ def test_the_backlog_can_still_be_stopped(host: Loop, reason: str) -> None:
     elif reason == "stop":
         host.gateway.leave()
     host.finish(client)
+    host.gateway.has_left = False
     assert host.client().run("EXISTS", "late") == b":0\r\n"
 
 

@@ -97,7 +97,7 @@ class RespConnection(Footprint):
         self._transport = transport
         gateway = self.gateway
         gateway.connections_received += 1
-        if gateway.refuses:
+        if gateway.refuses or (gateway.has_left and not self.trusted):
             self.abort()
             return
         if len(gateway.clients) >= gateway.settings.clients_max:

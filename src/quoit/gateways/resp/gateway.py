@@ -281,6 +281,8 @@ class RespGateway:
                   because the node has read nothing for seconds
     deliver_held  gives these sessions the replies that the driver still holds. The runtime sets it
     refuses       whether new connections are closed at once, because their clients may have given up
+    has_left      whether `leave` was called. New connections to a port are then closed at once, because
+                  nothing would end them between two commands
     doubts        while this is above 0, new connections may have waited for seconds, so those whose clients
                   have hung up run no commands
     unread_bytes  the reply bytes in the buffers of clients that do not read as fast as they send
@@ -322,7 +324,7 @@ class RespGateway:
         self.late_ns = _NEVER_NS
         self.on_late: Callable[[], object] = lambda: None
         self.deliver_held: Callable[[set[Session]], None] = lambda sessions: None
-        self.refuses = False
+        self.refuses = self.has_left = False
         self.doubts = 0
         self.unread_bytes = 0
         self.intake = Intake()
@@ -367,6 +369,7 @@ class RespGateway:
 
     def leave(self) -> None:
         """Close each connection as soon as its running commands are answered, because the node stops."""
+        self.has_left = True
         self._leave(list(self.clients.values()))
 
     def _leave(self, clients: list[RespConnection]) -> None:
