@@ -135,3 +135,37 @@ def test_a_signal_handlers_command_as_a_pop_is_sent_leaves_the_usual_time_out(
                 db.get("a")
                 assert (connection.socket_timeout, connection._sock.gettimeout()) == (30, 30), place
     assert places
+
+
+@pytest.mark.parametrize("step", ["_wait_longer", "update_current_socket_timeout"])
+def test_a_pop_does_not_wait_on_the_socket_that_a_signal_handlers_command_has_opened(
+    step: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """No reply would ever come there, and a pop may have no time-out."""
+
+    def handle_first(*args: Any) -> Any:
+        monkeypatch.undo()
+        db.get("a")
+        return usual(*args)
+
+    def give_up() -> None:
+        has_hung.set()
+        db.connection.disconnect()
+
+    has_hung, timer = threading.Event(), threading.Timer(5, give_up)
+    with (
+        closing(FakeNode()) as node,
+        quoit.connect(
+            f"redis://{node.address}", socket_timeout=30, single_connection_client=True
+        ) as db,
+    ):
+        usual = getattr(db.connection, step)
+        monkeypatch.setattr(db.connection, step, handle_first)
+        try:
+            timer.start()
+            with pytest.raises(quoit.OutcomeUnknown):
+                db.blpop("jobs", 0)
+        finally:
+            timer.cancel()
+        assert not has_hung.is_set()
+        assert db.get("a") == b"OK" and db.connection._sock.gettimeout() == 30

@@ -283,6 +283,9 @@ class Careful(Rule, NewsReader):
                     self._listen()
                 if self._wait_longer(args):
                     self.update_current_socket_timeout(self.socket_timeout)
+                    if not self._unread:
+                        # A signal handler's command has opened another socket, where no reply will come.
+                        self.disconnect()
             elif not self._is_for_nobody(words[0]):
                 self._next = kind_of(name)
                 super().send_command(*args, **kwargs)
