@@ -22,9 +22,10 @@ from quoit.cli.config import ServeConfig, is_exposed, parse_peer
 from quoit.cli.listening import Unusable, bind_ports, close_all, known_cluster
 from quoit.node.rollback_guard import RESTORED
 from quoit.runtime.disk import RealDisk
-from quoit.runtime.former_peers import has_log
+from quoit.runtime.former_peers import has_log, has_served
 from quoit.runtime.paths import may_exist
 from quoit.runtime.ports import Sockets
+from quoit.runtime.record_file import RECORD_FILE
 from quoit.runtime.transport import BACKOFF_MAX_S, HANDSHAKE_S, TLS_START
 from quoit.storage.identity import IDENTITY_FILE
 from quoit.wire import handshake
@@ -42,7 +43,7 @@ def check_empty(nodes: Sequence[ServeConfig], data_dir: str, sockets: Sockets) -
     first = nodes[0]
     if first.if_empty == "create":
         return
-    if any(map(has_data, nodes)):
+    if _has_store(nodes):
         # `join` does not prevent this, because a node with data and a list of peers does not join.
         if _is_of_a_file_client(first) and (caller := _listen(nodes, sockets)):
             raise Unusable(
@@ -110,6 +111,23 @@ def _advice(node: ServeConfig, otherwise: str) -> str:
 def has_data(node: ServeConfig) -> bool:
     """Whether the directory belongs to a node that has run, or has got its number from a cluster."""
     return _is_used(Path(node.data_dir))
+
+
+def _has_store(nodes: Sequence[ServeConfig]) -> bool:
+    """Whether these nodes of one machine have data. Beside an empty worker, a founder that has only waited
+    does not count, because they would create a store together."""
+    used = [node for node in nodes if has_data(node)]
+    return len(used) == len(nodes) or not all(map(_has_only_waited, used))
+
+
+def _has_only_waited(node: ServeConfig) -> bool:
+    """Whether the directory is that of a founder whose cluster has not begun. A start leaves such a directory
+    in the place of a lost one."""
+    place = Path(node.data_dir)
+    with suppress(QuoitError, OSError):  # The node reports that when it opens the directory.
+        if not may_exist(place / RECORD_FILE.name) and (view := known_cluster(place)):
+            return view.own in view.founders and not has_served(place)
+    return False
 
 
 def _is_used(place: Path) -> bool:

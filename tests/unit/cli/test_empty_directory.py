@@ -16,8 +16,11 @@ from quoit.backup.restore import restore
 from quoit.cli import empty_directory, serve
 from quoit.cli.config import ServeConfig
 from quoit.cli.listening import Unusable
+from quoit.cluster.state import ClusterState
+from quoit.node.config import NodeConfig, PeerAddress
 from quoit.runtime.disk import RealDisk
-from quoit.runtime.nodes_file import read_view, write_view
+from quoit.runtime.nodes_file import read_view, view_of, write_view
+from quoit.runtime.record_file import write_record
 from quoit.wire import handshake
 from quoit.wire.frames import frame
 from tests.unit.node.backups.test_history import back_up
@@ -91,6 +94,35 @@ def test_a_node_with_data_starts(check, tmp_path, name):
     (tmp_path / name).touch()
     check(HELLO)
     check(if_empty="refuse")
+
+
+def check_beside_an_empty_worker(directory, founders):
+    """Checks a machine whose first worker has started before, while the second one has no directory."""
+    nodes = tuple(PeerAddress(k, f"n{k}", "127.0.0.1", k, k, k, "a") for k in (1, 2))
+    node = NodeConfig(node_id=1, cluster_id="local", nodes=nodes, founders=founders)
+    write_view(RealDisk(str(directory)), view_of(node, nodes))
+    places = (directory, directory / "absent")
+    machine = [ServeConfig(data_dir=str(place), if_empty="refuse") for place in places]
+    empty_directory.check_empty(machine, "data", {})
+
+
+def test_a_founder_that_has_only_waited_is_no_proof_that_its_machine_has_data(tmp_path):
+    """It would create a store together with the empty worker."""
+    with pytest.raises(Unusable, match="if_empty is refuse"):
+        check_beside_an_empty_worker(tmp_path, founders=(1, 2))
+    write_record(RealDisk(str(tmp_path)), ClusterState())
+    check_beside_an_empty_worker(tmp_path, founders=(1, 2))
+
+
+def test_a_worker_that_has_joined_is_such_a_proof(tmp_path):
+    check_beside_an_empty_worker(tmp_path, founders=(2,))
+
+
+@pytest.mark.slow
+def test_so_is_a_founder_that_has_lost_only_its_copy_of_the_record(file_store):
+    for file in file_store.glob("record.json*"):
+        file.unlink()
+    check_beside_an_empty_worker(file_store, founders=(1, 2))
 
 
 @pytest.fixture
