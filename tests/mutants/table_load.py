@@ -466,7 +466,7 @@ LOAD_MUTANTS = [
         what="workers whose directories were moved found an empty store",
         module="quoit.cli.workers",
         function="_Supervisor._may_start",
-        old="self._has_lost_data(self.processes)",
+        old="self._has_lost_data()",
         new="False",
         checks="test",
         test="tests/unit/cli/test_workers.py"
@@ -766,5 +766,15 @@ LOAD_MUTANTS = [
         checks="test",
         test="tests/unit/gateways/test_lingering.py"
         "::test_a_stopping_node_waits_until_the_kernel_has_sent_its_replies",
+    ),
+    Mutant(
+        id="xFoundsAgain",
+        what="a worker that has served may found a store after it has lost its directory",
+        module="quoit.cli.workers",
+        function="_Process.may_found",
+        old=" or self.has_served",
+        new="",
+        checks="test",
+        test="tests/unit/cli/test_workers.py::test_a_founder_that_has_served_may_not_found_a_store",
     ),
 ]

@@ -24,7 +24,7 @@ from quoit.base.errors import QuoitError
 from quoit.cli.banner import machine_banner
 from quoit.cli.config import JOINER, WORKER, ServeConfig
 from quoit.cli.interpreter import python
-from quoit.cli.join import is_shut_out
+from quoit.cli.join import is_removed, is_shut_out
 from quoit.cli.logs import configure_logging
 from quoit.cli.ready import NOTIFY, remove_ready_file, say_ready, say_stopping
 from quoit.cli.securing import Protection
@@ -89,8 +89,6 @@ class _Process:
     has_data  whether the worker had run before the supervisor started
     has_served  whether it has served clients since then, so that it must have data now
     was_emptied  whether these have vanished, and it has not become ready with its new directory since
-    may_found  whether it may start without data and without `join`. It may not if it still has its own data,
-              because these can vanish while it loads its program
     is_kept   whether it runs, or will be started again
     is_late   whether it has failed to join, and has not started since
     """
@@ -110,7 +108,13 @@ class _Process:
         self.is_late = False
         self.has_served = self.was_emptied = False
         self.has_data = may_exist(Path(worker.config.data_dir, "node.json"))
-        self.may_found = not (worker.is_joiner or self.has_data)
+
+    @property
+    def may_found(self) -> bool:
+        """Whether the worker may start without data and without `join`. One that has had data never may,
+        because the other founders can have lost theirs, too. So a store can be created only if no founder had
+        data when the machine started, and empty_directory.py checks that start."""
+        return not (self.worker.is_joiner or self.has_data or self.has_served)
 
     async def run(self, log_format: str) -> int:
         """Start the worker, wait until it ends, and return its exit code, which is negative after a
@@ -281,7 +285,10 @@ class _Supervisor:
 
     def _is_shut_out(self, process: _Process) -> bool:
         machine = [one.worker.config.data_dir for one in self.processes]
-        return is_shut_out(process.worker.config.data_dir, machine)
+        config = process.worker.config
+        # A worker that has lost its directory knows its number only from the settings.
+        is_gone = process.was_emptied and not config.join and is_removed(config.node_id, machine)
+        return is_gone or is_shut_out(config.data_dir, machine)
 
     @property
     def _members(self) -> list[_Process]:
@@ -302,22 +309,21 @@ class _Supervisor:
     def _are_up(self) -> bool:
         return all(process.up.is_set() for process in self._members)
 
-    def _has_lost_data(self, processes: list[_Process]) -> bool:
-        """Whether the directories of all these workers have vanished. They would found an empty store
-        together."""
+    def _has_lost_data(self) -> bool:
+        """Whether the directories of all workers have vanished, so that none of them can go on."""
         with contextlib.suppress(OSError):  # The worker reports that.
             has_data = False
-            for one in processes:
+            for one in self.processes:
                 if not may_exist(Path(one.worker.config.data_dir, "node.json")):
                     one.was_emptied = one.has_served
                 elif one.ready or not one.was_emptied:
                     has_data = True
-            return any(one.has_served for one in processes) and not has_data
+            return any(one.has_served for one in self.processes) and not has_data
         return False
 
     def _may_start(self, process: _Process) -> bool:
         """Whether the supervisor goes on. Ends it if all data have vanished."""
-        if not self.stop.is_set() and self._has_lost_data(self.processes):
+        if not self.stop.is_set() and self._has_lost_data():
             logger.error("worker_not_started", worker=process.name, reason=_DATA_GONE)
             self._end(FAILED)
         return not self.stop.is_set()
@@ -335,10 +341,6 @@ class _Supervisor:
     async def _run_once(self, process: _Process) -> int:
         if not process.has_served:
             return await process.run(self.log_format)
-        # Founders wait only for each other, so a worker that has joined may refuse them too late.
-        founders = [one for one in self.processes if not one.worker.is_joiner]
-        can_be_refused = not self._has_lost_data(founders)
-        process.may_found = process in founders and process.was_emptied and can_be_refused
         watching = asyncio.create_task(self._watch_restart(process))
         try:
             return await process.run(self.log_format)

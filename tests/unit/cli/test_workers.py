@@ -408,7 +408,7 @@ def test_a_worker_that_was_told_to_stop_stays_down_beside_the_others(
 def test_workers_do_not_found_an_empty_store_where_theirs_was(
     moved: str, code: int, starts: int, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
-    """A single worker may start without its directory, because the others know that it had data."""
+    """A single worker is started without its directory, and then refuses to create a store by itself."""
     monkeypatch.setattr(workers, "BACKOFF_FIRST_S", 0.001)
     configs = [ServeConfig(data_dir=str(tmp_path / "data" / name)) for name in "12"]
     machine = [Worker(config=config, words=[]) for config in configs]
@@ -453,10 +453,11 @@ def test_workers_do_not_found_an_empty_store_if_their_directories_vanish_in_turn
     assert (keep_two(runs, monkeypatch, tmp_path), began) == (FAILED, ["n1", "n2", "n1"])
 
 
-@pytest.mark.parametrize(("is_joiner", "may_found"), [(False, True), (True, False)])
-def test_an_emptied_founder_restarts_only_if_another_founder_can_refuse_it(
-    is_joiner: bool, may_found: bool, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+@pytest.mark.parametrize("is_joiner", [False, True])
+def test_a_founder_that_has_served_may_not_found_a_store(
+    is_joiner: bool, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
+    """The other worker may refuse it too late, or be an emptied founder that only waits for this one."""
     monkeypatch.setattr(workers, "BACKOFF_FIRST_S", 0.001)
     configs = [ServeConfig(data_dir=str(tmp_path / name)) for name in "12"]
     machine = [
@@ -475,7 +476,20 @@ def test_an_emptied_founder_restarts_only_if_another_founder_can_refuse_it(
 
     monkeypatch.setattr(workers._Process, "run", runs)
     asyncio.run(supervisor._keep(supervisor.processes[0]))
-    assert starts == [True, may_found]
+    assert starts == [True, False]
+
+
+@pytest.mark.parametrize(("state", "is_shut_out"), [(LIVE, False), (REMOVED, True)])
+def test_a_worker_without_its_directory_is_given_up_once_it_is_removed(
+    state: str, is_shut_out: bool, tmp_path: Path
+) -> None:
+    configs = [ServeConfig(node_id=n, data_dir=str(tmp_path / str(n))) for n in (1, 2)]
+    machine = [Worker(config=config, words=[]) for config in configs]
+    supervisor = workers._Supervisor(machine, configs[0], Output(io.StringIO()))
+    record = ClusterState(version=1, nodes=(NodeRecord(id=1, name="n1", state=state),))
+    write_record(RealDisk(configs[1].data_dir), record)
+    supervisor.processes[0].was_emptied = True
+    assert supervisor._is_shut_out(supervisor.processes[0]) == is_shut_out
 
 
 def test_a_founder_that_starts_with_data_may_not_found_a_store(
