@@ -137,9 +137,12 @@ def test_a_signal_handlers_command_as_a_pop_is_sent_leaves_the_usual_time_out(
     assert places
 
 
-@pytest.mark.parametrize("step", ["_wait_longer", "update_current_socket_timeout"])
+@pytest.mark.parametrize(
+    ("step", "timeout_s"),
+    [("_wait_longer", 30), ("_wait_longer", None), ("update_current_socket_timeout", 30)],
+)
 def test_a_pop_does_not_wait_on_the_socket_that_a_signal_handlers_command_has_opened(
-    step: str, monkeypatch: pytest.MonkeyPatch
+    step: str, timeout_s: int | None, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """No reply would ever come there, and a pop may have no time-out."""
 
@@ -156,7 +159,7 @@ def test_a_pop_does_not_wait_on_the_socket_that_a_signal_handlers_command_has_op
     with (
         closing(FakeNode()) as node,
         quoit.connect(
-            f"redis://{node.address}", socket_timeout=30, single_connection_client=True
+            f"redis://{node.address}", socket_timeout=timeout_s, single_connection_client=True
         ) as db,
     ):
         usual = getattr(db.connection, step)
@@ -168,4 +171,4 @@ def test_a_pop_does_not_wait_on_the_socket_that_a_signal_handlers_command_has_op
         finally:
             timer.cancel()
         assert not has_hung.is_set()
-        assert db.get("a") == b"OK" and db.connection._sock.gettimeout() == 30
+        assert db.get("a") == b"OK" and db.connection._sock.gettimeout() == timeout_s

@@ -52,6 +52,7 @@ from quoit.client.interrupts import raise_own
 from quoit.client.kinds import READS, Sent, effective_name, kind_of, name_of, state_words
 from quoit.client.news import NewsReader
 from quoit.client.packing import Packer
+from quoit.client.patience import seconds
 from quoit.client.retries import BROKEN, AsyncRetry, Retry, async_retry, attach, sync_retry, unknown
 from quoit.client.rule import CLOSED, Rule, checking_subscriber, has_subscriber
 from quoit.client.versions import converted, subscriber_of
@@ -283,9 +284,9 @@ class Careful(Rule, NewsReader):
                     self._listen()
                 if self._wait_longer(args):
                     self.update_current_socket_timeout(self.socket_timeout)
-                    if not self._unread:
-                        # A signal handler's command has opened another socket, where no reply will come.
-                        self.disconnect()
+                if not self._unread and seconds(args) > 0:
+                    # A signal handler's command has opened another socket, where no reply will come.
+                    self.disconnect()
             elif not self._is_for_nobody(words[0]):
                 self._next = kind_of(name)
                 super().send_command(*args, **kwargs)
