@@ -25,6 +25,7 @@ from quoit.cli.banner import machine_banner
 from quoit.cli.config import JOINER, WORKER, ServeConfig
 from quoit.cli.interpreter import python
 from quoit.cli.join import is_removed, is_shut_out
+from quoit.cli.listening import known_cluster
 from quoit.cli.logs import configure_logging
 from quoit.cli.ready import NOTIFY, remove_ready_file, say_ready, say_stopping
 from quoit.cli.securing import Protection
@@ -91,6 +92,7 @@ class _Process:
     was_emptied  whether these have vanished, and it has not become ready with its new directory since
     is_kept   whether it runs, or will be started again
     is_late   whether it has failed to join, and has not started since
+    number    its number when the supervisor started; 0 if it had none, or if that could not be read
     """
 
     def __init__(self, worker: Worker, output: Output) -> None:
@@ -108,6 +110,10 @@ class _Process:
         self.is_late = False
         self.has_served = self.was_emptied = False
         self.has_data = may_exist(Path(worker.config.data_dir, "node.json"))
+        self.number = worker.config.node_id
+        with contextlib.suppress(QuoitError, OSError):  # The worker reports that.
+            if not self.number and (view := known_cluster(worker.config.data_dir)):
+                self.number = view.own
 
     @property
     def may_found(self) -> bool:
@@ -286,8 +292,7 @@ class _Supervisor:
     def _is_shut_out(self, process: _Process) -> bool:
         machine = [one.worker.config.data_dir for one in self.processes]
         config = process.worker.config
-        # A worker that has lost its directory knows its number only from the settings.
-        is_gone = process.was_emptied and not config.join and is_removed(config.node_id, machine)
+        is_gone = process.was_emptied and not config.join and is_removed(process.number, machine)
         return is_gone or is_shut_out(config.data_dir, machine)
 
     @property

@@ -492,6 +492,21 @@ def test_a_worker_without_its_directory_is_given_up_once_it_is_removed(
     assert supervisor._is_shut_out(supervisor.processes[0]) == is_shut_out
 
 
+def test_so_is_one_that_had_its_number_only_from_that_directory(tmp_path: Path) -> None:
+    configs = [ServeConfig(data_dir=str(tmp_path / name)) for name in "12"]
+    nodes = (PeerAddress(3, "n3", "127.0.0.1", 1, 2, 3),)
+    node = NodeConfig(node_id=3, cluster_id="local", nodes=nodes)
+    write_view(RealDisk(configs[0].data_dir), view_of(node, nodes))
+    machine = [Worker(config=config, words=[]) for config in configs]
+    supervisor = workers._Supervisor(machine, configs[0], Output(io.StringIO()))
+    (tmp_path / "1").rename(tmp_path / "lost")
+    supervisor.processes[0].was_emptied = True
+    assert not supervisor._is_shut_out(supervisor.processes[0])
+    record = ClusterState(version=1, nodes=(NodeRecord(id=3, name="n3", state=REMOVED),))
+    write_record(RealDisk(configs[1].data_dir), record)
+    assert supervisor._is_shut_out(supervisor.processes[0])
+
+
 def test_a_founder_that_starts_with_data_may_not_found_a_store(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
