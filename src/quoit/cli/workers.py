@@ -31,8 +31,7 @@ from quoit.cli.ready import NOTIFY, remove_ready_file, say_ready, say_stopping
 from quoit.cli.securing import Protection
 from quoit.cli.shared import CONNECT, FAILED, OK
 from quoit.cli.worker_settings import Worker, remember_workers
-from quoit.runtime.disk import RealDisk, survived
-from quoit.runtime.nodes_file import read_view
+from quoit.runtime.disk import survived
 from quoit.runtime.output import Output, write_now
 from quoit.runtime.paths import may_exist
 from quoit.runtime.process import ignore_hangup, sigquit_blocked
@@ -448,7 +447,7 @@ class _Supervisor:
 
     def _show_banner(self, processes: list[_Process]) -> None:
         configs = [_as_known(process.worker.config) for process in processes]
-        view = read_view(RealDisk(configs[0].data_dir))
+        view = known_cluster(configs[0].data_dir)
         if view is not None:
             text = machine_banner(view, configs, self.settings, self.protection)
             self.stdout.write(text + "\n")
@@ -456,7 +455,7 @@ class _Supervisor:
 
 def _as_known(config: ServeConfig) -> ServeConfig:
     """The worker's settings with the number and name that it got from the cluster, if it has joined one."""
-    view = read_view(RealDisk(config.data_dir))
+    view = known_cluster(config.data_dir)
     own = next((node for node in view.nodes if node.id == view.own), None) if view else None
     if own is None:
         return config

@@ -507,6 +507,16 @@ def test_so_is_one_that_had_its_number_only_from_that_directory(tmp_path: Path) 
     assert supervisor._is_shut_out(supervisor.processes[0])
 
 
+def test_the_banner_does_not_create_a_directory_that_has_vanished(tmp_path: Path) -> None:
+    """`mv` would put the old directory into the new one instead of bringing it back."""
+    config = ServeConfig(data_dir=str(tmp_path / "1"))
+    supervisor = workers._Supervisor(
+        [Worker(config=config, words=[])], config, Output(io.StringIO())
+    )
+    supervisor._show_banner(supervisor.processes)
+    assert not (tmp_path / "1").exists()
+
+
 def test_a_founder_that_starts_with_data_may_not_found_a_store(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
