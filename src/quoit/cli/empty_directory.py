@@ -6,7 +6,7 @@ listens for them before it creates a store.
 
 It cannot authenticate them, because the secret may have been in the lost directory. So whoever reaches the
 peer port can keep a new store from being created, or that of a `file:` client from being served for the first
-time. Any other store starts whoever calls.
+time. A caller cannot keep any other store from starting.
 """
 
 import selectors

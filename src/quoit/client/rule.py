@@ -692,7 +692,7 @@ class Rule(_Connection):
             return False
         self._usual_s = usual_s = self._usual_s or self.socket_timeout
         self.socket_timeout = None if more_s == math.inf else usual_s + more_s
-        self._usual_s = usual_s  # A command of a signal handler in the setter has cleared it.
+        self._usual_s = usual_s  # A signal handler may have cleared it during the setter.
         return True
 
     def _wait_as_usual(self) -> None:

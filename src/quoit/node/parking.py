@@ -128,8 +128,8 @@ class Parking:
 
     def cut_pipelines(self) -> None:
         """The node is about to end. Refuse the rest of each client's pipeline. Otherwise one of its commands
-        would be under way at the end, and get no reply. That does no harm to a client that numbers its
-        commands."""
+        would be under way at the end, and get no reply. A client that numbers its commands is exempt,
+        because it can safely send them again."""
         self._is_ending = True
 
     def _last_ticket(self, owner: Pipeline) -> int:
