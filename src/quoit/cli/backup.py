@@ -77,6 +77,7 @@ _MICROSECOND = timedelta(microseconds=1)
 _MOMENT_DIGITS = 16
 """A number with fewer digits is before 2002, so the user has probably meant seconds or milliseconds."""
 _TIME_OF_DAY = re.compile(r"\d\d?:\d\d(:\d\d(\.\d+)?)? ?(Z|[+-]\d\d:\d\d)?")
+_YESTERDAY = re.compile(rf"(?i:yesterday)( (?P<clock>{_TIME_OF_DAY.pattern}))?")
 _CLEAR_TIME = re.compile(
     r"""
     \d{4}-?\d\d-?\d\d
@@ -234,8 +235,8 @@ def restore(
     at: Annotated[
         str | None,
         typer.Option(
-            help='A time such as "2026-12-17 10:15", or 10:15 for today, local unless it has an offset, '
-            "or a moment from --json. Default: the newest backup."
+            help='A time such as "2026-12-17 10:15", "yesterday 10:15", or 10:15 for today, local unless it '
+            "has an offset, or a moment from --json. Default: the newest backup."
         ),
     ] = None,
     key_file: KeyFile = None,
@@ -460,13 +461,13 @@ def _time(moment: int) -> str:
     return (_EPOCH + moment * _MICROSECOND).astimezone().isoformat(" ", "microseconds")
 
 
-def _today_at(text: str) -> datetime:
-    """That time of the present day in the zone of `text`, even if it is still to come. Taking yesterday
-    instead would restore data that are a day too old if the user has only mistaken the zone."""
+def _recent_moment(text: str, days_ago: int) -> int:
+    """The time of day in `text`, so many days before the present day in its zone. Today's time may be still
+    to come: yesterday's would restore data that are a day too old if the user has mistaken the zone."""
     hour, _, rest = text.partition(":")
     clock = datetime.fromisoformat(f"1970-01-01 {hour:0>2}:{rest}").timetz()
-    today = datetime.fromtimestamp(time.time(), clock.tzinfo).date()
-    return datetime.combine(today, clock).astimezone()
+    day = datetime.fromtimestamp(time.time(), clock.tzinfo).date() - timedelta(days_ago)
+    return (datetime.combine(day, clock).astimezone() - _EPOCH) // _MICROSECOND
 
 
 def _moment(text: str, as_json: bool) -> int:
@@ -479,8 +480,13 @@ def _moment(text: str, as_json: bool) -> int:
                 )
             return int(text)
         if _TIME_OF_DAY.fullmatch(text):
-            moment = (_today_at(text) - _EPOCH) // _MICROSECOND
+            moment = _recent_moment(text, days_ago=0)
             say(f"quoit: --at {text} has no date, so it means today: {_time(moment)}")
+            return moment
+        if found := _YESTERDAY.fullmatch(text):
+            now = time.strftime("%H:%M:%S", time.localtime(time.time()))
+            moment = _recent_moment(found["clock"] or now, days_ago=1)
+            say(f"quoit: --at {text} means {_time(moment)}")
             return moment
         moment = (datetime.fromisoformat(text).astimezone() - _EPOCH) // _MICROSECOND
         if not _CLEAR_TIME.fullmatch(text):

@@ -31,7 +31,24 @@ def test_a_time_of_day_is_one_of_today_in_its_zone(
     assert f"means today: {backup._time(moment)}" in capsys.readouterr().err
 
 
-@pytest.mark.parametrize("at", ["25:00", "10:61", "10:15pm", "10:15-20", "10"])
+@pytest.mark.parametrize(
+    ("now", "at", "meant"),
+    [
+        ("2026-12-17 12:00:07", "yesterday", "2026-12-16 12:00:07"),
+        ("2027-01-01 00:10", "Yesterday 23:50", "2026-12-31 23:50"),
+        ("2026-12-17 23:30Z", "yesterday 1:15+02:00", "2026-12-17 01:15+02:00"),
+    ],
+)
+def test_yesterday_is_the_day_before_today_in_its_zone(now, at, meant, monkeypatch, capsys):
+    monkeypatch.setattr(backup.time, "time", datetime.fromisoformat(now).timestamp)
+    moment = backup._moment(meant, False)
+    assert backup._moment(at, False) == moment
+    assert f"--at {at} means {backup._time(moment)}" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize(
+    "at", ["25:00", "10:61", "10:15pm", "10:15-20", "10", "yesterday 25:00", "yesterday 10"]
+)
 def test_a_doubtful_time_of_day_is_refused_with_a_form_that_works(
     at: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
