@@ -133,7 +133,7 @@ class Audit:
         self._is_writing = False
         self._lock = Lock()
         with contextlib.suppress(OSError):
-            self._last = self._recover()
+            self._last = self._resume()
 
     def record(self, what: str, by: str, **facts: object) -> None:
         """Write a line durably, before the change that it describes. Blocks for one sync. Raises NotAudited.
@@ -218,6 +218,15 @@ class Audit:
         finally:
             self._is_writing = False
 
+    def _resume(self) -> Head:
+        """The number and the hash that the next line follows. After damage, the lines may have a lower number
+        than the name of their file. The next file would then count as an older one, or replace one."""
+        number, digest = self._recover()
+        if self._name:
+            first = int(self._name[6:-4])
+            number = max(number, first if self._size else first - 1)
+        return number, digest
+
     def _recover(self) -> Head:
         """Find the newest line. Bytes after the last line break were never synced, so nobody relies on them.
         Damaged lines stay for the check to report."""
@@ -259,7 +268,7 @@ class Audit:
                 ) from error
 
     def _write(self, events: list[Event]) -> None:
-        number, digest = self._last = self._last or self._recover()
+        number, digest = self._last = self._last or self._resume()
         disk = RealDisk(str(self.place))
         name, size, head = self._name, self._size, self.head
         dropped: list[str] = []

@@ -241,3 +241,29 @@ def test_a_damaged_last_line_break_does_not_silently_cost_its_line(tmp_path):
     Log(tmp_path).fill(2).rewrite(lambda lines: [lines[0], lines[1][:-1] + b"\x0b"])
     log = Log(tmp_path).fill(1)
     assert len(log.lines()) == 3 or problems(log)
+
+
+def test_a_damaged_number_in_the_last_line_costs_no_later_lines(tmp_path):
+    log = Log(tmp_path, file_bytes=1000).fill(35)
+    log.rewrite(lambda lines: [one.replace(b'"n":35', b'"n":15') for one in lines])
+    for _ in range(4):
+        Log(tmp_path, file_bytes=1000).fill(3, by="bob")
+    assert [one["by"] for one in log.events()] == ["ada"] * 35 + ["bob"] * 12
+
+
+def test_a_number_that_is_too_low_does_not_empty_a_full_file(tmp_path):
+    log = Log(tmp_path, file_bytes=1).fill(3)
+    log.rewrite(lambda lines: [one.replace(b'"n":3', b'"n":2') for one in lines])
+    Log(tmp_path, file_bytes=1).fill(1, by="bob")
+    assert [one["by"] for one in log.events()] == ["ada"] * 3 + ["bob"]
+
+
+def test_the_numbers_go_on_if_the_only_file_has_no_valid_line(tmp_path):
+    log = Log(tmp_path, file_bytes=1000).fill(35)
+    for name in log.files()[:-1]:
+        (log.place / name).unlink()
+    log.rewrite(lambda lines: [])
+    Log(tmp_path, file_bytes=1000).fill(12)
+    Log(tmp_path, file_bytes=1000).fill(1)
+    numbers = [one["n"] for one in log.events()]
+    assert numbers == list(range(numbers[0], numbers[0] + 13))
