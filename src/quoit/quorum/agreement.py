@@ -258,6 +258,11 @@ class Agreement(Protocol):
         """The node has applied the entries up to `index`."""
         ...
 
+    def evict_old(self) -> None:
+        """Free the memory of most entries that were durable, applied and on all followers at the previous
+        call. They stay on the disk."""
+        ...
+
     def entries_between(self, low: Index, high: Index, bytes_max: int) -> list[Entry]:
         """The first entries from `low` to `high` - 1: at least one if there are any, and more as far as they
         fit into `bytes_max`. They must be in the log."""

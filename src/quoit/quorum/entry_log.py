@@ -2,7 +2,7 @@
 
 When a slow follower needs older entries, they are read from the log on disk. So the log uses at most
 `cache_bytes_max` of memory, plus the entries that are not yet durable and applied. While no follower lags, it
-uses an eighth of that.
+uses an eighth of that, and much less if writes are rare.
 """
 
 from bisect import bisect_right
@@ -15,6 +15,7 @@ from quoit.quorum.agreement import ENTRY_HEAD_BYTES, Entry, EntryReader
 __all__ = ["EntryLog"]
 
 _IDLE_DIVISOR = 8
+_OLD_DIVISOR = 128
 _SUMMED_MAX = 50
 """`check` adds up the sizes of no more entries than this, because that took most of the simulator's time."""
 
@@ -30,11 +31,12 @@ class EntryLog:
     cache_bytes  sum of the cached entries' data
     evicted      the sizes of the last entries before cache_first, as far as they would fit into the cache
     evicted_bytes  their sum
+    old_index    up to where nobody needed the entries at the last call of `evict_old`
     """
 
     __slots__ = (
         "cache", "cache_bytes", "cache_bytes_max", "cache_first", "compacted_index",
-        "compacted_term", "evicted", "evicted_bytes", "last_index", "reader", "terms",
+        "compacted_term", "evicted", "evicted_bytes", "last_index", "old_index", "reader", "terms",
     )  # fmt: skip
 
     def __init__(
@@ -55,6 +57,7 @@ class EntryLog:
         self.cache_bytes_max = cache_bytes_max
         self.evicted: deque[int] = deque()
         self.evicted_bytes = 0
+        self.old_index: Index = 0
         self.reader = reader
 
     @property
@@ -143,6 +146,11 @@ class EntryLog:
         Those that all followers have (up to `matched`) go much earlier."""
         self._shrink(min(upto, matched), self.cache_bytes_max // _IDLE_DIVISOR)
         self._shrink(upto, self.cache_bytes_max)
+
+    def evict_old(self, unneeded: Index) -> None:
+        """Remove all but a few of the entries that were already `unneeded` at the previous call."""
+        self._shrink(min(self.old_index, unneeded), self.cache_bytes_max // _OLD_DIVISOR)
+        self.old_index = unneeded
 
     def _shrink(self, upto: Index, bytes_max: int) -> None:
         if self.cache_bytes <= bytes_max:
