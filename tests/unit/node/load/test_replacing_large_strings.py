@@ -55,8 +55,13 @@ def test_the_old_values_are_not_in_memory_together(args):
 
 @pytest.mark.parametrize(
     "commands",
-    [[[b"UNLINK", *KEYS]], [MSET], [[b"SET", key, b"v"] for key in KEYS]],
-    ids=["UNLINK", "MSET", "SET"],
+    [
+        [[b"UNLINK", *KEYS]],
+        [MSET],
+        [[b"SET", key, b"v"] for key in KEYS],
+        [[b"DELEX", key] for key in KEYS],
+    ],
+    ids=["UNLINK", "MSET", "SET", "DELEX"],
 )
 def test_the_old_values_are_read_without_a_pause_or_time_limit(commands):
     """This is a documented limit. A time limit would refuse deletions that work now."""
