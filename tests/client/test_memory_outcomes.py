@@ -13,6 +13,7 @@ import redis
 
 import quoit
 from quoit.base.errors import InvariantViolated
+from quoit.client.memory import MemoryConnection
 from quoit.client.store import Store, store_named
 
 Connect = Callable[..., Any]
@@ -363,3 +364,23 @@ def test_a_read_whose_reply_a_delayed_handler_has_discarded_is_not_in_doubt(
             assert not isinstance(caught.value, quoit.OutcomeUnknown)
     finally:
         signal.signal(signal.SIGUSR1, usual)
+
+
+@pytest.mark.parametrize("options", [{"protocol": 3}, {"protocol": 2, "db": 1}])
+def test_a_write_whose_client_is_closed_during_the_login_is_known_not_to_have_run(
+    name: str, monkeypatch: pytest.MonkeyPatch, options: dict[str, int]
+) -> None:
+    db = quoit.connect(f"memory:{name}", **options)
+    read = MemoryConnection.read_response
+
+    def close_and_read(connection: MemoryConnection, *args: Any, **kwargs: Any) -> Any:
+        closer = threading.Thread(target=db.close)
+        closer.start()
+        closer.join()
+        return read(connection, *args, **kwargs)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(MemoryConnection, "read_response", close_and_read)
+        with pytest.raises(redis.ConnectionError, match=r"^nothing was changed"):
+            db.incr("n")
+    assert db.incr("n") == 1

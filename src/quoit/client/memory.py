@@ -18,6 +18,8 @@ from quoit.client.signals import uninterrupted
 
 __all__ = ["MemoryConnection"]
 
+_CLOSED = "nothing was changed: the connection was closed"
+
 
 class MemoryConnection(Common, NewsReader, AbstractConnection):
     """A connection for redis.Redis. It feeds the node's replies directly to redis-py's parser, which saves a
@@ -55,9 +57,12 @@ class MemoryConnection(Common, NewsReader, AbstractConnection):
         try:
             self._logs_in = True
             uninterrupted(partial(super().connect_check_health, *args, **options))
-        except BaseException:
+        except BaseException as error:
             # redis-py would use the connection as if it were ready.
             self.disconnect()
+            if type(error) is redis.ConnectionError and str(error) == LOST:
+                # The missing reply is that to the login. The program's command has not been sent.
+                raise redis.ConnectionError(_CLOSED) from None
             raise
         finally:
             self._logs_in = is_nested
@@ -92,7 +97,7 @@ class MemoryConnection(Common, NewsReader, AbstractConnection):
         channel: Channel | None = self._sock
         if channel is None:
             # Another thread or a finalizer has closed the connection meanwhile.
-            raise redis.ConnectionError("nothing was changed: the connection was closed")
+            raise redis.ConnectionError(_CLOSED)
         return channel
 
     def _send(self, command: Any, replies: int = 1) -> None:
