@@ -138,7 +138,7 @@ def _options(directory: Path) -> NodeOptions:
         config = config_of(view, view.nodes[0])
     elif exists(directory / "workers.json"):
         raise BadRequest("it belongs to `quoit serve --workers`; connect to the workers' ports")
-    elif _is_of_a_worker(directory):
+    elif _is_of_a_worker(directory) or _is_of_a_worker(directory.resolve()):
         # The worker would take a new store for its own, and serve it in place of the cluster's data.
         raise BadRequest(
             "it belongs to a worker of `quoit serve --workers` that does not run; connect to the other "

@@ -27,6 +27,19 @@ def test_it_creates_no_store_that_a_restarted_worker_would_serve(tmp_path: Path)
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize(("link", "target"), [("store", "worker-2"), ("worker-2", "disk")])
+def test_a_symbolic_link_does_not_hide_the_emptied_directory_of_a_worker(
+    tmp_path: Path, link: str, target: str
+) -> None:
+    remember_workers(ServeConfig(data_dir=str(tmp_path), workers=2))
+    (tmp_path / target).mkdir()
+    (tmp_path / link).symlink_to(target)
+    with pytest.raises(DirectoryUnusable, match="belongs to a worker"):
+        write_to(tmp_path / link)
+    assert not (tmp_path / target / "node.json").exists()
+
+
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "has_client",
     [False, beyond("a client cannot tell it from a new one", True, raises=pytest.fail.Exception)],
