@@ -3,6 +3,7 @@
 import contextlib
 import os
 import socket
+import stat
 from pathlib import Path
 
 import structlog
@@ -17,7 +18,9 @@ logger = structlog.get_logger("quoit")
 def say_ready(file: str) -> None:
     """Announce that clients can connect, and write the process id to `file` unless that is empty. On a full
     disk, the file may remain empty."""
-    if file:
+    if file and _is_special(file):
+        logger.warning("ready_file_not_written", reason=f"{file} is not an ordinary file")
+    elif file:
         path = Path(file)
         partial = path.with_name(path.name + ".new")
         # Whoever waits for the announcement would stop the node if there was none.
@@ -39,9 +42,19 @@ def say_stopping(file: str) -> None:
 
 def remove_ready_file(file: str) -> None:
     """Take back what `say_ready` has written, in this process or in an earlier one."""
-    if file:
+    if file and not _is_special(file):
         with contextlib.suppress(OSError):
             Path(file).unlink()
+
+
+def _is_special(file: str) -> bool:
+    """Whether `file` is a device, a pipe or the like. Other programs use it, so it must not be replaced."""
+    with contextlib.suppress(OSError):
+        if not stat.S_ISREG(os.stat(file).st_mode):
+            return True
+        # /dev/stdout is such a link, and may lead to an ordinary file.
+        return os.readlink(file).startswith("/proc/self/fd/")
+    return False
 
 
 def _notify(message: str) -> None:

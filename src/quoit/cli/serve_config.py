@@ -214,4 +214,5 @@ class ServeConfig(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
     """After SIGTERM, the node [goes on](../how-to/run-a-cluster.md#restart-nodes) for at most this time while
     a shard would accept no writes without it. With `workers`, nobody waits."""
     ready_file: Annotated[str, Option(help="Write this file once clients can connect.")] = ""
-    """A file that the node writes when every shard has a leader, and removes when it stops."""
+    """A file that the node writes when every shard has a leader, and removes when it stops. If the path names
+    a device, a pipe or a directory, the node leaves it alone and logs `ready_file_not_written`."""

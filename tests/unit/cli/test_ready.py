@@ -10,11 +10,12 @@ from typing import Any
 from unittest.mock import AsyncMock, MagicMock
 
 import pytest
+from structlog.testing import capture_logs
 
 from quoit.base.errors import DiskFault, EngineDamaged
 from quoit.cli import process, workers
 from quoit.cli.config import ServeConfig
-from quoit.cli.ready import NOTIFY, say_ready
+from quoit.cli.ready import NOTIFY, remove_ready_file, say_ready, say_stopping
 from quoit.cli.worker_settings import Worker
 from quoit.runtime.output import Output
 
@@ -167,3 +168,38 @@ def test_the_file_of_a_killed_supervisor_is_gone_before_the_workers_start(
     machine = workers._Supervisor([Worker(config=config, words=[])], config, Output(io.StringIO()))
     asyncio.run(machine.run())
     assert seen == [False]
+
+
+@pytest.mark.parametrize("kind", ["pipe", "link to a pipe", "descriptor", "directory"])
+def test_a_ready_file_that_is_no_ordinary_file_is_left_alone_with_a_warning(
+    kind: str, tmp_path: Path
+) -> None:
+    """Other programs use it. As root, a node would even replace /dev/null or /dev/stdout."""
+    ready = tmp_path / "ready"
+    os.mkfifo(tmp_path / "pipe")
+    with (tmp_path / "output").open("w") as output:
+        if kind == "pipe":
+            ready = tmp_path / "pipe"
+        elif kind == "directory":
+            ready.mkdir()
+        else:
+            ready.symlink_to(f"/proc/self/fd/{output.fileno()}" if kind == "descriptor" else "pipe")
+        before = {one: one.lstat().st_mode for one in tmp_path.iterdir()}
+        with capture_logs() as logs:
+            remove_ready_file(str(ready))
+            say_ready(str(ready))
+            say_stopping(str(ready))
+    assert {one: one.lstat().st_mode for one in tmp_path.iterdir()} == before
+    assert [one["event"] for one in logs] == ["ready_file_not_written"]
+
+
+def test_a_node_announces_itself_although_the_ready_file_has_no_name(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as listener:
+        listener.bind("notify")
+        listener.setblocking(False)
+        monkeypatch.setenv(NOTIFY, "notify")
+        say_ready(".")
+        assert listener.recv(100) == b"READY=1"
