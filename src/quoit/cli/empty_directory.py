@@ -31,7 +31,7 @@ from quoit.storage.identity import IDENTITY_FILE
 from quoit.wire import handshake
 from quoit.wire.frames import FrameReader
 
-__all__ = ["check_empty", "check_joiner", "check_still_there", "has_data"]
+__all__ = ["check_empty", "check_joiner", "check_still_empty", "check_still_there", "has_data"]
 
 _MARGIN_S = 0.3
 _CALLERS_MAX = 64
@@ -60,9 +60,8 @@ def check_empty(nodes: Sequence[ServeConfig], data_dir: str, sockets: Sockets) -
             f"{data_dir} has no data, and if_empty is refuse, so no store was created."
             + _advice(first, "To create a new store")
         )
-    own = {node.node_id or 1 for node in nodes}
     # Other founders refuse an emptied directory themselves (node/rollback_guard.py).
-    if first.auto_join or any(parse_peer(peer).id not in own for peer in first.peers):
+    if first.auto_join or _lists_others(nodes):
         return
     if caller := _listen(nodes, sockets):
         raise Unusable(
@@ -90,6 +89,22 @@ def check_still_there(node: ServeConfig, place: Path) -> None:
             f"the data in {node.data_dir} were deleted or moved during the start, so no store was created; "
             "bring the directory back"
         )
+
+
+def check_still_empty(node: ServeConfig, place: Path) -> None:
+    """Raise Unusable if this founder has not listened for the others because `place` was empty, and a `file:`
+    client has created a store there since."""
+    if node.if_empty != "create" and _lists_others([node]) and _is_used(place):
+        raise Unusable(
+            f"another process has created a store in {node.data_dir} during the start, so it is not served; "
+            "if the disk is not mounted or data_dir is wrong, correct that, and start the node again"
+        )
+
+
+def _lists_others(nodes: Sequence[ServeConfig]) -> bool:
+    """Whether `peers` has a node that is none of these."""
+    own = {node.node_id or 1 for node in nodes}
+    return any(parse_peer(peer).id not in own for peer in nodes[0].peers)
 
 
 def _advice(node: ServeConfig, otherwise: str) -> str:

@@ -5,7 +5,7 @@ import secrets
 import sys
 import time
 from collections.abc import Collection, Iterable, Iterator
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -23,9 +23,10 @@ from quoit.cli.trust import ask_as_newcomer, ask_own_cluster, own_authorities
 from quoit.cluster.record import WAS_REMOVED
 from quoit.cluster.state import DEAD, JOINING, OBSERVERS_LEVEL, REMOVED, ClusterState
 from quoit.node.config import PeerAddress
+from quoit.runtime.directory import take_over
 from quoit.runtime.disk import RealDisk
 from quoit.runtime.former_peers import has_served
-from quoit.runtime.nodes_file import ClusterView, write_view
+from quoit.runtime.nodes_file import ClusterView, view_file, write_view
 from quoit.runtime.output import write_now
 from quoit.runtime.paths import exists
 from quoit.runtime.record_file import RECORD_FILE, read_record, write_record
@@ -342,10 +343,23 @@ def _ask_for_number(config: ServeConfig) -> tuple[ClusterView, str]:
     own = PeerAddress(assigned["id"], assigned["name"], config.host, *ports, config.zone)
     others = [node for node in view.nodes if node.id not in (own.id, replaced)]
     mine = msgspec.structs.replace(view, own=own.id, nodes=(*others, own))
-    disk = RealDisk(config.data_dir)
-    _note_directories(disk, assigned.get("directories", {}))  # Older releases do not send them.
-    write_view(disk, mine)
+    _store(config.data_dir, mine, assigned.get("directories", {}))  # Older releases send none.
     return mine, assigned["name"]
+
+
+def _store(data_dir: str, view: ClusterView, directories: dict[str, int]) -> None:
+    """Make the directory that of a member. Raises BadRequest if a `file:` client has created a store there
+    while the cluster was asked. With this view, that store would pass for the cluster's node 1."""
+    with take_over(Path(data_dir)) as lock, ExitStack() as stack:
+        stack.callback(lock.release)
+        if view_file(data_dir) is not None:
+            raise BadRequest(
+                f"another process has created a store in {data_dir} during the start, so node {view.own} "
+                "cannot use it; stop the programs that open the directory, and move its files away"
+            )
+        disk = RealDisk(data_dir)
+        _note_directories(disk, directories)
+        write_view(disk, view)
 
 
 def _note_directories(disk: RealDisk, directories: dict[str, int]) -> None:

@@ -20,7 +20,7 @@ from quoit.cli.arrival import find_others, say_if_spare, warn_of_one_copy
 from quoit.cli.auto_join import explain_failure, find_refusal, replaces_lost_disk
 from quoit.cli.banner import banner
 from quoit.cli.config import WORKER, ServeConfig
-from quoit.cli.empty_directory import check_still_there
+from quoit.cli.empty_directory import check_still_empty, check_still_there
 from quoit.cli.logs import configure_logging
 from quoit.cli.ready import remove_ready_file, say_ready, say_stopping
 from quoit.cli.refusal import laid_out
@@ -240,6 +240,8 @@ class _Process:
     def _check_data(self, place: Path) -> None:
         if self.expects_data:
             check_still_there(self.settings, place)
+        else:
+            check_still_empty(self.settings, place)
 
     def _catch(self, loops_handler: Any, number: int, frame: object) -> None:
         self.caught = True

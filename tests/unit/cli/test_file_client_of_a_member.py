@@ -1,15 +1,24 @@
 """A `file:` client opens the directory of a member while that is gone, or while its disk is not mounted."""
 
+import subprocess
+import sys
 from pathlib import Path
 
+import msgspec
 import pytest
 
 import quoit
+from quoit.base.errors import BadRequest
+from quoit.cli import join
 from quoit.cli.config import ServeConfig
 from quoit.cli.empty_directory import check_empty
-from quoit.cli.listening import Unusable
+from quoit.cli.listening import Unusable, known_cluster
+from quoit.cli.ports import choose
+from quoit.cli.shared import FAILED
 from quoit.cli.worker_settings import remember_workers
 from quoit.client.errors import DirectoryUnusable
+from quoit.node.config import NodeConfig, PeerAddress
+from quoit.runtime.nodes_file import view_of
 from tests.known_limits import beyond
 
 
@@ -65,3 +74,62 @@ def test_it_creates_a_store_whose_name_only_begins_like_that_of_a_worker(tmp_pat
     remember_workers(ServeConfig(data_dir=str(tmp_path), workers=2))
     write_to(tmp_path / "worker-cache")
     assert (tmp_path / "worker-cache" / "node.json").exists()
+
+
+OPENS_ITS_DIRECTORY = """
+import os, sys
+import quoit
+from quoit.cli import process, serve
+
+run_node = process.run_node
+
+def late(options, *arguments):
+    with quoit.connect(f"file:{options.data_dir}?idle_s=0") as client:
+        client.set("key", "value")
+    return run_node(options, *arguments)
+
+process.run_node = late
+process.started = lambda: os._exit(0)
+sys.exit(serve.main(sys.argv[1:]))
+"""
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("founders", "if_empty", "serves"),
+    [(2, "check", False), (2, "create", True), (1, "check", True)],
+)
+def test_a_founder_serves_a_store_that_appears_during_its_start_only_if_it_has_listened(
+    tmp_path: Path, founders: int, if_empty: str, serves: bool
+) -> None:
+    """A node and a program start together when their machine boots without the disk."""
+    resp, admin, peer = choose(5, 0)[0]
+    words = ["--data-dir", str(tmp_path), "--node-id", "1", "--if-empty", if_empty]
+    for k in range(founders):
+        words += ["--peers", f"{k + 1}=127.0.0.1:{peer + 10 * k}/{resp + 10 * k}/{admin + 10 * k}"]
+    command = [sys.executable, "-c", OPENS_ITS_DIRECTORY, *words]
+    result = subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)
+    assert result.returncode == (0 if serves else FAILED), result.stderr
+    if not serves:
+        assert "during the start" in result.stderr
+        # The next start recognizes the store by this, and listens for the other members.
+        assert [node.peer_port for node in known_cluster(tmp_path).nodes] == [0]
+
+
+@pytest.mark.slow
+def test_a_store_that_appears_during_a_join_does_not_become_a_member(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """With the cluster's list of nodes, it would pass for the cluster's node 1 at the next start."""
+    nodes = (PeerAddress(1, "n1", "127.0.0.1", 1, 2, 3),)
+    view = view_of(NodeConfig(node_id=1, cluster_id="local", nodes=nodes, lease_us=300_000), nodes)
+
+    def register(*arguments: object) -> dict[str, object]:
+        write_to(tmp_path)
+        return {"id": 2, "name": "n2"}
+
+    monkeypatch.setattr(join, "ask_as_newcomer", lambda *arguments: msgspec.to_builtins(view))
+    monkeypatch.setattr(join, "_register", register)
+    with pytest.raises(BadRequest, match="during the start"):
+        join.joined(ServeConfig(data_dir=str(tmp_path), join="127.0.0.1:3"))
+    assert [node.peer_port for node in known_cluster(tmp_path).nodes] == [0]
