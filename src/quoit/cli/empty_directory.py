@@ -158,8 +158,10 @@ def _is_of_a_file_client(node: ServeConfig) -> bool:
         stored = IDENTITY_FILE.read(RealDisk(node.data_dir))
         if stored and stored.directory > RESTORED:
             return False
+    # That server may still be creating the store. It writes the log after the list of nodes.
+    is_unfinished = not has_log(Path(node.data_dir))
     view = known_cluster(node.data_dir)
-    return view is not None and [one.peer_port for one in view.nodes] == [0]
+    return is_unfinished if view is None else [one.peer_port for one in view.nodes] == [0]
 
 
 def _listen(nodes: Sequence[ServeConfig], sockets: Sockets) -> str:

@@ -152,6 +152,18 @@ def test_a_node_that_members_call_does_not_serve_the_store_of_a_file_client(
 
 
 @pytest.mark.slow
+def test_nor_does_it_serve_one_that_the_client_is_still_creating(check, file_store):
+    """The client's server writes node.json, then nodes.json, and then the log."""
+    for file in file_store.glob("nodes.json*"):
+        file.unlink()
+    check(HELLO)  # A member that has lost only this file must not be told to move its data away.
+    for file in file_store.glob("log/*"):
+        file.unlink()
+    with pytest.raises(Unusable, match=r"a file: client has created, but node 2 on"):
+        check(HELLO)
+
+
+@pytest.mark.slow
 def test_a_store_that_has_had_ports_starts_whoever_calls(check, file_store):
     disk = RealDisk(str(file_store))
     view = read_view(disk)
