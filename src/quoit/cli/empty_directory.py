@@ -31,7 +31,9 @@ from quoit.storage.identity import IDENTITY_FILE
 from quoit.wire import handshake
 from quoit.wire.frames import FrameReader
 
-__all__ = ["check_empty", "check_joiner", "check_still_empty", "check_still_there", "has_data"]
+__all__ = [
+    "check_empty", "check_joiner", "check_still_empty", "check_still_there", "has_data", "has_joined",
+]  # fmt: skip
 
 _MARGIN_S = 0.3
 _CALLERS_MAX = 64
@@ -92,9 +94,10 @@ def check_still_there(node: ServeConfig, place: Path) -> None:
 
 
 def check_still_empty(node: ServeConfig, place: Path) -> None:
-    """Raise Unusable if this founder has not listened for the others because `place` was empty, and a `file:`
+    """Raise Unusable if this node has not listened for the others because `place` was empty, and a `file:`
     client has created a store there since."""
-    if node.if_empty != "create" and _lists_others([node]) and _is_used(place):
+    has_not_listened = node.join or node.auto_join or _lists_others([node])
+    if node.if_empty != "create" and has_not_listened and _is_used(place):
         raise Unusable(
             f"another process has created a store in {node.data_dir} during the start, so it is not served; "
             "if the disk is not mounted or data_dir is wrong, correct that, and start the node again"
@@ -126,6 +129,12 @@ def _advice(node: ServeConfig, otherwise: str) -> str:
 def has_data(node: ServeConfig) -> bool:
     """Whether the directory belongs to a node that has run, or has got its number from a cluster."""
     return _is_used(Path(node.data_dir))
+
+
+def has_joined(node: ServeConfig) -> bool:
+    """Whether this node, whose directory was empty, has got its number from a cluster. It does not ask for
+    one if a `file:` client has created a store meanwhile."""
+    return bool(node.join) and not _is_of_a_file_client(node)
 
 
 def _has_store(nodes: Sequence[ServeConfig]) -> bool:

@@ -21,7 +21,7 @@ from quoit.cli.config import (
     merged,
     settled,
 )
-from quoit.cli.empty_directory import check_empty, check_joiner, has_data
+from quoit.cli.empty_directory import check_empty, check_joiner, has_data, has_joined
 from quoit.cli.join import NotNow, joined, must_refuse_plain
 from quoit.cli.key import unsealed
 from quoit.cli.listening import Unusable, known_cluster, open_ports
@@ -122,7 +122,7 @@ def serve(
             _warn_without_secret(settings)
             options = protection.options(settings, tls_only=tls_only)
             options.ports_opened_us = opened_us if sockets else None
-            options.expects_data = had_data or bool(settings.join)
+            options.expects_data = had_data or has_joined(settings)
             options.shown = partial(shown_settings, settings, tuple(flags), tuple(named))
     except (QuoitError, OSError) as error:
         write_now(sys.stderr, f"quoit: {error}\n")

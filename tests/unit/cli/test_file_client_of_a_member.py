@@ -81,12 +81,12 @@ import os, sys
 import quoit
 from quoit.cli import process, serve
 
-run_node = process.run_node
+step = process.run_node
 
 def late(options, *arguments):
     with quoit.connect(f"file:{options.data_dir}?idle_s=0") as client:
         client.set("key", "value")
-    return run_node(options, *arguments)
+    return step(options, *arguments)
 
 process.run_node = late
 process.started = lambda: os._exit(0)
@@ -114,6 +114,20 @@ def test_a_founder_serves_a_store_that_appears_during_its_start_only_if_it_has_l
         assert "during the start" in result.stderr
         # The next start recognizes the store by this, and listens for the other members.
         assert [node.peer_port for node in known_cluster(tmp_path).nodes] == [0]
+
+
+@pytest.mark.slow
+def test_nor_does_a_listed_node_serve_one_that_appears_before_it_joins(tmp_path: Path) -> None:
+    """It would take the store for its own, and therefore not join."""
+    resp, admin, peer = choose(5, 0)[0]
+    words = ["--data-dir", str(tmp_path), "--join", f"127.0.0.1:{admin + 10}"]
+    for k in range(2):
+        words += ["--peers", f"{k + 1}=127.0.0.1:{peer + 10 * k}/{resp + 10 * k}/{admin + 10 * k}"]
+    script = OPENS_ITS_DIRECTORY.replace("process.run_node", "serve.joined")
+    command = [sys.executable, "-c", script, *words]
+    result = subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)
+    assert result.returncode == FAILED
+    assert "during the start" in result.stderr
 
 
 @pytest.mark.slow
