@@ -777,4 +777,15 @@ LOAD_MUTANTS = [
         checks="test",
         test="tests/unit/cli/test_workers.py::test_a_founder_that_has_served_may_not_found_a_store",
     ),
+    Mutant(
+        id="xEvictsEarly",
+        what="a replica frees the memory of entries that are not on its disk yet",
+        module="quoit.quorum.core",
+        function="SharedCore.evict_old",
+        old="self.stable_index, ",
+        new="self.applied_index, ",
+        checks="test",
+        test="tests/unit/node/load/test_old_entries.py"
+        "::test_a_follower_keeps_applied_entries_that_its_own_disk_lacks",
+    ),
 ]

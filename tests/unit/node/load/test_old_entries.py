@@ -51,3 +51,14 @@ def test_a_new_leader_sends_old_entries_from_its_disk():
     client = Client(cluster, away)
     assert client.ask("APPEND", "key0", "y") == b":%d\r\n" % (len(VALUE) + 1)
     assert client.ask("DBSIZE") == b":%d\r\n" % VALUES
+
+
+def test_a_follower_keeps_applied_entries_that_its_own_disk_lacks():
+    cluster = Cluster()
+    slow = cluster.follower()
+    cluster.held.add(slow)
+    write(cluster)
+    cluster.pass_s(5)
+    core = cluster.nodes[slow].replicas[0].core
+    assert core.applied_index > core.stable_index
+    assert not core.log.on_disk(core.stable_index + 1)
