@@ -197,6 +197,15 @@ def test_a_second_signal_ends_a_node_at_once(tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
+def test_a_node_outlasts_its_terminal(tmp_path: Path) -> None:
+    with Serving(tmp_path) as node:
+        node.process.send_signal(signal.SIGHUP)
+        assert client_at(node.resp).ping()
+        node.process.send_signal(signal.SIGTERM)
+        assert node.process.wait(PATIENCE_S) == 0
+
+
+@pytest.mark.slow
 def test_systemd_is_told(tmp_path: Path) -> None:
     path = str(tmp_path / "notify")
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as listener:
