@@ -12,6 +12,7 @@ import redis
 import quoit
 from tests.client.fake import FakeNode
 from tests.client.interruptions import interrupted
+from tests.known_limits import limit
 
 pytestmark = pytest.mark.skipif(redis.VERSION < (7, 2), reason="older pools need their lock")
 
@@ -58,3 +59,27 @@ def test_the_pool_does_not_wait_for_a_connection_that_it_closes() -> None:
 
     with closing(FakeNode()) as node:
         asyncio.run(main(node))
+
+
+@pytest.mark.filterwarnings("ignore:coroutine .* was never awaited")
+@limit("the exception can come just after the client has taken its lock")
+def test_a_single_connection_is_unlocked_after_an_exception_at_any_place() -> None:
+    raised = []
+
+    def handler() -> None:
+        raised.append(None)
+        raise KeyboardInterrupt
+
+    async def main() -> None:
+        url = f"memory:{uuid.uuid4().hex}"
+        for place in itertools.count(1):
+            db: Any = await quoit.connect_async(url, single_connection_client=True)
+            with suppress(KeyboardInterrupt), interrupted(place, handler):
+                await db.echo(place)
+            is_locked = db._single_conn_lock.locked()
+            await db.aclose()
+            assert not is_locked
+            if len(raised) < place:
+                break
+
+    asyncio.run(main())
