@@ -16,6 +16,7 @@ from quoit.copying.store import Store
 __all__ = ["SETTING", "Notifications", "restore_setting"]
 
 SETTING = "notify-keyspace-events"
+_GET = ("CONFIG", "GET", SETTING)
 _CHANNELS = "__keyspace@*__:*"
 _NEEDED = "Kg$lshzxet"
 _WITHOUT_WRITER = frozenset((b"expired", b"hexpired", b"del", b"evicted", b"keymiss"))
@@ -26,7 +27,11 @@ _CATCH_UP_S = 2.0
 
 def _setting(source: Store) -> str | None:
     """The source's setting, or None if it does not tell."""
-    (reply,) = source.ask(0, [("CONFIG", "GET", SETTING)])
+    (reply,) = source.ask(0, [_GET])
+    return _shown(reply)
+
+
+def _shown(reply: object) -> str | None:
     return reply[1].decode() if isinstance(reply, list) and reply else None
 
 
@@ -90,10 +95,12 @@ class Notifications(Listener):
         if found is not None and not _flags(found) >= set(_NEEDED):
             ours = found + _NEEDED
             self._ledger.note(SETTING, json.dumps([found, ours]))
-            (reply,) = self._source.ask(0, [("CONFIG", "SET", SETTING, ours)])
+            reply, after = self._source.ask(0, [("CONFIG", "SET", SETTING, ours), _GET])
             if isinstance(reply, Exception):
                 self._ledger.note(SETTING, None)
                 raise Unsuitable(f"{self._source.says(reply)}; --follow needs {SETTING} KA there")
+            # The source may show other flags than it got: in Redis 6.0, A lacks d, and in 7.0 it hides n.
+            self._ledger.note(SETTING, json.dumps([found, _shown(after) or ours]))
             self._lose()
         self._check_s = time.monotonic() + _CHECK_S
 
