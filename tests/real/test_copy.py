@@ -23,6 +23,7 @@ from quoit.copying.errors import Refused
 from quoit.copying.move import move
 from quoit.copying.replication import Replication
 from quoit.copying.store import Store
+from quoit.data.keys import physical_key
 from quoit.runtime.lost import note_loss
 from tests.compare.real import FAR_S, commands, serve
 from tests.real.nodes import PATIENCE_S, Cluster, Repeating, client_at, port_of, sure, until
@@ -587,6 +588,18 @@ def test_a_source_that_has_lost_keys_is_not_copied_without_a_warning(then, new, 
     for source, target in ((then, new), (new, then)):
         assert copy(source.url, target.url, "--check", "--json") == 0
         assert json.loads(capsys.readouterr().out)["data"]["lost"] == (source is then)
+
+
+def test_a_lost_key_of_the_target_is_replaced_only_after_its_deletion(then, new, tmp_path, capsys):
+    """docs/how-to/back-up-and-restore.md states this limit."""
+    key = physical_key(0, b"a")
+    note_loss(tmp_path / "then" / "data.damaged-1", "a bad block", [(key, key + b"\0")])
+    new.play("SET a 1")
+    assert copy(new.url, then.url, "--replace") != 0
+    assert "LOST" in "".join(capsys.readouterr())
+    then.play("DEL a")
+    assert copy(new.url, then.url, "--replace") == 0
+    assert then.call("GET", "a") == b"1"
 
 
 def test_a_replica_is_still_followed_after_two_failovers(old, unusual, new, follow):

@@ -1,6 +1,7 @@
 """Limits that docs/explanation/storage-and-damage.md states under "When no other node has the data"."""
 
 import random
+import shutil
 from contextlib import closing
 from unittest.mock import Mock
 
@@ -15,6 +16,7 @@ from quoit.runtime.quarantine import Quarantine
 from quoit.runtime.table_end import find_sessions, renew_ends
 from quoit.shard.state import ShardState
 from quoit.storage.engine import RocksEngine
+from tests.known_limits import beyond
 from tests.unit.runtime.test_lost_pages import add_table, opened
 from tests.unit.runtime.test_salvage import log_between
 from tests.unit.runtime.test_table_end import spoil_end
@@ -153,3 +155,17 @@ def test_a_table_gets_no_new_end_if_its_last_key_is_very_long(tmp_path, key_byte
     (table,) = tmp_path.glob("*.sst")
     spoil_end(table)
     assert bool(renew_ends(tmp_path, find_sessions(tmp_path))) == fits
+
+
+@pytest.mark.parametrize(
+    "is_accepted", [True, beyond("the mark of a deletion outlasts the loss", False)]
+)
+def test_erasure_removes_the_name_of_a_deleted_key_in_the_damaged_slots(salvaged, is_accepted):
+    """docs/how-to/audit-and-erase.md states this limit. `is_accepted` is the state at the deletion."""
+    if is_accepted:
+        shutil.rmtree(kept_at(salvaged, 1))
+    delete(salvaged, KEYS[:1])
+    shutil.rmtree(kept_at(salvaged, 1), ignore_errors=True)
+    with opened(salvaged) as engine:
+        engine.erase()
+        assert not [key for key, _ in engine.scan(b"", b"z") if key.endswith(KEYS[0])]

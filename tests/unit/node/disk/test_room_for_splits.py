@@ -3,6 +3,7 @@
 import pytest
 
 from quoit.node.frames import Frame, encode_frame
+from tests.known_limits import beyond
 from tests.unit.node.disk.test_full_disk import fill
 from tests.unit.node.harness import Client, Cluster
 from tests.unit.node.splits.test_splitting import HALF, OK
@@ -172,3 +173,17 @@ def test_a_split_does_not_wait_for_a_node_that_is_away():
     assert cluster.members[cluster.leader()].splitting.begin(0, HALF, 1, 0) == ""
     cluster.pass_ms(200)
     assert epochs(cluster) == {1}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("size", [3, beyond("a split does not wait for a disk that has room", 2)])
+def test_the_new_half_serves_while_the_flush_of_one_voter_hangs(size):
+    cluster = Cluster(size)
+    client = split_beside(cluster, [], [cluster.follower()])
+    ticket = client.send("GET", "a")
+    cluster.pass_s(6)
+    cluster.still.clear()
+    cluster.pass_s(2)
+    if client.ask("GET", "a") != ONE:
+        pytest.fail("the end of the flush has not helped")
+    assert client.replies[ticket] == ONE
