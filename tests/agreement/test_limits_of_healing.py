@@ -1,0 +1,103 @@
+"""A replica has lost its log and its mark, and a replaced leader counts an acknowledgement from before that.
+docs/explanation/storage-and-damage.md states this limit."""
+
+import pytest
+
+from tests.agreement.cluster import Cluster, T
+from tests.agreement.test_forgotten_promises import beat, exchange, lose
+from tests.known_limits import beyond
+
+
+def hold_acknowledgements(cluster, leader, follower):
+    """Let the follower accept the leader's entries, and take its replies off the bus."""
+    appends = [one for one in cluster.bus if one[:2] == (leader, follower)]
+    cluster.bus = [one for one in cluster.bus if one not in appends]
+    for append in appends:
+        cluster.deliver(append)
+    cluster.persist(follower)
+    replies = [one for one in cluster.bus if one[:2] == (follower, leader)]
+    cluster.bus = [one for one in cluster.bus if one not in replies]
+    assert cluster.core(follower).last_index == cluster.core(leader).last_index
+    return replies
+
+
+@pytest.mark.parametrize(
+    "arrives", [False, beyond("a late acknowledgement hides an election", True)]
+)
+def test_a_paxos_leader_of_five_loses_no_write_while_a_candidate_counts_a_forgotten_promise(
+    arrives,
+):
+    cluster = Cluster(5, protocol="paxos", lease_enabled=False)
+    leader = cluster.elect(1)
+    cluster.propose(1, b"open")
+    acknowledgements = hold_acknowledgements(cluster, 1, 5)
+    cluster.settle(1, 2)
+    cluster.campaign(5)
+    while cluster.core(5).role != "candidate":
+        exchange(cluster, 3, 4, 5)
+    [prepare] = [one for one in exchange(cluster, 3, 5) if one[1] == 4]
+    exchange(cluster, 3, 5)
+    assert cluster.core(3).term == cluster.core(5).term > leader.term
+
+    lose(cluster, 3, "all")
+    cluster.lost = lambda message: {*message[:2]} == {1, 4}
+    leader.patient_us = cluster.now_us + 2 * T
+    beat(cluster, 1, 2, 3, 4)
+    for message in acknowledgements if arrives else ():
+        cluster.deliver(message)
+    beat(cluster, 1, 2, 3, 4)
+    cluster.propose(1, b"acknowledged")
+    cluster.settle(1, 2, 3)
+
+    cluster.now_us += T
+    cluster.deliver(prepare)
+    cluster.settle(4, 5)  # The harness checks that the new leader has every chosen entry.
+    assert cluster.core(5).is_leader
+
+
+@pytest.mark.parametrize(
+    "arrives",
+    [
+        "never",
+        beyond("a late acknowledgement hides an election", "late"),
+        beyond("an open entry from before the damage passes for a new one", "early"),
+    ],
+)
+def test_a_removed_write_all_leader_heals_no_replica_that_lacks_an_acknowledged_write(arrives):
+    cluster = Cluster(3, protocol="paxos", quorum="all")
+    removal = cluster.change(1, cluster.elect(1).members.without(1))
+    while 1 in cluster.core(1).members.voters:
+        exchange(cluster, 1, 2, 3)
+    cluster.crash(1)  # It has told 3 that its removal is chosen, but has not recorded that.
+    cluster.settle(1, 3)
+    cluster.start(1)
+    cluster.drain(1)
+    acknowledgements = []
+
+    def is_held(message):
+        is_last = getattr(message[2], "ok", False) and message[2].match > removal
+        if is_last:
+            acknowledgements.append(message)
+        return is_last
+
+    cluster.lost = is_held
+    cluster.campaign(1)
+    beat(cluster, 1, 2)
+    cluster.lost = lambda message: False
+    assert acknowledgements
+    for message in acknowledgements if arrives == "early" else ():
+        cluster.deliver(message)
+    cluster.bus = []
+    cluster.elect(2, 2, 3)
+    beat(cluster, 2, 3)
+    index, term = cluster.propose(2, b"acknowledged")
+    cluster.settle(2, 3)
+    assert cluster.last_committed == index
+
+    lose(cluster, 3, "all")
+    cluster.core(1).patient_us = cluster.now_us + 2 * T  # as with a longer time-out
+    beat(cluster, 1, 3)
+    for message in acknowledgements if arrives == "late" else ():
+        cluster.deliver(message)
+    beat(cluster, 1, 3)
+    assert cluster.core(3).damaged or cluster.core(3).term_at(index) == term
