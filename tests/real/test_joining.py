@@ -420,15 +420,13 @@ def test_a_new_worker_joins_when_the_node_at_its_address_is_back(nodes: Nodes) -
     until(lambda: ask_cluster(first, "/v1/nodes/db-3")["record"]["state"] == "live")
 
 
-@pytest.mark.parametrize("names_cluster", [False, True])
-def test_a_new_worker_does_not_join_another_cluster_with_the_same_secret(
-    nodes: Nodes, names_cluster: bool
-) -> None:
+def add_worker_at_another_cluster(nodes: Nodes, own_id: str, names_cluster: bool) -> str:
+    """Start the third worker of a machine with the wrong `--join`, and return that address."""
     ports = choose(10, 0)
     own, other = (f"127.0.0.1:{one[1]}" for one in ports[:2])
     machine = [*port_flags(ports[2]), "--name", "db", *["--cluster-id", "a"] * names_cluster]
-    for name, place in zip("ab", ports, strict=False):
-        nodes.launch(name, *port_flags(place), "--cluster-id", name)
+    for name, cluster_id, place in zip("ab", (own_id, "b"), ports, strict=False):
+        nodes.launch(name, *port_flags(place), "--cluster-id", cluster_id)
     nodes.wait_ready("a", "b")
     nodes.launch("db", *machine, "--join", own, "--workers", "2")
     nodes.wait_ready("db")
@@ -436,8 +434,22 @@ def test_a_new_worker_does_not_join_another_cluster_with_the_same_secret(
     nodes.running["db"].wait(PATIENCE_S)
     nodes.launch("db", *machine, "--join", other, "--workers", "3")
     nodes.wait_ready("db")
+    return other
+
+
+@pytest.mark.parametrize("names_cluster", [False, True])
+def test_a_new_worker_does_not_join_another_cluster_with_the_same_secret(
+    nodes: Nodes, names_cluster: bool
+) -> None:
+    other = add_worker_at_another_cluster(nodes, "a", names_cluster)
     names = [one["record"]["name"] for one in ask_cluster(other, "/v1/nodes")]
     assert "db-3" not in names
+
+
+def test_a_new_worker_of_a_cluster_called_local_joins_another_one(nodes: Nodes) -> None:
+    """docs/how-to/change-a-cluster.md states this limit."""
+    other = add_worker_at_another_cluster(nodes, "local", names_cluster=False)
+    until(lambda: "db-3" in [one["record"]["name"] for one in ask_cluster(other, "/v1/nodes")])
 
 
 @pytest.mark.parametrize("workers", ["1", "2"])

@@ -20,6 +20,7 @@ from quoit.cluster.state import DEAD, REMOVED, SECURITY_LEVEL, Job, NodeRecord
 from quoit.data.users import User
 from quoit.placement.plan import Step
 from quoit.wire.handshake import PROTOCOL
+from tests.known_limits import beyond
 from tests.unit.cluster.site import Site
 from tests.unit.node.damage.test_wrong_record import Remembering
 from tests.unit.node.harness import Cluster
@@ -77,7 +78,8 @@ def test_it_does_not_stop_a_node_that_was_taken_back(protocol, settings):
     assert not record.is_current(cluster.clock.us)
 
 
-def test_it_does_not_go_on_with_a_job_that_was_cancelled():
+@pytest.mark.parametrize("seconds", [7, beyond("its reports outlast a short pause", 1)])
+def test_it_does_not_go_on_with_a_job_that_was_cancelled(seconds):
     site = Site(size=6, shards=1)
     cluster = site.cluster
     site.settings(rebalance=False, split=False)
@@ -98,7 +100,7 @@ def test_it_does_not_go_on_with_a_job_that_was_cancelled():
     cluster.start(2)
     site.until(lambda: any(one.cluster.leads for one in cluster.members.values()))
     apply(cluster, EndJob(site.state.running().id, "cancelled"))
-    site.wait(7)
+    site.wait(seconds)
     frozen.thaw(4)
     cluster.connect(1, 2)
     cluster.slow.add((2, 1))

@@ -1,8 +1,10 @@
 """The limit in docs/how-to/change-a-cluster.md: a move by hand may give one zone most voters of a shard."""
 
+import msgspec
 import pytest
 
 from quoit.base.slots import META_SHARD
+from quoit.cli.status import sentence
 from quoit.cluster.observed import fingerprint
 from quoit.cluster.planning import begin_plan
 from tests.known_limits import beyond
@@ -37,3 +39,14 @@ def test_the_zones_are_restored_after_a_move_by_hand(applies):
     site.wait(12)
     assert site.all_well()
     assert zones() == ["a", "b", "c"]
+
+
+def test_the_status_counts_nodes_that_can_be_lost_even_if_they_share_a_zone():
+    """The workers of a machine share its zone, and fail together."""
+    site = Site(3, shards=1)
+    for name in ("n1", "n2"):
+        site.command("set", name, zone="machine")
+    site.wait(2)
+    healthy, text = sentence(msgspec.to_builtins(site.cluster.members[3].status()))
+    assert healthy
+    assert "you can lose 1 more node" in text
