@@ -24,6 +24,8 @@ _COMMAND = "command_"
 _WIDTH_MIN = 10
 _WIDTH_MAX = 80
 """In `.mode column`, a longer value shifts the rest of its own row, instead of widening all rows."""
+_READS_MAX = 50
+"""How deeply `.read` may nest. Much deeper, Python's own limit could end a statement in its commit."""
 _OFFERED = frozenset((
     "bail", "colour", "echo", "encoding", "exit", "header", "headers", "help", "indices", "mode", "nullvalue",
     "output", "print", "prompt", "quit", "read", "schema", "separator", "tables", "width",
@@ -60,6 +62,7 @@ class SqlShell(Shell):
     _fitting_widths  in `.mode column`, the widths for the result that is being printed
     _closing         what ends the quote or comment that a script's latest line has left open, or ""
     _lines           what a script has given so far of its latest statement
+    _reads           how many files `.read` is running
     """
 
     widths: list[int]
@@ -74,6 +77,7 @@ class SqlShell(Shell):
         self._closing = ""
         self._lines: list[str] = []
         self._fitting_widths: list[int] = []
+        self._reads = 0
 
     def run(self, given: list[str]) -> None:
         """Run these statements and commands, or else those of standard input."""
@@ -248,7 +252,16 @@ class SqlShell(Shell):
 
     def command_read(self, cmd: list[str]) -> None:
         """read FILE: Runs the statements and commands in a file"""
-        super().command_read([expanded(one) for one in cmd])  # type: ignore[no-untyped-call]
+        if self._reads >= _READS_MAX:
+            raise self.Error(
+                f".read cannot nest more than {_READS_MAX} files, and the earlier statements have run; "
+                "check whether a file reads itself"
+            )
+        self._reads += 1
+        try:
+            super().command_read([expanded(one) for one in cmd])  # type: ignore[no-untyped-call]
+        finally:
+            self._reads -= 1
 
     def command_output(self, cmd: list[str]) -> None:
         """output FILE: Writes results to a file, or with `stdout` to the screen again"""

@@ -920,3 +920,17 @@ def test_a_truncated_copy_of_a_database_in_use_is_refused(sql, tmp_path, has_wal
         if has_wal:
             shutil.copy(f"{file}-wal", f"{copy}-wal")
     assert sql("import", "shop", copy) == 2
+
+
+def test_a_script_that_reads_itself_ends_with_an_error(sql, tmp_path, capsys):
+    script = tmp_path / "script"
+    script.write_text(f"insert into t values (1);\n.read {script}\n")
+    assert sql("shop", "create table t(x)", f".read {script}") == 1
+    assert "reads itself" in capsys.readouterr().err
+    assert sql("shop", "select count(*) from t") == 0
+    assert capsys.readouterr().out == "50\n"
+
+
+def test_only_nested_files_count_toward_the_limit_of_read(sql, tmp_path):
+    (tmp_path / "script").write_text("select 1;\n")
+    assert sql("shop", *[f".read {tmp_path}/script"] * 51) == 0
