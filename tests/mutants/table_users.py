@@ -395,4 +395,15 @@ USER_MUTANTS = [
         test="tests/unit/gateways/admin/test_used_tokens.py"
         "::test_no_node_gives_the_secret_for_a_used_token",
     ),
+    Mutant(
+        id="xAddsContract",
+        what="a user with limited keys adds a contract, which reaches all keys",
+        module="quoit.node.fanout",
+        function="_Gather._change_together",
+        old=", rights=self.rights",
+        new="",
+        checks="test",
+        test="tests/users/test_rights_to_libraries.py"
+        "::test_a_user_cannot_read_the_keys_of_others_through_a_contract",
+    ),
 ]  # fmt: skip

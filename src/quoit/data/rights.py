@@ -6,6 +6,7 @@ answers are those of Redis (tests/compare/test_rights.py), except that these are
  - malformed commands whose keys cannot be found;
  - XCLAIM and XAUTOCLAIM without the right to read, because they return entries;
  - commands that show the keys or values of other users, unless the user may read all keys;
+ - new contracts, unless the user has all keys or a rule that names FUNCTION (commands/functions.py asks);
  - PUBLISH on the channels in which Sentinel announces addresses, without the right `quoit|operate`.
 """
 
@@ -121,6 +122,7 @@ class _Compiled:
         self._patterns = {glob.pattern for glob in channels}
         self._hears_all = any(glob.everything for glob in channels)
         self.reads_all = any("R" in access and glob.everything for access, glob in self.keys)
+        self.uses_all = any(access == "RW" and glob.everything for access, glob in self.keys)
         self._allowed: dict[str, bool | list[bytes]] = {}
         self._usable: dict[str, _Matches] = {}
 
@@ -181,8 +183,7 @@ class _Compiled:
     def _key_denial(self, spec: Spec, args: list[bytes]) -> tuple[int, Denial] | None:
         keys = keys_of(spec, args)
         if not keys and "no_mandatory_keys" not in spec.flags:
-            is_free = any(access == "RW" and glob.everything for access, glob in self.keys)
-            return None if is_free else (0, Denial("key", b""))
+            return None if self.uses_all else (0, Denial("key", b""))
         needs = _needs(spec, args)
         for place, key in enumerate(keys):
             if not self.may_use(key, needs[min(place, len(needs) - 1)]):
@@ -266,6 +267,15 @@ class Rights:
     def may_run(self, name: str) -> bool:
         """Whether the user may run the command with this full name in lower case, if it needs no keys."""
         return any(selector.allowed(name) is True for selector in self._selectors)
+
+    def may_add_contracts(self, name: str) -> bool:
+        """Whether the subcommand of FUNCTION with this full name may bring contracts, which reach all keys. A
+        category such as @write is not enough for that, because in Redis it leaves a user's keys limited."""
+        return any(
+            one.allowed(name) is True
+            and (one.uses_all or not {"+function", f"+{name}"}.isdisjoint(one.commands))
+            for one in self._selectors
+        )
 
     def sees(self, key: bytes) -> bool:
         """Whether the user may learn that this key exists or has changed."""

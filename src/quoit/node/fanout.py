@@ -222,7 +222,7 @@ def await_leader(
 class _Gather(_FanOut):
     """Combines the replies to all parts of a command.
 
-    db, proto, numbering  those of the session when the client sent the command
+    db, proto, numbering, rights  those of the session when the client sent the command
     slots      shard -> its first and last slot, when it was asked last
     apart      whether each shard has to change its libraries alone, because a node of an older release leads
                one of them
@@ -231,8 +231,8 @@ class _Gather(_FanOut):
     """
 
     __slots__ = (
-        "apart", "args", "db", "kind", "missing", "numbering", "parts", "proto", "ran", "shards",
-        "slots", "write",
+        "apart", "args", "db", "kind", "missing", "numbering", "parts", "proto", "ran", "rights",
+        "shards", "slots", "write",
     )  # fmt: skip
 
     def __init__(
@@ -243,6 +243,7 @@ class _Gather(_FanOut):
         self.db = session.db
         self.proto = session.proto
         self.numbering = session.numbering
+        self.rights = session.rights
         self.kind = spec.fanout
         self.write = spec.write
         self.apart = False
@@ -257,7 +258,8 @@ class _Gather(_FanOut):
             return
         router, session, spec = self.dispatcher.router, self.session, self.spec
         changes = _changes_libraries(spec, self.args)
-        if changes and len(router.all_shards) > 1 and not self.apart:
+        # Only a transaction carries the client's rights.
+        if changes and (len(router.all_shards) > 1 or self.rights) and not self.apart:
             self._change_together()
             return
         # FUNCTION and SCRIPT concern no database, so every shard runs them.
@@ -292,7 +294,7 @@ class _Gather(_FanOut):
         if once is None:
             home = next((one for one in shards if one in serving), home)
         self.shards, self.parts, self.missing = [home], [b""], 1
-        transaction = Transaction({}, [command], alone=True)
+        transaction = Transaction({}, [command], alone=True, rights=self.rights)
         self._send(home, Item(self, 0, SPANNING, transaction, self.db, self.proto, once))
 
     def _has_run(self, slot: int) -> bool:
@@ -557,6 +559,8 @@ def fan_out(
     )
     if not kind or spec.name in ("FLUSHDB", "FLUSHALL") or needs_receipt:
         transaction = Transaction({}, [(db, spec, args)], alone=True)
+        if needs_receipt:
+            transaction.rights = session.rights
         shards = router.transaction({}, transaction.commands)
         return dispatcher.submit_on(session, ticket, transaction, shards)
     if (error := _length_error(spec, args)) is not None:

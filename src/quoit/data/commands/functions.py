@@ -120,7 +120,19 @@ def _check_contracts(view: View, name: bytes, own: list[Contract], context: Cont
             raise CommandError(f"ERR Contract {_plain(one.name)} already exists")
 
 
-def _load(view: View, options: list[bytes], context: Context) -> bytes:
+def _check_author(command: str, context: Context) -> None:
+    """Raise CommandError unless the client may add contracts with this command."""
+    rights = context.rights
+    if rights is not None and not rights.may_add_contracts(command):
+        raise CommandError(
+            "NOPERM contracts reach all keys, nothing was changed; to add one, a user needs the rule ~* "
+            f"or +{command}"
+        )
+
+
+def _load(
+    view: View, options: list[bytes], context: Context, command: str = "function|load"
+) -> bytes:
     source = options[-1]
     for option in options[:-1]:
         if option.upper() != b"REPLACE":
@@ -138,6 +150,8 @@ def _load(view: View, options: list[bytes], context: Context) -> bytes:
     functions, registered = lua.load(copy, body(source), view, context)
     own = [Contract(contract, keys, name, known) for contract, keys in registered]
     if own:
+        if own != [one for one in contracts(view) if one.library == name]:
+            _check_author(command, context)
         _check_contracts(view, name, own, context)
     elif not functions:
         raise CommandError("ERR No functions registered")
@@ -239,7 +253,7 @@ def _restore(view: View, args: list[bytes], context: Context) -> None:
     for source in sources:
         if context.scripts.now_us() > until_us:
             raise Overdue(limits.TRANSACTION_US)
-        _load(view, [source], context)
+        _load(view, [source], context, "function|restore")
 
 
 def _stats(view: View, proto: int) -> bytes:
