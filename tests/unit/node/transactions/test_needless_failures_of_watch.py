@@ -1,0 +1,31 @@
+"""EXEC can fail although a watched key has been missing all the time (docs/reference/commands.md)."""
+
+import pytest
+
+from tests.known_limits import beyond
+from tests.unit.node.harness import Client, Cluster
+
+DONE = b"*1\r\n+OK\r\n"
+
+
+@pytest.mark.parametrize("deleted", ["{b}other", beyond("deletions count by slot", "{a}other")])
+def test_the_deletion_of_another_key_does_not_fail_an_exec(deleted):
+    cluster = Cluster(1)
+    watcher, other = Client(cluster, 1), Client(cluster, 1)
+    other.ask("SET", deleted, "v")
+    watcher.watch(b"{a}lock")
+    other.ask("DEL", deleted)
+    assert watcher.transact("SET {a}lock mine") == DONE
+
+
+@pytest.mark.parametrize(
+    "line", ["DEL other", beyond("a flush counts for all databases", "FLUSHDB")]
+)
+def test_a_change_of_another_database_does_not_fail_an_exec(line):
+    cluster = Cluster(1)
+    watcher, other = Client(cluster, 1), Client(cluster, 1)
+    other.session.db = 1
+    other.ask("SET", "other", "v")
+    watcher.watch(b"lock")
+    other.ask(*line.split())
+    assert watcher.transact("SET lock mine") == DONE
