@@ -186,9 +186,11 @@ def _repair(
         versions = _read_all(data) if read_data and exists(data / "CURRENT") else None
         missing = _search_index(data) if read_data or accept_loss else {}
         has_readers = accept_loss and read_wanted(RealDisk(str(directory / "log"))) > 0
-        copy = None
-        with suppress(Corruption, DiskFault):  # The node reports that, too.
+        copy, outlook = None, "The node can be started."
+        try:
             copy = read_record(RealDisk(str(directory)))
+        except (Corruption, DiskFault):
+            outlook = f"{RECORD_FILE.name} cannot be read; delete it, and the node can be started."
         kept = _keep(directory) if accept_loss else None
         try:
             # RocksDB would create a missing folder without syncing its parent.
@@ -226,7 +228,7 @@ def _repair(
             f"another one. Otherwise the node can be started, but prefer a backup.{_where(kept)}"
         )
     found = "the log is sound" if has_log else "there was no log, so writes may be missing"
-    text = f"{recovery.mended or found}. The node can be started."
+    text = f"{recovery.mended or found}. {outlook}"
     if kept is not None and recovery.lost:
         text += _where(kept)
         warnings = [_READERS] if has_readers else []

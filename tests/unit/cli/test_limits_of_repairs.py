@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from quoit.backup.new_store import build_store
-from quoit.base.errors import Corruption, DataLost
+from quoit.base.errors import DataLost
 from quoit.cli import main
 from quoit.cluster.changes import BeginMerge, DeleteUsers
 from quoit.cluster.state import ClusterState
@@ -140,15 +140,15 @@ def test_a_repair_of_a_copy_leaves_the_original_alone(tmp_path: Path, follows: b
     assert ask(store, "GET", UPPER) == ONE
 
 
-@pytest.mark.parametrize(
-    "file", ["intact", beyond("a repair ignores the file", "unreadable", raises=Corruption)]
-)
-def test_a_node_starts_if_the_repair_says_so(restored: Path, file: str) -> None:
+@pytest.mark.parametrize("file", ["intact", "unreadable"])
+def test_a_node_starts_after_what_the_repair_advises(restored: Path, file: str, capsys) -> None:
     if file == "unreadable":
         for path in restored.glob("record.json*"):
             path.write_bytes(b"{")
-    if main.dispatch(["repair", str(restored)]) == 0:
-        assert ask(restored, "GET", "a") == ONE
+    assert main.dispatch(["repair", str(restored)]) == 0
+    if "record.json cannot be read; delete it" in capsys.readouterr().out:
+        (restored / "record.json").unlink()
+    assert ask(restored, "GET", "a") == ONE
 
 
 @pytest.mark.parametrize(
