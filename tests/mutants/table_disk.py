@@ -1291,8 +1291,8 @@ DISK_MUTANTS = [
         what="after an error of the disk, a node starts without its stored password",
         module="quoit.cli.securing",
         function="protect",
-        old="is_file(home / name)",
-        new="os.path.isfile(home / name)",
+        old="if is_file(home / name)",
+        new="if os.path.isfile(home / name)",
         checks="test",
         test="tests/unit/runtime/test_each_failed_lookup.py::"
         "test_a_node_keeps_its_secret_and_its_password",

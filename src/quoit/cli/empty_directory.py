@@ -23,6 +23,7 @@ from quoit.cli.listening import Unusable, bind_ports, close_all, known_cluster
 from quoit.node.rollback_guard import RESTORED
 from quoit.runtime.disk import RealDisk
 from quoit.runtime.former_peers import has_log, has_served
+from quoit.runtime.nodes_file import ClusterView
 from quoit.runtime.paths import may_exist
 from quoit.runtime.ports import Sockets
 from quoit.runtime.record_file import RECORD_FILE
@@ -32,31 +33,26 @@ from quoit.wire import handshake
 from quoit.wire.frames import FrameReader
 
 __all__ = [
-    "check_empty", "check_joiner", "check_still_empty", "check_still_there", "has_data", "has_joined",
+    "check_empty", "check_file_store", "check_joiner", "check_no_file_store", "check_still_there",
+    "has_data", "is_used",
 ]  # fmt: skip
 
 _MARGIN_S = 0.3
 _CALLERS_MAX = 64
 
 
-def check_empty(nodes: Sequence[ServeConfig], data_dir: str, sockets: Sockets) -> None:
+def check_empty(nodes: Sequence[ServeConfig], data_dir: str, sockets: Sockets) -> bool:
     """Raise Unusable if these nodes of one machine would create a store in `data_dir`, and must not.
-    `sockets` are their ports that are already open."""
+    `sockets` are their ports that are already open. Returns whether they may serve a store that a `file:`
+    client has created, or creates before they have the directory's lock."""
     first = nodes[0]
     if first.if_empty == "create":
-        return
+        return True
     if _has_store(nodes):
         # `join` does not prevent this, because a node with data and a list of peers does not join.
-        if _is_of_a_file_client(first) and (caller := _listen(nodes, sockets)):
-            raise Unusable(
-                f"{data_dir} has only a store that a file: client has created, but {caller} expects a "
-                "member of its cluster at this address. Programs would take this store for that cluster, "
-                "so it is not served. Stop the programs that open the directory, and move its files away."
-                + _advice(first, "To serve this store all the same")
-            )
-        return
+        return check_file_store(nodes, data_dir, sockets)
     if first.join:
-        return
+        return False
     if first.if_empty == "refuse":
         raise Unusable(
             f"{data_dir} has no data, and if_empty is refuse, so no store was created."
@@ -64,13 +60,37 @@ def check_empty(nodes: Sequence[ServeConfig], data_dir: str, sockets: Sockets) -
         )
     # Other founders refuse an emptied directory themselves (node/rollback_guard.py).
     if first.auto_join or _lists_others(nodes):
-        return
+        return False
     if caller := _listen(nodes, sockets):
         raise Unusable(
             f"{data_dir} has no data, but {caller} expects a member of its cluster at this address. "
             "Programs would take an empty store for that cluster, so none was created."
             + _advice(first, "To create a new store all the same")
         )
+    return True
+
+
+def check_file_store(nodes: Sequence[ServeConfig], data_dir: str, sockets: Sockets) -> bool:
+    """Raise Unusable if the first of these nodes has the store of a `file:` client, and members of a cluster
+    look for them. Returns whether it may serve such a store."""
+    first = nodes[0]
+    place = Path(first.data_dir)
+    if first.if_empty == "create":
+        return True
+    # A restored or copied store may lack the log of a client's server, until a client opens it.
+    had_no_ports = False
+    with suppress(QuoitError, OSError):  # The node reports that when it opens the directory.
+        had_no_ports = _has_no_ports(known_cluster(place))
+    if not _is_of_a_file_client(place):
+        return had_no_ports
+    if caller := _listen(nodes, sockets):
+        raise Unusable(
+            f"{data_dir} has only a store that a file: client has created, but {caller} expects a "
+            "member of its cluster at this address. Programs would take this store for that cluster, "
+            "so it is not served. Stop the programs that open the directory, and move its files away."
+            + _advice(first, "To serve this store all the same")
+        )
+    return True
 
 
 def check_joiner(worker: ServeConfig) -> None:
@@ -86,18 +106,17 @@ def check_joiner(worker: ServeConfig) -> None:
 
 def check_still_there(node: ServeConfig, place: Path) -> None:
     """Raise Unusable if the data with which this node passed the other checks are gone from `place`."""
-    if not _is_used(place):
+    if not is_used(place):
         raise Unusable(
             f"the data in {node.data_dir} were deleted or moved during the start, so no store was created; "
             "bring the directory back"
         )
 
 
-def check_still_empty(node: ServeConfig, place: Path) -> None:
-    """Raise Unusable if this node has not listened for the others because `place` was empty, and a `file:`
-    client has created a store there since."""
-    has_not_listened = node.join or node.auto_join or _lists_others([node])
-    if node.if_empty != "create" and has_not_listened and _is_used(place):
+def check_no_file_store(node: ServeConfig, place: Path) -> None:
+    """Raise Unusable if a `file:` client has created a store in `place`. This is for a node that has not
+    listened for the others, because its directory was empty or had its own data."""
+    if _is_of_a_file_client(place):
         raise Unusable(
             f"another process has created a store in {node.data_dir} during the start, so it is not served; "
             "if the disk is not mounted or data_dir is wrong, correct that, and start the node again"
@@ -128,13 +147,7 @@ def _advice(node: ServeConfig, otherwise: str) -> str:
 
 def has_data(node: ServeConfig) -> bool:
     """Whether the directory belongs to a node that has run, or has got its number from a cluster."""
-    return _is_used(Path(node.data_dir))
-
-
-def has_joined(node: ServeConfig) -> bool:
-    """Whether this node, whose directory was empty, has got its number from a cluster. It does not ask for
-    one if a `file:` client has created a store meanwhile."""
-    return bool(node.join) and not _is_of_a_file_client(node)
+    return is_used(Path(node.data_dir))
 
 
 def _has_store(nodes: Sequence[ServeConfig]) -> bool:
@@ -154,23 +167,28 @@ def _has_only_waited(node: ServeConfig) -> bool:
     return False
 
 
-def _is_used(place: Path) -> bool:
+def is_used(place: Path) -> bool:
+    """Like `has_data`, for a directory."""
     return may_exist(place / "node.json") or may_exist(place / "nodes.json") or has_log(place)
 
 
-def _is_of_a_file_client(node: ServeConfig) -> bool:
+def _is_of_a_file_client(place: Path) -> bool:
     """Whether the server of `file:`, which has no ports, has created the store, and nothing else has served
     it. A client cannot tell the empty directory of a member from a new one."""
-    if not may_exist(Path(node.data_dir, "server.log")):
+    if not (may_exist(place / "server.log") and is_used(place)):
         return False
     with suppress(QuoitError):  # The node reports that when it opens the directory.
-        stored = IDENTITY_FILE.read(RealDisk(node.data_dir))
-        if stored and stored.directory > RESTORED:
+        stored = IDENTITY_FILE.read(RealDisk(str(place)))
+        if stored and (stored.directory > RESTORED or stored.identity.node_id != 1):
             return False
     # That server may still be creating the store. It writes the log after the list of nodes.
-    is_unfinished = not has_log(Path(node.data_dir))
-    view = known_cluster(node.data_dir)
-    return is_unfinished if view is None else [one.peer_port for one in view.nodes] == [0]
+    is_unfinished = not has_log(place)
+    view = known_cluster(place)
+    return is_unfinished if view is None else _has_no_ports(view)
+
+
+def _has_no_ports(view: ClusterView | None) -> bool:
+    return view is not None and [one.peer_port for one in view.nodes] == [0]
 
 
 def _listen(nodes: Sequence[ServeConfig], sockets: Sockets) -> str:

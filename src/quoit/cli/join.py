@@ -343,19 +343,23 @@ def _ask_for_number(config: ServeConfig) -> tuple[ClusterView, str]:
     own = PeerAddress(assigned["id"], assigned["name"], config.host, *ports, config.zone)
     others = [node for node in view.nodes if node.id not in (own.id, replaced)]
     mine = msgspec.structs.replace(view, own=own.id, nodes=(*others, own))
-    _store(config.data_dir, mine, assigned.get("directories", {}))  # Older releases send none.
+    _store(config, mine, assigned.get("directories", {}))  # Older releases send none.
     return mine, assigned["name"]
 
 
-def _store(data_dir: str, view: ClusterView, directories: dict[str, int]) -> None:
+def _store(config: ServeConfig, view: ClusterView, directories: dict[str, int]) -> None:
     """Make the directory that of a member. Raises BadRequest if a `file:` client has created a store there
     while the cluster was asked. With this view, that store would pass for the cluster's node 1."""
+    data_dir = config.data_dir
     with take_over(Path(data_dir)) as lock, ExitStack() as stack:
         stack.callback(lock.release)
-        if view_file(data_dir) is not None:
+        # Without `node_id`, the directory had no node.json before. A killed server may have left only that.
+        is_claimed = not config.node_id and exists(Path(data_dir, "node.json"))
+        if is_claimed or view_file(data_dir) is not None:
             raise BadRequest(
-                f"another process has created a store in {data_dir} during the start, so node {view.own} "
-                "cannot use it; stop the programs that open the directory, and move its files away"
+                f"a store has appeared in {data_dir} during the start, so node {view.own} cannot use it; if "
+                "the disk was mounted late, start the node again; otherwise stop the programs that open the "
+                "directory, and move its files away"
             )
         disk = RealDisk(data_dir)
         _note_directories(disk, directories)

@@ -20,7 +20,7 @@ from quoit.cli.arrival import find_others, say_if_spare, warn_of_one_copy
 from quoit.cli.auto_join import explain_failure, find_refusal, replaces_lost_disk
 from quoit.cli.banner import banner
 from quoit.cli.config import WORKER, ServeConfig
-from quoit.cli.empty_directory import check_still_empty, check_still_there
+from quoit.cli.empty_directory import check_no_file_store, check_still_there
 from quoit.cli.logs import configure_logging
 from quoit.cli.ready import remove_ready_file, say_ready, say_stopping
 from quoit.cli.refusal import laid_out
@@ -93,6 +93,7 @@ class _Process:
         self.settings = settings
         self.output = output
         self.expects_data = options.expects_data
+        self.allows_file_store = options.allows_file_store
         self.driver = Driver(options, sockets)
         self.driver.explain = partial(explain_failure, settings)
         self.asked = 0
@@ -192,6 +193,7 @@ class _Process:
         self._check_data(Path(settings.data_dir))
         with take_over(Path(settings.data_dir)) as lock:
             self._check_data(lock.place)
+            protection.check_unchanged()
             remove_ready_file(settings.ready_file)  # A killed node leaves it behind.
             await self.driver.start(lock)
             mark_password(lock.place, has_one=bool(settings.password))
@@ -240,8 +242,8 @@ class _Process:
     def _check_data(self, place: Path) -> None:
         if self.expects_data:
             check_still_there(self.settings, place)
-        else:
-            check_still_empty(self.settings, place)
+        if not self.allows_file_store:
+            check_no_file_store(self.settings, place)
 
     def _catch(self, loops_handler: Any, number: int, frame: object) -> None:
         self.caught = True

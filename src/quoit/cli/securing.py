@@ -26,7 +26,7 @@ from quoit.cli.admin_client import AdminError, ask, fetch_authorities
 from quoit.cli.config import WORKER, ServeConfig, is_exposed, node_options, settled, typed
 from quoit.cli.credentials import known
 from quoit.cli.join import failure_kind
-from quoit.cli.listening import first_known, known_cluster
+from quoit.cli.listening import Unusable, first_known, known_cluster
 from quoit.cli.password import without_password
 from quoit.cli.serve_config import HOST_PLACEHOLDER
 from quoit.cluster.state import ClusterState
@@ -68,6 +68,8 @@ class Protection(msgspec.Struct, kw_only=True):
     """Whether quoit has provided the secret or the password, or other machines may join by themselves."""
     new: dict[str, str] = {}
     """The files that this start adds to `home`, by name."""
+    absent: tuple[str, ...] = ()
+    """The files that this start would have read or kept, if `home` had had them."""
     shares_ca: bool = False
     """Whether new workers need the authority that the token has named. Only their supervisor fetches it."""
     on_command_line: bool = False
@@ -75,8 +77,20 @@ class Protection(msgspec.Struct, kw_only=True):
     password_ignored: bool = False
     """Whether the cluster's record is known to have another password for `default`."""
 
+    def check_unchanged(self) -> None:
+        """Raise Unusable if one of the `absent` files has appeared, unless it is the one that `save` writes.
+        The node would otherwise replace that secret or password, or serve its data without it."""
+        for name in self.absent:
+            if is_file(self.home / name) and not self.has_stored(name, self.new.get(name, "")):
+                raise Unusable(
+                    f"{self.home / name} has appeared during the start, perhaps because its disk was "
+                    "mounted late; start the node again"
+                )
+
     def save(self) -> None:
-        """Write the new files, durably, for their owner alone. Raises DiskFault."""
+        """Write the new files, durably, for their owner alone. Raises DiskFault, or Unusable as
+        `check_unchanged` does."""
+        self.check_unchanged()
         for name, text in self.new.items():
             replace_file(RealDisk(str(self.home)), name, f"{text}\n".encode())
         if (self.new or self.shares_ca) and known.ca:
@@ -140,6 +154,7 @@ def protect(values: dict[str, Any], flags: dict[str, Any]) -> Protection:
     _refuse_placeholder(config, view)
     missing = [name for name in _NAMES if not getattr(config, name)]
     provided = {name: _stored(home / name) for name in missing if is_file(home / name)}
+    absent = [name for name in missing if name not in provided]
     new: dict[str, str] = {}
     ignored = shares_ca = False
     if view is None and config.join and "." in config.join_token and not worker:
@@ -154,6 +169,7 @@ def protect(values: dict[str, Any], flags: dict[str, Any]) -> Protection:
     elif is_exposed(config) and (config.auto_join or not config.join):
         alone = len(config.peers) <= 1 and (view is None or len(view.nodes) <= config.workers)
         new = _made(config, provided, alone=alone, founds=view is None)
+    absent += [name for name in new if name not in missing and not is_file(home / name)]
     provided.update({name: new[name] for name in missing if name in new})
     values.update(provided)
     for name in provided:
@@ -172,7 +188,7 @@ def protect(values: dict[str, Any], flags: dict[str, Any]) -> Protection:
     secret = values.get("secret", "").encode("utf-8", "surrogateescape")
     known.node_key = key_of(secret, "node") if secret else ""
     return Protection(
-        values=values, home=home, secured=secured, new=new, shares_ca=shares_ca,
+        values=values, home=home, secured=secured, new=new, absent=tuple(absent), shares_ca=shares_ca,
         on_command_line="password" in flags, password_ignored=ignored,
     )  # fmt: skip
 

@@ -21,7 +21,7 @@ from quoit.cli.config import (
     merged,
     settled,
 )
-from quoit.cli.empty_directory import check_empty, check_joiner, has_data, has_joined
+from quoit.cli.empty_directory import check_empty, check_file_store, check_joiner, has_data, is_used
 from quoit.cli.join import NotNow, joined, must_refuse_plain
 from quoit.cli.key import unsealed
 from quoit.cli.listening import Unusable, known_cluster, open_ports
@@ -32,6 +32,8 @@ from quoit.cli.worker_settings import check_directory, check_files, check_free, 
 from quoit.runtime.directory import has_only_backups
 from quoit.runtime.foreign_data import keep_foreign_data
 from quoit.runtime.output import write_now
+from quoit.runtime.paths import expanded
+from quoit.runtime.ports import Sockets
 from quoit.runtime.seams import RealClock
 from quoit.runtime.threads import NO_THREADS, got_no_thread
 from quoit.wire.handshake import secrets_in
@@ -83,6 +85,9 @@ def serve(
     try:
         named = merged(flags, None, config, _warn)
         directory = unsealed(named, _warn)
+        # The next steps complete the settings from the directory, so its data must stay from here on.
+        place = expanded(str(directory.values.get("data_dir", directory.data_dir)))
+        had_data = is_used(Path(place))
         protection = protect(placed(directory.values), flags)
         values = protection.values
         settings = settled(values)
@@ -106,12 +111,8 @@ def serve(
             check_directory(settings)
             opened_us = RealClock().now_us()
             settings, sockets = open_ports(settings, values)
-            had_data = has_data(settings)
-            if WORKER not in os.environ:
-                check_empty([settings], directory.data_dir, sockets)
-            elif os.environ[WORKER] == JOINER or not settings.peers:
-                # A founder has peers, unless they were deleted from the file of settings since it started.
-                check_joiner(settings)
+            had_data = had_data or has_data(settings)
+            allows_file_store = _check_data(settings, directory.data_dir, sockets)
             directory.create()
             _warn_of_backups(Path(settings.data_dir))
             keep_foreign_data(Path(settings.data_dir), _warn)
@@ -122,7 +123,8 @@ def serve(
             _warn_without_secret(settings)
             options = protection.options(settings, tls_only=tls_only)
             options.ports_opened_us = opened_us if sockets else None
-            options.expects_data = had_data or has_joined(settings)
+            options.expects_data = had_data or bool(settings.join)
+            options.allows_file_store = allows_file_store
             options.shown = partial(shown_settings, settings, tuple(flags), tuple(named))
     except (QuoitError, OSError) as error:
         write_now(sys.stderr, f"quoit: {error}\n")
@@ -136,6 +138,17 @@ def serve(
     from quoit.cli.process import run_node
 
     return run_node(options, settings, sockets, protection)
+
+
+def _check_data(settings: ServeConfig, data_dir: str, sockets: Sockets) -> bool:
+    """Like `check_empty`, for a single node or a worker."""
+    if WORKER not in os.environ:
+        return check_empty([settings], data_dir, sockets)
+    # A founder has peers, unless they were deleted from the file of settings since it started.
+    if os.environ[WORKER] == JOINER or not settings.peers:
+        check_joiner(settings)
+    # Only workers.json keeps `file:` clients away. It may have come too late, or have vanished since.
+    return check_file_store([settings], data_dir, sockets)
 
 
 def _warn_of_backups(directory: Path) -> None:

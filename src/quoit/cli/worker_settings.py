@@ -18,6 +18,7 @@ from quoit.cli.config import STRIDE, ServeConfig, node_options, parse_peer, peer
 from quoit.cli.join import is_removed, recorded_zone
 from quoit.cli.listening import (
     PORTS,
+    Unusable,
     bind_ports,
     close_all,
     first_known,
@@ -26,6 +27,7 @@ from quoit.cli.listening import (
     open_ports,
 )
 from quoit.node.config import PeerAddress
+from quoit.runtime.directory import take_over
 from quoit.runtime.disk import RealDisk
 from quoit.runtime.nodes_file import ClusterView
 from quoit.runtime.paths import exists, expanded, may_exist
@@ -374,8 +376,23 @@ def _stored(place: Path) -> _Machine | None:
 
 
 def remember_workers(config: ServeConfig) -> None:
-    """Store in DATA_DIR which workers it belongs to, before the first one starts. Raises DiskFault."""
-    machine = _Machine(config.node_id, config.workers)
-    if _stored(Path(config.data_dir)) == machine:
+    """Store in DATA_DIR which workers it belongs to, before the first one starts. Raises DiskFault, or
+    Unusable if other data have appeared there since `check_directory`."""
+    place, machine = Path(config.data_dir), _Machine(config.node_id, config.workers)
+    before = _stored(place)
+    if before == machine:
         return
+    _check_again(config)
     replace_file(RealDisk(config.data_dir), _NAME, msgspec.json.encode(machine) + b"\n")
+    if before is None and exists(place / "lock"):
+        # The server of a `file:` client may have looked for the file already. It has the lock since then.
+        with suppress(OSError), take_over(place) as lock:
+            lock.release()
+    _check_again(config)
+
+
+def _check_again(config: ServeConfig) -> None:
+    try:
+        check_directory(config)
+    except BadRequest as error:
+        raise Unusable(f"the directory has changed during the start: {error}") from None

@@ -55,6 +55,8 @@ class NodeOptions(msgspec.Struct, kw_only=True):
     """When a new node opened its ports (cli/listening.py). None if they are not open before it serves."""
     expects_data: bool = False
     """Whether the node has found or joined its cluster during this start, so its directory cannot be new."""
+    allows_file_store: bool = True
+    """Whether the node may serve a store that a `file:` client has created (cli/empty_directory.py)."""
     shown: Callable[[], list[Described]] = list
     """Returns the settings of `quoit serve` for people, without secrets."""
 
