@@ -267,13 +267,27 @@ class Audit:
                     "room on its disk, or send the change to another node"
                 ) from error
 
+    def _needs_file(self) -> bool:
+        """Whether the next line begins a file. One that was moved away is not created again, so that it can
+        be put back."""
+        is_usable = self._name and self._size < self._file_bytes
+        return not (is_usable and (self.place / self._name).exists())
+
+    def _would_replace_lines(self) -> bool:
+        """Whether the next line would be the first of a file, although somebody has put later lines back
+        since the files were read."""
+        if self._needs_file():
+            return max(self.files(), default="") > self._name
+        return not self._size and (self.place / self._name).stat().st_size > 0
+
     def _write(self, events: list[Event]) -> None:
+        if self._would_replace_lines():
+            self._last = None
         number, digest = self._last = self._last or self._resume()
         disk = RealDisk(str(self.place))
         name, size, head = self._name, self._size, self.head
         dropped: list[str] = []
-        # A file that was moved away is not created again, so that it can be put back.
-        if not name or size >= self._file_bytes or not (self.place / name).exists():
+        if self._needs_file():
             name, size = f"audit-{number + 1:012}.log", 0
             # Even a failed write can create the file, whose name promises that the next line is in it.
             self._name, self._size = name, size

@@ -267,3 +267,25 @@ def test_the_numbers_go_on_if_the_only_file_has_no_valid_line(tmp_path):
     Log(tmp_path, file_bytes=1000).fill(1)
     numbers = [one["n"] for one in log.events()]
     assert numbers == list(range(numbers[0], numbers[0] + 13))
+
+
+@pytest.mark.parametrize("lines", [3, 35])
+def test_a_file_that_is_put_back_just_after_a_start_keeps_its_lines(tmp_path, lines):
+    log = Log(tmp_path, file_bytes=1000).fill(lines)
+    path = log.place / log.files()[-1]
+    path.rename(tmp_path / "away")
+    log = Log(tmp_path, file_bytes=1000)
+    (tmp_path / "away").rename(path)
+    log.fill(1, by="bob")
+    assert [one["by"] for one in log.events()] == ["ada"] * lines + ["bob"]
+    assert not problems(log)
+
+
+def test_lines_that_are_put_back_into_an_empty_file_just_after_a_start_stay(tmp_path):
+    log = Log(tmp_path).fill(3)
+    lines = log.lines()
+    log.rewrite(lambda _: [])
+    log = Log(tmp_path)
+    log.rewrite(lambda _: [line + b"\n" for line in lines])
+    assert len(log.fill(1).lines()) == 4
+    assert not problems(log)
