@@ -27,10 +27,10 @@ __all__ = ["delete_engine", "keep_foreign_data"]
 
 _LIKE_AN_ENGINE = (
     "data/[0-9]*.log", "data/*.sst", "data/[0-9]*.blob", "data/[0-9]*.dbtmp", "data/OPTIONS-*", "data/LOG",
-    "data/LOG.old*", "data/spare",
+    "data/LOG.old*", "data/spare", "data/MANIFEST-*",
 )  # fmt: skip
-_OF_A_DATABASE = ("data/CURRENT", "data/MANIFEST-*")
-_OF_A_NODE = ("node.json*", "nodes.json*")
+_OF_A_DATABASE = re.compile(r"CURRENT|MANIFEST-\d{6,}")
+_OF_A_NODE = ("node.json", "node.json.copy", "nodes.json", "nodes.json.copy")
 _OF_AN_ENGINE = re.compile(
     r"(\d{6,}\.(sst|log|dbtmp)|(MANIFEST|OPTIONS)-\d+|CURRENT|IDENTITY|LOCK|LOG(\.old\.\d+)?"
     r"|rocksdict-config\.json|spare|older|beside|lost\.json(\.copy)?|unreadable-.+\.orig)(\.new|\.dbtmp)?"
@@ -44,7 +44,7 @@ def keep_foreign_data(directory: Path, warn: Callable[[str], object]) -> None:
     data = directory / "data"
     if _has(directory, _OF_A_NODE):
         return
-    if _has(directory, _OF_A_DATABASE):
+    if any(_OF_A_DATABASE.fullmatch(path.name) for path in matching(data, "*")):
         if matching(data, "CURRENT") and not (
             has_log(directory) or matching(data / "spare", "MANIFEST-*") or _has_shards(data)
         ):

@@ -100,6 +100,30 @@ def test_the_starts_of_a_new_node_delete_no_foreign_file(tmp_path, name):
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("others", [[], ["20240101.blob", "OPTIONS-2024.csv"]])
+def test_a_file_with_a_name_like_a_manifest_does_not_make_a_folder_an_engine(tmp_path, others):
+    names = sorted(["MANIFEST-2024.csv", *others])
+    create(tmp_path / "data", names)
+    keep_foreign_data(tmp_path, lambda text: None)
+    SparedEngine(str(tmp_path / "data")).close()
+    assert files(tmp_path / "data.before-quoit-1") == names
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("name", ["nodes.jsonl", "node.json5"])
+def test_a_file_with_a_name_like_those_of_a_node_does_not_end_the_protection(tmp_path, name):
+    create(tmp_path, [name, "data/20240101.blob"])
+    keep_foreign_data(tmp_path, lambda text: None)
+    SparedEngine(str(tmp_path / "data")).close()
+    assert len(list(tmp_path.glob("data*/20240101.blob"))) == 1
+
+
+def test_an_engine_that_has_lost_current_and_the_small_files_stays_in_place(tmp_path):
+    create(tmp_path / "data", ["000007.sst", "MANIFEST-000005"])
+    keep_foreign_data(tmp_path, pytest.fail)
+
+
+@pytest.mark.slow
 @pytest.mark.parametrize("is_raw", [True, False])
 @pytest.mark.parametrize("key", [b"user:1", state_key(0)])
 def test_the_database_of_another_program_is_refused_and_stays_as_it_is(tmp_path, is_raw, key):
