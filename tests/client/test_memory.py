@@ -149,6 +149,39 @@ def test_notifications_go_on_after_an_exception_in_a_command(name: str) -> None:
     assert [one["data"] for one in messages if one] == [b"k"]
 
 
+def test_scripts_and_notifications_survive_an_exception_in_a_restart(name: str) -> None:
+    db = quoit.connect(f"memory:{name}")
+    digest = db.script_load("return 1")
+    db.config_set("notify-keyspace-events", "E")
+    with pytest.raises(MemoryError):
+        fail(db, MemoryError())
+    with pytest.MonkeyPatch.context() as patched, pytest.raises(MemoryError):
+        patched.setattr(Store, "_turns", raising(MemoryError()))
+        db.ping()
+    assert db.evalsha(digest, 0) == 1
+    assert db.config_get("notify-keyspace-events") == {"notify-keyspace-events": "E"}
+    db.script_flush()
+    with pytest.raises(MemoryError):
+        fail(db, MemoryError())
+    assert db.script_exists(digest) == [False]
+
+
+def test_a_pipeline_that_an_exception_has_ended_publishes_nothing_later(name: str) -> None:
+    db, worker = quoit.connect(f"memory:{name}"), quoit.connect(f"memory:{name}")
+    db.ping()
+    connection = worker.connection_pool.get_connection()
+    commands = [("BLPOP", "jobs", 0), ("INCR", "done"), ("PUBLISH", "news", "done")]
+    connection.send_packed_command(connection.pack_commands(commands))
+    with pytest.raises(MemoryError):
+        fail(db, MemoryError())
+    subscriber = db.pubsub()
+    subscriber.subscribe("news")
+    assert subscriber.get_message()["type"] == "subscribe"
+    worker.close()
+    assert db.get("done") is None
+    assert subscriber.get_message() is None
+
+
 def test_an_internal_error_is_reported_and_loses_no_data(name: str) -> None:
     db = quoit.connect(f"memory:{name}")
     db.set("k", "v")

@@ -184,6 +184,7 @@ class Store:
              a loop changes its entry, until the loop is closed
     kicked   the node has work to do and needs a turn
     records  how many records the engine had after the latest tick
+    carried  the old node's scripts and notification flags until a new node has them all; otherwise None
     """
 
     def __init__(self) -> None:
@@ -198,6 +199,7 @@ class Store:
         self.blocked: dict[AbstractEventLoop, set[RespConnection]] = {}
         self.kicked = False
         self.records = 0
+        self.carried: tuple[dict[bytes, bytes], str] | None = None
         self.clock = RealClock()
         self.gateway = _Gateway(RespSettings())
         self.engine = _Engine()
@@ -227,6 +229,8 @@ class Store:
         self._doubt_pipes()
         for connection, pipe in self.pipes.items():
             pipe.close()
+            # Otherwise `connection_lost` would publish the messages behind commands that never ran.
+            connection.session.given_up = True
             # The next node will not know this cache. The exception may have come before this one did.
             with contextlib.suppress(KeyError):
                 connection.cache(None)
@@ -243,12 +247,14 @@ class Store:
             slot_low=old.slot_low, slot_high=old.slot_high,
         )  # fmt: skip
         engine.write([([], {replica.state_key: encode_state(state)})])
-        scripts = dict(self.commands.scripts.sources)
-        flags = self.member.notices.chosen.flags
+        if self.carried is None:
+            self.carried = dict(self.commands.scripts.sources), self.member.notices.chosen.flags
+        scripts, flags = self.carried
         self._start()
         self.member.notices.choose(flags)
         for name, source in scripts.items():
             self.commands.scripts.add(name, source)
+        self.carried = None
         self.pipes = {}
         self.error = None
         self.damaged = False
