@@ -82,3 +82,46 @@ def test_a_category_is_enough_for_functions_and_for_a_library_that_is_there_alre
     assert shop("FUNCTION", "LOAD", PLAIN) == b"plain"
     assert shop("FCALL one 0") == 1
     assert shop("FUNCTION DELETE plain") == b"OK"
+
+
+@pytest.mark.parametrize(
+    "rules", ["+function -function|load", "+function|load -@slow", "+function -@scripting"]
+)
+def test_a_category_does_not_revive_an_explicit_rule_that_was_taken_back(cluster, rules):
+    cluster.add("shop", f"~shop:* {rules}")
+    cluster.add("shop", "+@read +@write")
+    shop = cluster.line(2, "shop")
+    assert shop("FUNCTION", "LOAD", PLAIN) == b"plain"
+    assert shop("FUNCTION", "LOAD", LIBRARY) != b"copies"
+    assert copied(shop) is None
+    cluster.add("shop", "+function|load +@write -function|restore")
+    assert shop("FUNCTION", "LOAD", LIBRARY) == b"copies"
+
+
+@pytest.mark.parametrize("policy", ["REPLACE", "FLUSH"])
+def test_a_category_is_enough_to_restore_only_contracts_that_are_unchanged(cluster, policy):
+    admin = cluster.line(1)
+    assert admin("FUNCTION", "LOAD", LIBRARY.replace("bank:pin", "bank:key")) == b"copies"
+    other = admin("FUNCTION DUMP")
+    assert admin("FUNCTION", "LOAD", "REPLACE", LIBRARY) == b"copies"
+    cluster.add("shop", "~shop:* +@all")
+    shop = cluster.line(2, "shop")
+    assert shop("FUNCTION", "RESTORE", shop("FUNCTION DUMP"), policy) == b"OK"
+    assert shop("FUNCTION", "RESTORE", other, policy).startswith("NOPERM")
+    assert copied(shop) == b"1234"
+
+
+def test_a_refused_contract_is_listed_as_a_denial(cluster):
+    cluster.add("shop", "~shop:* +@all")
+    shop = cluster.line(2, "shop")
+    assert shop("FUNCTION", "LOAD", PLAIN) == b"plain"
+    assert shop("FUNCTION LOAD nonsense").startswith("ERR")
+    assert shop("FUNCTION", "LOAD", LIBRARY).startswith("NOPERM")
+    shop("MULTI")
+    shop("FUNCTION", "LOAD", LIBRARY)
+    assert shop("EXEC")[0].startswith("NOPERM")
+    entries = [dict(zip(one[::2], one[1::2], strict=True)) for one in cluster.line(2)("ACL LOG")]
+    assert [(one[b"context"], one[b"object"], one[b"username"]) for one in entries] == [
+        (b"multi", b"function|load", b"shop"),
+        (b"toplevel", b"function|load", b"shop"),
+    ]

@@ -134,10 +134,7 @@ class _Compiled:
         return found
 
     def _follow_rules(self, name: str) -> bool | list[bytes]:
-        container = name.partition("|")[0]
-        specs = filter(None, (named(container), named(name)))
-        fitting = {"@all", name, container}
-        fitting.update(f"@{category}" for spec in specs for category in categories(spec))
+        fitting = _fitting(name)
         found: bool | list[bytes] = False
         for rule in self.commands:
             if rule[1:] in fitting:
@@ -145,6 +142,14 @@ class _Compiled:
             elif found is not True and rule.startswith(f"+{name}|") and named(rule[1:]) is None:
                 found = [*(found or ()), rule[len(name) + 2 :].encode("latin-1")]
         return found
+
+    def allows_by_name(self, name: str) -> bool:
+        """Whether a rule that is no category allows the command, and no later rule has taken that back."""
+        fitting = _fitting(name)
+        for rule in reversed(self.commands):
+            if rule[1:] in fitting and not rule.startswith("+@"):
+                return rule[0] == "+"
+        return False
 
     def may_use(self, key: bytes, need: str) -> bool:
         """Whether a pattern with all rights in `need` matches the key."""
@@ -193,6 +198,13 @@ class _Compiled:
                 if option.upper() in (b"BY", b"GET") and b"*" in pattern:
                     return len(keys), Denial("key", pattern)
         return None
+
+
+def _fitting(name: str) -> set[str]:
+    """The rules, without their sign, that concern the command with this full name."""
+    container = name.partition("|")[0]
+    specs = filter(None, (named(container), named(name)))
+    return {"@all", name, container, *(f"@{one}" for spec in specs for one in categories(spec))}
 
 
 def _channels(name: str, args: list[bytes]) -> list[bytes]:
@@ -272,8 +284,7 @@ class Rights:
         """Whether the subcommand of FUNCTION with this full name may bring contracts, which reach all keys. A
         category such as @write is not enough for that, because in Redis it leaves a user's keys limited."""
         return any(
-            one.allowed(name) is True
-            and (one.uses_all or not {"+function", f"+{name}"}.isdisjoint(one.commands))
+            one.allows_by_name(name) or (one.uses_all and one.allowed(name) is True)
             for one in self._selectors
         )
 

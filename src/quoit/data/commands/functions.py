@@ -131,8 +131,9 @@ def _check_author(command: str, context: Context) -> None:
 
 
 def _load(
-    view: View, options: list[bytes], context: Context, command: str = "function|load"
+    view: View, options: list[bytes], context: Context, before_restore: list[Contract] | None = None
 ) -> bytes:
+    """FUNCTION LOAD. FUNCTION RESTORE deletes libraries first, so it passes the former contracts."""
     source = options[-1]
     for option in options[:-1]:
         if option.upper() != b"REPLACE":
@@ -150,7 +151,9 @@ def _load(
     functions, registered = lua.load(copy, body(source), view, context)
     own = [Contract(contract, keys, name, known) for contract, keys in registered]
     if own:
-        if own != [one for one in contracts(view) if one.library == name]:
+        former = contracts(view) if before_restore is None else before_restore
+        if own != [one for one in former if one.library == name]:
+            command = "function|load" if before_restore is None else "function|restore"
             _check_author(command, context)
         _check_contracts(view, name, own, context)
     elif not functions:
@@ -243,6 +246,7 @@ def _restore(view: View, args: list[bytes], context: Context) -> None:
     if sources is None:
         raise CommandError("ERR the payload is not from FUNCTION DUMP, nothing was changed")
     names = dict.fromkeys(map(_library_name, sources))
+    former = contracts(view)
     for name, one in libraries(view):
         if policy == b"APPEND" and name in names:
             raise CommandError(f"ERR Library {_plain(name)} already exists")
@@ -253,7 +257,7 @@ def _restore(view: View, args: list[bytes], context: Context) -> None:
     for source in sources:
         if context.scripts.now_us() > until_us:
             raise Overdue(limits.TRANSACTION_US)
-        _load(view, [source], context, "function|restore")
+        _load(view, [source], context, former)
 
 
 def _stats(view: View, proto: int) -> bytes:

@@ -267,6 +267,9 @@ class Access:
         if spec.group == "scripting" and spec.first_key:
             reply = commands.submit_script(session, ticket, spec, args)
             change = partial(self.note_script, connection)
+        elif spec.name == "FUNCTION":
+            reply = commands.submit(session, ticket, spec, args)
+            change = partial(self.note_function, connection, args[1], "toplevel")
         else:
             reply = commands.submit(session, ticket, spec, args)
             if spec.name not in LISTS_KEYS or rights.reads_all:
@@ -281,6 +284,14 @@ class Access:
         """Note what a script was denied, according to its reply. Returns the reply."""
         if found := _IN_SCRIPT.match(reply):
             self.note(connection, Denial(found[2].decode(), found[1]), "lua")
+        return reply
+
+    def note_function(
+        self, connection: "RespConnection", subcommand: bytes, context: str, reply: bytes
+    ) -> bytes:
+        """Note a denial if the reply to FUNCTION says that its contracts were refused. Returns the reply."""
+        if reply.startswith(b"-NOPERM"):
+            self.note(connection, Denial("command", b"function|" + subcommand.lower()), context)
         return reply
 
     # Changes

@@ -155,6 +155,8 @@ class Transaction:
                     reply = _NO_ROOM
                 room -= len(reply)
                 parts.insert(place, reply)
+            elif spec.name == "FUNCTION" and place < len(parts):
+                connection.gateway.access.note_function(connection, args[1], "multi", parts[place])
             elif spec.group == "scripting" and place < len(parts):
                 connection.gateway.access.note_script(connection, parts[place])
         if connection.caching is not None and any(
