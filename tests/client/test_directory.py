@@ -839,7 +839,13 @@ def test_a_server_logs_an_error_of_its_last_steps(directory: Path, step: str) ->
 
 
 @pytest.mark.parametrize(
-    "url", ["file://data?password=secret", "file://ada:secret@/srv/data", "file:?password=secret"]
+    "url",
+    [
+        "file://data?password=secret",
+        "file://ada:secret@/srv/data",
+        "file:?password=secret",
+        "file:data?path=other&password=secret",
+    ],
 )
 def test_a_wrong_address_is_refused_without_showing_its_password(url: str) -> None:
     with pytest.raises(ValueError, match="does not name a directory") as raised:

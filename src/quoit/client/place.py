@@ -68,7 +68,7 @@ def parse(url: str) -> Place:
         # file:///srv/data is the usual way to write an absolute path.
         name = name[2:] if name.startswith("///") else name
         name = expanded(name)
-        if not name or name.startswith("//"):
+        if not name or name.startswith("//") or "path" in options:
             shown = without_password(url)
             raise ValueError(
                 f"{shown} does not name a directory on this machine; write file:./data or file:/srv/data"
