@@ -81,11 +81,18 @@ class Protection(msgspec.Struct, kw_only=True):
         """Raise Unusable if one of the `absent` files has appeared, unless it is the one that `save` writes.
         The node would otherwise replace that secret or password, or serve its data without it."""
         for name in self.absent:
-            if is_file(self.home / name) and not self.has_stored(name, self.new.get(name, "")):
+            if is_file(self.home / name) and not self._is_saved(name):
                 raise Unusable(
                     f"{self.home / name} has appeared during the start, perhaps because its disk was "
                     "mounted late; start the node again"
                 )
+
+    def _is_saved(self, name: str) -> bool:
+        """Whether the file has what `save` writes. That may have white space, which reading drops."""
+        text = pem.trimmed(self.new.get(name, "").encode())
+        with suppress(QuoitError, OSError):
+            return name in self.new and pem.trimmed(pem.read(str(self.home / name))) == text
+        return False
 
     def save(self) -> None:
         """Write the new files, durably, for their owner alone. Raises DiskFault, or Unusable as

@@ -52,5 +52,16 @@ def test_a_node_that_has_joined_with_a_token_needs_the_variable_to_start_again(j
     assert protect({**joining.own, name: text}, {}).values[name] == text
 
 
+@pytest.mark.parametrize("name", ["secret", "password"])
+@pytest.mark.parametrize("text", [f"{WORD}\n", f" {WORD}", f"{WORD}\r\n{OTHER}"])
+def test_a_node_that_joins_with_a_token_does_not_take_its_own_files_for_those_of_a_late_disk(
+    joining, name, text
+):
+    joining.secrets[name] = text
+    protection = protect({**joining.own, **joining.join}, {})
+    protection.save()
+    protection.check_unchanged()
+
+
 def test_a_second_line_changes_such_a_secret():
     assert f"{WORD}\n".encode() not in accepted_secrets(f"{WORD}\n{OTHER}\n".encode())
