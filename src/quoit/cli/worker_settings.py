@@ -60,6 +60,8 @@ class Worker(msgspec.Struct, kw_only=True):
     """How many of the machine's workers come before this one, including those that are left out."""
     is_joiner: bool = False
     """Whether it is no founder of the machine's cluster, or the machine has started with `join`."""
+    is_new: bool = True
+    """Whether its directory had no data when the machine's start was checked."""
 
     @property
     def name(self) -> str:
@@ -153,7 +155,9 @@ def workers_of(
             node_options(config)
         is_new = config.data_dir not in begun
         words = _words({**flags, **_own_cluster(base)} if is_new else flags, config, alone)
-        workers.append(Worker(config=config, words=words, place=place, is_joiner=is_joiner))
+        workers.append(
+            Worker(config=config, words=words, place=place, is_joiner=is_joiner, is_new=is_new)
+        )
     return workers
 
 

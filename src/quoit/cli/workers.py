@@ -119,7 +119,8 @@ class _Process:
         """Whether the worker may start without data and without `join`. One that has had data never may,
         because the other founders can have lost theirs, too. So a store can be created only if no founder had
         data when the machine started, and empty_directory.py checks that start."""
-        return not (self.worker.is_joiner or self.has_data or self.has_served)
+        worker = self.worker
+        return worker.is_new and not (worker.is_joiner or self.has_data or self.has_served)
 
     async def run(self, log_format: str) -> int:
         """Start the worker, wait until it ends, and return its exit code, which is negative after a

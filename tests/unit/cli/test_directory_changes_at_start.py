@@ -30,13 +30,13 @@ from quoit.storage.identity import Identity, claim
 from tests.unit.cli.test_file_client_of_a_member import write_to
 
 START = """
-import os, shutil, sys
+import os, shutil, signal, sys
 import quoit
-from quoit.cli import process, serve
+from quoit.cli import process, serve, workers
 
 step, events, *words = sys.argv[1:]
 data = words[words.index("--data-dir") + 1]
-module = process if step == "run_node" else serve
+module = {"run_node": process, "run_workers": workers}.get(step, serve)
 original = getattr(module, step)
 
 def late(*arguments):
@@ -52,6 +52,7 @@ def late(*arguments):
 
 setattr(module, step, late)
 process.started = lambda: os._exit(0)
+workers.say_ready = lambda file: signal.raise_signal(signal.SIGTERM)
 process._Process._end_with_owner = lambda *arguments: None
 sys.exit(serve.main(words))
 """
@@ -182,6 +183,18 @@ def test_a_worker_serves_no_store_of_a_client_while_a_member_calls(
         result = start(words)
     assert result.returncode == FAILED
     assert "a file: client has created" in result.stderr
+
+
+@pytest.mark.slow
+def test_workers_found_no_store_if_their_data_vanish_during_the_start(tmp_path: Path) -> None:
+    resp, admin, peer = choose(5, 0)[0]
+    words = ["--data-dir", str(tmp_path / "data"), "--workers", "2"]
+    words += ["--resp-port", str(resp), "--admin-port", str(admin), "--peer-port", str(peer)]
+    assert start(words).returncode == 0
+    result = start([*words, "--if-empty", "refuse"], "unmount", "run_workers")
+    assert result.returncode == FAILED, result.stdout
+    assert "no store was created" in result.stderr
+    assert not list((tmp_path / "data").glob("*/node.json"))
 
 
 def test_workers_keep_the_workers_json_of_a_disk_that_is_mounted_late(tmp_path: Path) -> None:
