@@ -52,7 +52,8 @@ def _is_special(file: str) -> bool:
     with contextlib.suppress(OSError):
         if not stat.S_ISREG(os.stat(file).st_mode):
             return True
-        # /dev/stdout is such a link, and may lead to an ordinary file.
+    with contextlib.suppress(OSError):
+        # /dev/stdout is such a link. It may lead to an ordinary file, or nowhere if /proc is not mounted.
         return os.readlink(file).startswith("/proc/self/fd/")
     return False
 

@@ -73,7 +73,7 @@ def run_workers(
 def marked(name: str, line: bytes) -> bytes:
     """Add the worker's name to a line of its output. JSON remains JSON."""
     if line.startswith(b'{"'):
-        return b'{"worker": "%s", %s\n' % (name.encode(), line[1:])
+        return b'{"worker": %s, %s\n' % (msgspec.json.encode(name), line[1:])
     return b"%s | %s\n" % (name.encode(), line)
 
 
@@ -443,6 +443,8 @@ class _Supervisor:
             logger.warning("no_banner", reason=survived(error))
         while not all(process.ready for process in awaited()):
             await asyncio.sleep(_POLL_S)
+        if self.stop.is_set():
+            return  # Nothing would take the announcement back until the last worker has ended.
         logger.info("ready", workers=[process.name for process in awaited()])
         say_ready(self.settings.ready_file)
 

@@ -170,6 +170,39 @@ def test_the_file_of_a_killed_supervisor_is_gone_before_the_workers_start(
     assert seen == [False]
 
 
+def test_a_machine_that_was_asked_to_stop_does_not_announce_itself(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Its workers have just become ready, and have not noticed yet that they should stop."""
+    ready = tmp_path / "ready"
+    config = ServeConfig(data_dir=str(tmp_path), ready_file=str(ready))
+    seen = []
+
+    async def run(worker: Any, log_format: str) -> int:
+        await asyncio.sleep(0)
+        worker.up.set()
+        machine.stop.set()
+        await asyncio.sleep(4 * workers._POLL_S)
+        seen.append(ready.exists())
+        return 0
+
+    monkeypatch.setattr(workers._Process, "run", run)
+    monkeypatch.setattr(workers._Process, "ready", True)
+    machine = workers._Supervisor([Worker(config=config, words=[])], config, Output(io.StringIO()))
+    asyncio.run(machine.run())
+    assert seen == [False]
+
+
+def test_a_link_to_a_descriptor_is_left_alone_even_if_it_leads_nowhere(tmp_path: Path) -> None:
+    """/dev/stdout is such a link in a chroot without /proc."""
+    ready = tmp_path / "ready"
+    ready.symlink_to("/proc/self/fd/2147483647")
+    remove_ready_file(str(ready))
+    say_ready(str(ready))
+    say_stopping(str(ready))
+    assert ready.is_symlink()
+
+
 @pytest.mark.parametrize("kind", ["pipe", "link to a pipe", "descriptor", "directory"])
 def test_a_ready_file_that_is_no_ordinary_file_is_left_alone_with_a_warning(
     kind: str, tmp_path: Path

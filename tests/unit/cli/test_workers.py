@@ -2,6 +2,7 @@
 
 import asyncio
 import io
+import json
 import signal
 import sys
 import threading
@@ -724,3 +725,9 @@ def test_a_worker_with_data_that_cannot_start_stops_the_whole_machine(
 
     assert asyncio.run(run()) == FAILED
     assert events == ["n1", "n2"]
+
+
+@pytest.mark.parametrize("name", ["n1", 'rack "a"-1', "rack\\1", "größe-1"])
+def test_a_line_of_json_remains_json_whatever_the_worker_is_called(name: str) -> None:
+    line = workers.marked(name, b'{"event": "ready"}')
+    assert json.loads(line) == {"worker": name, "event": "ready"}
