@@ -2,7 +2,7 @@
 
 import pytest
 
-from quoit.data.collections import Stream, sorted_set
+from quoit.data.collections import Hash, SortedSet, Stream, sorted_set, tree
 from quoit.data.collections.buckets import LinearHash
 from quoit.data.commands import geo
 from quoit.data.commands.streams import ids
@@ -113,3 +113,17 @@ def test_the_deadline_ends_the_building_of_a_large_result(shard, monkeypatch, co
     calls = pass_deadline_in(shard, monkeypatch, owner, name)
     assert shard.handle(command.encode().split()).startswith(OVERDUE)
     assert len(calls) < 600
+
+
+@pytest.mark.parametrize(
+    ("add", "owner", "name"),
+    [("HSET", Hash, "put"), ("ZADD", SortedSet, "set"), ("RPUSH", tree, "_part")],
+)
+def test_the_deadline_ends_the_restoring_of_many_elements(shard, monkeypatch, add, owner, name):
+    shard.run(add, "k", *range(50_000 if add == "RPUSH" else 2_000))
+    payload = shard.run("DUMP", "k").partition(b"\r\n")[2][:-2]
+    shard.view.begin_batch(shard.now_ms, shard.seq, shard.counts)
+    calls = pass_deadline_in(shard, monkeypatch, owner, name)
+    assert shard.handle([b"RESTORE", b"to", b"0", payload]).startswith(OVERDUE)
+    assert len(calls) < 600
+    assert shard.view.finish() is None

@@ -15,6 +15,7 @@ from quoit.data.collections.expiring import Expiring, Value
 from quoit.data.collections.map import Map
 from quoit.data.collections.pages import PAGE_BYTES
 from quoit.data.collections.tree import Inner, Leaf, Tree
+from quoit.data.deadline import sorted_in_runs
 from quoit.data.effects import HEAD_BYTES_MAX
 from quoit.data.layers import WARY_COMMANDS
 from quoit.data.record import HASH
@@ -224,7 +225,7 @@ class Hash(Map):
             self._order = None
             return
         if was_small and self.field_expire_ms:
-            self._open_order().splice(0, 0, sorted(self._small_entries()))
+            self._open_order().splice(0, 0, sorted_in_runs(self._small_entries(), self.view.spend))
         if self._order is not None:
             order = self._order
             root = order.pack(PAGE_BYTES)

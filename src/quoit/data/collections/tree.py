@@ -396,6 +396,8 @@ class Tree:
         width = _width(page)
         if width < (4 if isinstance(page, Inner) else 2) or _bytes(page) <= PAGE_BYTES:
             return [page]
+        # One command can put millions of entries into a page.
+        self.pages.view.spend(width >> 6)
         half = width - 1 if appended else width // 2
         return [*self._cut(_part(page, 0, half)), *self._cut(_part(page, half, width))]
 

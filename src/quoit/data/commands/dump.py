@@ -20,6 +20,7 @@ from quoit.data.collections import Hash, List, Map, SortedSet, Stream
 from quoit.data.collections.consumers import Consumer
 from quoit.data.collections.stream import ID_BYTES, ZERO_ID
 from quoit.data.commands.parse import INT64_MAX, integer
+from quoit.data.deadline import counted
 from quoit.data.errors import SYNTAX, CommandError
 from quoit.data.record import HASH, LIST, SET, SORTED_SET, STREAM, STRING, TYPE
 from quoit.data.table import Context, command
@@ -155,12 +156,12 @@ def _put(view: View, db: int, key: bytes, type_: int, value: bytes) -> None:
         names.save()
     elif type_ == HASH:
         fields = Hash(view, db, key)
-        for name, (text, expire_ms) in _decode_fields(value).items():
+        for name, (text, expire_ms) in counted(_decode_fields(value).items(), view.spend):
             fields.put(name, text, expire_ms)
         fields.save()
     elif type_ == SORTED_SET:
         members = SortedSet(view, db, key)
-        for member, score in _decode_scores(value).items():
+        for member, score in counted(_decode_scores(value).items(), view.spend):
             if score != score:
                 raise ValueError("no number")
             members.set(member, score)
