@@ -184,8 +184,7 @@ class Past:
     def _live(self, replica: Replica, moment: int, takes: int) -> _Live:
         state, read = replica.state, partial(_entry, replica)
         low, high = replica.core.first_index, state.applied_index
-        merges = self.disk.log.old.merges(self.shard, low, high)
-        log = self._stretch(read, low, high, merges, moment)
+        log = self._live_stretch(replica, moment)
         is_behind = takes < 0 or len(state.taken) < takes or state.moment <= moment
         if self.leads or state.given is not None or not is_behind:
             log = replace(log, taken=state.taken)
@@ -193,6 +192,31 @@ class Past:
         _, first = (first_moment(read, low, high) if log.after < low else None) or (0, 0)
         landmarks = dict(self.disk.compaction.landmarks.get(self.shard, {}))
         return _Live(log, first, landmarks, replace(state))
+
+    def _live_stretch(self, replica: Replica, moment: int) -> Stretch:
+        """The stretch of the replica's log. It begins behind damaged entries if the place of the moment is
+        still in it then. Raises Corruption otherwise."""
+        low, high = replica.core.first_index, replica.state.applied_index
+        merges = self.disk.log.old.merges(self.shard, low, high)
+        last_read = low
+
+        def read(index: int) -> Entry:
+            nonlocal last_read
+            last_read = index
+            return _entry(replica, index)
+
+        while True:
+            try:
+                log = self._stretch(read, low, high, merges, moment)
+            except Corruption:
+                # A reader from 0 needs the oldest entries, and one of an ended shard needs its GIVE.
+                if not moment or replica.state.given is not None:
+                    raise
+                low = last_read + 1
+                continue
+            if log.after < low and low > replica.core.first_index:
+                raise Corruption(f"entry {low - 1} is damaged, and may be later than the moment")
+            return log
 
     def _stretch(self, read: Read, low: int, high: int, merges: list[int], moment: int) -> Stretch:
         """Raises Corruption. `merges` has the indexes of all entries GIVE and TAKE, and perhaps others."""
