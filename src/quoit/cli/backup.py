@@ -461,13 +461,25 @@ def _time(moment: int) -> str:
     return (_EPOCH + moment * _MICROSECOND).astimezone().isoformat(" ", "microseconds")
 
 
+def _moment_of(given: datetime) -> int:
+    """The moment of a time, which is local unless it has an offset. Warns if the clocks repeat or skip it."""
+    meant, other = given.astimezone(), given.replace(fold=1).astimezone()
+    moment = (meant - _EPOCH) // _MICROSECOND
+    if meant != other:
+        say(
+            f"quoit: warning: the clocks change at that time, and --at takes it as {_time(moment)}; "
+            f'for the other reading, write --at "{other}"'
+        )
+    return moment
+
+
 def _recent_moment(text: str, days_ago: int) -> int:
     """The time of day in `text`, so many days before the present day in its zone. Today's time may be still
     to come: yesterday's would restore data that are a day too old if the user has mistaken the zone."""
     hour, _, rest = text.partition(":")
     clock = datetime.fromisoformat(f"1970-01-01 {hour:0>2}:{rest}").timetz()
     day = datetime.fromtimestamp(time.time(), clock.tzinfo).date() - timedelta(days_ago)
-    return (datetime.combine(day, clock).astimezone() - _EPOCH) // _MICROSECOND
+    return _moment_of(datetime.combine(day, clock))
 
 
 def _moment(text: str, as_json: bool) -> int:
@@ -488,7 +500,7 @@ def _moment(text: str, as_json: bool) -> int:
             moment = _recent_moment(found["clock"] or now, days_ago=1)
             say(f"quoit: --at {text} means {_time(moment)}")
             return moment
-        moment = (datetime.fromisoformat(text).astimezone() - _EPOCH) // _MICROSECOND
+        moment = _moment_of(datetime.fromisoformat(text))
         if not _CLEAR_TIME.fullmatch(text):
             say(
                 f"quoit: warning: --at {text} means {_time(moment)}; "

@@ -1,5 +1,7 @@
-"""How `quoit backup restore --at` reads a time without a date."""
+"""How `quoit backup restore --at` reads a time without a date or an offset."""
 
+import time
+from collections.abc import Iterator
 from datetime import datetime
 from pathlib import Path
 
@@ -54,3 +56,35 @@ def test_a_doubtful_time_of_day_is_refused_with_a_form_that_works(
 ) -> None:
     assert backup.main(["restore", str(tmp_path), str(tmp_path / "then"), "--at", at]) == 2
     assert "--at 10:15 (today)" in capsys.readouterr().err
+
+
+@pytest.fixture
+def central_europe(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
+    with monkeypatch.context() as patch:
+        patch.setenv("TZ", "CET-1CEST,M3.5.0,M10.5.0/3")
+        time.tzset()
+        yield
+    time.tzset()
+
+
+@pytest.mark.usefixtures("central_europe")
+@pytest.mark.parametrize(
+    ("now", "at", "is_doubtful"),
+    [
+        ("2026-10-25 12:00", "2026-10-25 02:30", True),
+        ("2026-10-25 12:00", "02:30", True),
+        ("2026-10-26 12:00", "yesterday 02:30", True),
+        ("2026-03-29 12:00", "2026-03-29 02:30", True),
+        ("2026-10-25 12:00", "2026-10-25 02:30+01:00", False),
+        ("2026-10-25 12:00", "02:30+01:00", False),
+        ("2026-10-25 12:00", "2026-10-25 03:00", False),
+    ],
+)
+def test_a_local_time_that_the_clocks_repeat_or_skip_gets_a_warning(
+    now, at, is_doubtful, monkeypatch, capsys
+):
+    monkeypatch.setattr(backup.time, "time", datetime.fromisoformat(now).timestamp)
+    moment = backup._moment(at, False)
+    warning = capsys.readouterr().err.partition("warning")[2]
+    assert bool(warning) == is_doubtful
+    assert not warning or all(one in warning for one in (backup._time(moment), "+01:00", "+02:00"))
