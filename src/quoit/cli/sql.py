@@ -94,8 +94,11 @@ def shell(
         try:
             lines.run(sql or [])
         except SystemExit as end:  # from `.quit` or `.exit`
-            if isinstance(end.code, int) and end.code:
-                raise typer.Exit(end.code) from None
+            if not isinstance(end.code, int | None):  # `sys.exit(MESSAGE)` in a file of `.read`
+                fail(FAILED, "FAILED", str(end.code))
+            if end.code:
+                # The operating system keeps only the lowest byte, so 256 would look like a success.
+                raise typer.Exit(end.code % 256 or FAILED) from None
         except (sqlite3.Error, redis.RedisError, SqlShell.Error, OSError, ValueError) as error:
             if sql:
                 fail(FAILED, "FAILED", str(error))

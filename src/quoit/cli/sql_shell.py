@@ -176,6 +176,20 @@ class SqlShell(Shell):
             command = _BARE_ESCAPE.sub(r"\1\g<0>", command)
         super().process_command(command)  # type: ignore[no-untyped-call]
 
+    def set_encoding(self, enc: str) -> None:
+        """Choose the encoding of later files. apsw accepts any codec, even `hex`, with which `.output` would
+        empty its file and then fail."""
+        before = getattr(self, "encoding", None)
+        super().set_encoding(enc)  # type: ignore[no-untyped-call]
+        name = enc.partition(":")[0]
+        try:
+            "".encode(name)
+        except (LookupError, UnicodeError):
+            self.encoding = before  # type: ignore[assignment]
+            raise self.Error(
+                f"{name} is not an encoding for text; choose one such as utf8"
+            ) from None
+
     def process_sql(self, sql: str, bindings: Any = None, *_: Any, **__: Any) -> None:
         """Run statements and print their rows."""
         for statement in text.split(sql):

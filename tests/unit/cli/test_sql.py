@@ -934,3 +934,40 @@ def test_a_script_that_reads_itself_ends_with_an_error(sql, tmp_path, capsys):
 def test_only_nested_files_count_toward_the_limit_of_read(sql, tmp_path):
     (tmp_path / "script").write_text("select 1;\n")
     assert sql("shop", *[f".read {tmp_path}/script"] * 51) == 0
+
+
+@pytest.mark.parametrize("encoding", ["hex", "rot13", "zlib:replace", "undefined"])
+@pytest.mark.parametrize("command", [".output", ".read"])
+def test_an_encoding_that_is_not_for_text_is_refused_before_it_empties_a_file(
+    sql, tmp_path, capsys, encoding, command
+):
+    file = tmp_path / "file"
+    file.write_text("select 1;\n")
+    assert sql("shop", f".encoding {encoding}", f"{command} {file}") == 1
+    assert "not an encoding for text" in capsys.readouterr().err
+    assert file.read_text() == "select 1;\n"
+
+
+def test_a_refused_encoding_leaves_the_earlier_one(sql, tmp_path, monkeypatch):
+    script = (
+        f".bail off\n.encoding latin1:replace\n.encoding hex\n.output {tmp_path}/out\nselect 'é€';"
+    )
+    monkeypatch.setattr(sys, "stdin", io.StringIO(script))
+    assert sql("shop") == 0
+    assert (tmp_path / "out").read_bytes() == b"\xe9?\n"
+
+
+@pytest.mark.parametrize(
+    ("line", "status"),
+    [(".exit 256", 1), (".quit -512", 1), (".exit 255", 255), (".exit -1", 255), (".exit 259", 3)],
+)
+def test_only_exit_0_looks_like_a_success(sql, line, status):
+    """The operating system keeps only the lowest byte."""
+    assert sql("shop", line) % 256 == status
+
+
+@pytest.mark.parametrize(("reason", "code"), [("'no orders'", 1), ("", 0), ("0", 0), ("4", 4)])
+def test_a_python_file_that_exits_with_a_message_has_failed(sql, tmp_path, capsys, reason, code):
+    (tmp_path / "check.py").write_text(f"import sys\nsys.exit({reason})\n")
+    assert sql("shop", f".read {tmp_path}/check.py") == code
+    assert ("no orders" in capsys.readouterr().err) == (code == 1)
