@@ -63,6 +63,7 @@ class SqlShell(Shell):
     _closing         what ends the quote or comment that a script's latest line has left open, or ""
     _lines           what a script has given so far of its latest statement
     _reads           how many files `.read` is running
+    _has_arguments   the statements come from arguments, and not from standard input
     """
 
     widths: list[int]
@@ -78,9 +79,11 @@ class SqlShell(Shell):
         self._lines: list[str] = []
         self._fitting_widths: list[int] = []
         self._reads = 0
+        self._has_arguments = False
 
     def run(self, given: list[str]) -> None:
         """Run these statements and commands, or else those of standard input."""
+        self._has_arguments = bool(given)
         try:
             for statements in given:
                 self.process_complete_line(statements)  # type: ignore[no-untyped-call]
@@ -101,6 +104,12 @@ class SqlShell(Shell):
             # the end, for example in a container without a writable home directory.
             if isinstance(error.__context__, SystemExit):
                 raise error.__context__ from None
+
+    def handle_interrupt(self) -> None:
+        """Ctrl-C ends the arguments. After `.bail off` on a terminal, apsw would go on with the next one."""
+        if self._has_arguments:
+            self.bail = True
+        super().handle_interrupt()  # type: ignore[no-untyped-call]
 
     def get_complete_line(self) -> str | None:
         """The next statement or command, or None at the end."""

@@ -971,3 +971,23 @@ def test_a_python_file_that_exits_with_a_message_has_failed(sql, tmp_path, capsy
     (tmp_path / "check.py").write_text(f"import sys\nsys.exit({reason})\n")
     assert sql("shop", f".read {tmp_path}/check.py") == code
     assert ("no orders" in capsys.readouterr().err) == (code == 1)
+
+
+@pytest.mark.parametrize("bail", ["on", "off"])
+def test_ctrl_c_ends_the_arguments_even_on_a_terminal(sql, capsys, monkeypatch, bail):
+    assert sql("shop", "create table t(x); create table old(x); insert into t values (1)") == 0
+    begin, presses = Remote.begin, [KeyboardInterrupt()]
+
+    def interrupted(*arguments):
+        if presses:
+            raise presses.pop()
+        return begin(*arguments)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(Remote, "begin", interrupted)
+        for stream in (sys.stdin, sys.stdout):
+            patch.setattr(stream, "isatty", lambda: True)
+        code = sql("shop", f".bail {bail}", "insert into old select * from t", "delete from t")
+    capsys.readouterr()
+    assert sql("shop", "select count(*) from t") == 0
+    assert (code, capsys.readouterr().out) == (130, "1\n")
