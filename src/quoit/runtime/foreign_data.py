@@ -29,7 +29,7 @@ _LIKE_AN_ENGINE = (
     "data/[0-9]*.log", "data/*.sst", "data/[0-9]*.blob", "data/[0-9]*.dbtmp", "data/OPTIONS-*", "data/LOG",
     "data/LOG.old*", "data/spare", "data/MANIFEST-*",
 )  # fmt: skip
-_OF_A_DATABASE = re.compile(r"CURRENT|MANIFEST-\d{6,}")
+_MANIFEST = re.compile(r"MANIFEST-\d{6,}")
 _OF_A_NODE = ("node.json", "node.json.copy", "nodes.json", "nodes.json.copy")
 _OF_AN_ENGINE = re.compile(
     r"(\d{6,}\.(sst|log|dbtmp)|(MANIFEST|OPTIONS)-\d+|CURRENT|IDENTITY|LOCK|LOG(\.old\.\d+)?"
@@ -44,17 +44,34 @@ def keep_foreign_data(directory: Path, warn: Callable[[str], object]) -> None:
     data = directory / "data"
     if _has(directory, _OF_A_NODE):
         return
-    if any(_OF_A_DATABASE.fullmatch(path.name) for path in matching(data, "*")):
-        if matching(data, "CURRENT") and not (
-            has_log(directory) or matching(data / "spare", "MANIFEST-*") or _has_shards(data)
-        ):
+    if matching(data, "CURRENT"):
+        if not (_has_run(directory) or _has_shards(data)):
             raise BadRequest(
                 f"{data} seems to be the database of another program, and was not changed; give the node "
                 "a directory of its own"
             )
-    elif _has(directory, _LIKE_AN_ENGINE):
+    elif _is_at_risk(directory) and not _has_lost_current(directory):
         kept = _keep(data)
         warn(f"the node needs the name {data}, so that folder is now {kept}")
+
+
+def _has_run(directory: Path) -> bool:
+    """Whether a node has left its log or the copy of a manifest."""
+    return has_log(directory) or _has(directory, ("data/spare/MANIFEST-*",))
+
+
+def _is_at_risk(directory: Path) -> bool:
+    """Whether an engine would take files in `data` for its own. RocksDB deletes each file `*.trash` when it
+    opens a folder."""
+    has_trash = any(not path.is_dir() for path in matching(directory / "data", "*.trash"))
+    return has_trash or _has(directory, _LIKE_AN_ENGINE)
+
+
+def _has_lost_current(directory: Path) -> bool:
+    """Whether `data` is an engine without CURRENT. The name of a manifest alone does not prove that, because
+    its number may be a date."""
+    has_manifest = any(_MANIFEST.fullmatch(path.name) for path in matching(directory / "data", "*"))
+    return has_manifest and (_has(directory, ("data/*.sst",)) or _has_run(directory))
 
 
 def _has_shards(folder: Path) -> bool:

@@ -88,8 +88,12 @@ def test_nothing_is_deleted_behind_a_link(tmp_path):
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    "name", ["20240101.blob", "5.dbtmp", "OPTIONS-2024.csv", "LOG", "LOG.old.1", "spare/parts.csv"]
-)
+    "name",
+    [
+        "20240101.blob", "5.dbtmp", "OPTIONS-2024.csv", "LOG", "LOG.old.1", "spare/parts.csv",
+        "mail.trash", ".trash", "MANIFEST-20240101",
+    ],
+)  # fmt: skip
 def test_the_starts_of_a_new_node_delete_no_foreign_file(tmp_path, name):
     create(tmp_path / "data", [name])
     (tmp_path / "data" / name).write_text("mine")
@@ -100,9 +104,12 @@ def test_the_starts_of_a_new_node_delete_no_foreign_file(tmp_path, name):
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("name", ["MANIFEST-2024.csv", "MANIFEST-20240101"])
 @pytest.mark.parametrize("others", [[], ["20240101.blob", "OPTIONS-2024.csv"]])
-def test_a_file_with_a_name_like_a_manifest_does_not_make_a_folder_an_engine(tmp_path, others):
-    names = sorted(["MANIFEST-2024.csv", *others])
+def test_a_file_with_a_name_like_a_manifest_does_not_make_a_folder_an_engine(
+    tmp_path, name, others
+):
+    names = sorted([name, *others])
     create(tmp_path / "data", names)
     keep_foreign_data(tmp_path, lambda text: None)
     SparedEngine(str(tmp_path / "data")).close()
@@ -118,9 +125,20 @@ def test_a_file_with_a_name_like_those_of_a_node_does_not_end_the_protection(tmp
     assert len(list(tmp_path.glob("data*/20240101.blob"))) == 1
 
 
-def test_an_engine_that_has_lost_current_and_the_small_files_stays_in_place(tmp_path):
-    create(tmp_path / "data", ["000007.sst", "MANIFEST-000005"])
+@pytest.mark.parametrize(
+    "sign", ["data/000007.sst", "data/spare/MANIFEST-000005", f"log/{segment_name(1)}"]
+)
+def test_an_engine_that_has_lost_current_and_the_small_files_stays_in_place(tmp_path, sign):
+    create(tmp_path, [sign, "data/MANIFEST-000005"])
     keep_foreign_data(tmp_path, pytest.fail)
+
+
+@pytest.mark.slow
+def test_a_folder_for_trash_is_safe_where_it_is(tmp_path):
+    create(tmp_path / "data", [".trash/note.md"])
+    keep_foreign_data(tmp_path, pytest.fail)
+    SparedEngine(str(tmp_path / "data")).close()
+    assert files(tmp_path / "data" / ".trash") == ["note.md"]
 
 
 @pytest.mark.slow
