@@ -6,8 +6,9 @@ import pytest
 
 from quoit.base import limits
 from quoit.node.frames import decode_frame
-from quoit.paxos.messages import AskReply, Promise
+from quoit.paxos.messages import Accept, AskReply, Promise
 from tests.agreement.cluster import FixedTimeouts
+from tests.known_limits import beyond
 from tests.unit.node.harness import Client, Cluster
 
 pytestmark = pytest.mark.only("paxos")
@@ -121,6 +122,57 @@ def test_two_lagging_voters_get_a_leader_although_the_entries_that_they_lack_are
     cluster.pass_ms(5_000, tick_ms=20)
     assert any(node.serving for node in cluster.nodes.values())
     assert Client(cluster, 3).ask("SET", "k", "new", "GET") == b"$3\r\nold\r\n"
+
+
+def elect_without_a_commit(cluster, number):
+    """Make a node the leader with the help of node 5, which gets none of its entries."""
+
+    def drop_entries(source, target, frame):
+        if target == 5:
+            frame.core[:] = [one for one in frame.core if not isinstance(one[1], Accept)]
+        return frame
+
+    cluster.edit = drop_entries
+    cores = {one: node.replicas[0].core for one, node in cluster.nodes.items()}
+    candidate = cores.pop(number)
+    for _ in range(200):
+        for core in cores.values():
+            core.reset_election(cluster.clock.us)
+        cluster.pass_ms(20, tick_ms=20)
+        if candidate.is_leader:
+            cluster.edit = None
+            return
+    pytest.fail(f"node {number} was not elected")
+
+
+@pytest.mark.parametrize(
+    "returning",
+    [(3, 4, 5), beyond("an outdated promise replaces no entries with open ones", (3, 4))],
+)
+def test_two_lagging_voters_get_a_leader_although_their_logs_end_with_other_open_entries(returning):
+    cluster = SlowPromises(size=5, replication_factor=5)
+    cluster.pass_ms(100)
+    for number in (3, 4, 5):
+        cluster.stop(number)
+    assert Client(cluster, 2).ask("SET", "k", "old") is None
+    cluster.start(5)
+    for leader, follower in ((3, 4), (2, 1)):
+        for number in [one for one in cluster.nodes if one != 5]:
+            cluster.stop(number)
+        cluster.start(leader)
+        cluster.start(follower)
+        elect_without_a_commit(cluster, leader)
+    cluster.stop(1)
+    cluster.stop(5)
+    cluster.pass_s(1)
+    for number in returning:
+        cluster.start(number)
+    for number, node in cluster.nodes.items():
+        core = node.replicas[0].core
+        core.rng = FixedTimeouts({3: 0, 4: 10}.get(number, 20))
+        core.reset_election(cluster.clock.us)
+    cluster.pass_ms(5_000, tick_ms=20)
+    assert any(node.serving for node in cluster.nodes.values())
 
 
 def test_only_an_answer_that_would_make_a_waiting_promise_useless_stays_behind_it():
