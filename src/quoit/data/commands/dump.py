@@ -48,7 +48,8 @@ _Count = Annotated[int, msgspec.Meta(ge=0, le=INT64_MAX)]
 _Maybe = Annotated[int, msgspec.Meta(ge=-1, le=INT64_MAX)]
 
 
-class _Group(msgspec.Struct, array_like=True):
+# msgspec would skip a surplus value by recursion, so a deeply nested one could exhaust the stack.
+class _Group(msgspec.Struct, array_like=True, forbid_unknown_fields=True):
     name: bytes
     last: _Id
     read: _Maybe
@@ -58,7 +59,7 @@ class _Group(msgspec.Struct, array_like=True):
     """(ID, consumer, last delivered, deliveries)"""
 
 
-class _Stream(msgspec.Struct, array_like=True):
+class _Stream(msgspec.Struct, array_like=True, forbid_unknown_fields=True):
     last: _Id
     deleted: _Id
     added: _Count
