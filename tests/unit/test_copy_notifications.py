@@ -14,6 +14,9 @@ REDIS_7 = "g$lshzxetd"
 class Source:
     """Shows its setting as Redis does up to 7.0. `classes` are the flags that A stands for."""
 
+    is_quoit = False
+    db = None
+
     def __init__(self, classes, setting):
         self.classes = classes
         self.flags = set(setting)
@@ -68,3 +71,35 @@ def test_a_program_that_only_adds_flags_of_the_copy_loses_them_at_its_end(ledger
         shown = source.call(0, "CONFIG", "GET", SETTING)[1].decode()
         source.call(0, "CONFIG", "SET", SETTING, shown + "Kx")
     assert source.flags == set()
+
+
+class Node(Source):
+    """A node of a cluster. After a start it shows no flags until it has heard from its peers, without which
+    it cannot answer a command on keys."""
+
+    is_quoit = True
+    has_heard = True
+
+    def call(self, db, *words):
+        if words[0] != "CONFIG":
+            self.has_heard = True
+            return 0
+        self.has_heard = self.has_heard or words[1] == "SET"
+        return super().call(db, *words) if self.has_heard else [SETTING, b""]
+
+
+@pytest.mark.parametrize("setting", ["Ex", "KE" + REDIS_7])
+def test_a_node_that_restarts_during_the_copy_does_not_cost_the_cluster_its_flags(setting, ledger):
+    source = Node(REDIS_7, setting)
+    with following(source, ledger) as notifications:
+        source.has_heard = False
+        notifications._switch_on()
+        assert source.flags >= set(setting)
+    assert source.flags == set(setting)
+
+
+def test_the_setting_is_put_back_through_a_node_that_has_just_started(ledger):
+    source = Node(REDIS_7, "Ex")
+    with following(source, ledger):
+        source.has_heard = False
+    assert source.flags == set("Ex")

@@ -9,6 +9,7 @@ import json
 import time
 
 from quoit.copying.changes import Line, Listener, Wants
+from quoit.copying.copier import patiently
 from quoit.copying.errors import Refused, Unsuitable
 from quoit.copying.ledger import Ledger
 from quoit.copying.store import Store
@@ -26,8 +27,14 @@ _CATCH_UP_S = 2.0
 
 
 def _setting(source: Store) -> str | None:
-    """The source's setting, or None if it does not tell."""
-    (reply,) = source.ask(0, [_GET])
+    """The source's setting, or None if it does not tell. Raises Unreachable."""
+    db = source.db or 0
+    (reply,) = source.ask(db, [_GET])
+    if source.is_quoit and _shown(reply) == "":
+        # A node that has just started shows no flags until its peers have told it. DBSIZE waits for them.
+        # In the same pipeline, CONFIG would not wait for DBSIZE.
+        source.ask(db, [("DBSIZE",)])
+        (reply,) = source.ask(db, [_GET])
     return _shown(reply)
 
 
@@ -63,7 +70,7 @@ class Notifications(Listener):
         self.is_confirmed = False
 
     def open(self) -> None:
-        self._switch_on()
+        patiently(self._switch_on)
         try:
             super().open()
         except Refused as error:

@@ -157,6 +157,8 @@ Where it deviates from Redis 7.2, on purpose:
     another one.
   - CONFIG SET notify-keyspace-events answers before the other nodes know the setting, so a write that follows
     at once through another node may send no event.
+  - A node that has just started shows notify-keyspace-events as empty until it has reached its peers. A
+    program that adds its flags to that answer removes all others. It should first wait for a DBSIZE.
   - CONFIG GET shows the flag `n` of notify-keyspace-events even beside `A`. If CONFIG SET names this setting
     twice, the last value counts. Redis refuses that.
   - `INFO keyspace` always has `subexpiry=0`, because quoit does not count the hashes whose fields expire.

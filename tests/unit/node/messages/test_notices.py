@@ -116,6 +116,28 @@ def test_a_write_at_another_node_is_told_after_the_reply_to_config_set(is_slow):
     assert (is_slow and not reply) or events(subscriber) == [(b"set", b"a")]
 
 
+@pytest.mark.parametrize(
+    "waits", [True, beyond("a node that has just started shows no flags", False)]
+)
+def test_a_node_shows_the_flags_of_its_peers_after_a_restart(cluster, waits):
+    cluster.stop(1)
+    cluster.settle()
+    cluster.slow = {(2, 1), (3, 1)}
+    cluster.start(1)
+    if waits:
+        client = Client(cluster, 1)
+        client.send("DBSIZE")
+        cluster.pass_ms(100)
+        assert not client.replies
+        cluster.release()
+        for _ in range(300):
+            if client.replies:
+                break
+            cluster.pass_ms(10)
+        assert client.replies
+    assert b"AKE" in Host(cluster).client().run("CONFIG", "GET", "notify-keyspace-events")
+
+
 def test_a_value_is_not_taken_for_an_option(cluster, subscriber):
     Client(cluster, 3).ask("SET", "a", "EX")
     cluster.run()
