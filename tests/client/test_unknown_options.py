@@ -35,3 +35,22 @@ def test_options_do_not_change_the_host_or_the_port(pool: Any, query: str) -> No
     """This is a documented difference from `redis.from_url`, which would use the port."""
     made = pool.from_url(f"redis://127.0.0.1{query}", host="127.0.0.2", port=7389).make_connection()
     assert list(made.hosts) == [(made.host, made.port)] == [("127.0.0.1", 7379)]
+
+
+@pytest.mark.parametrize("pool", [Pool, AsyncPool])
+@pytest.mark.parametrize(
+    ("url", "option"), [("memory:shop", "name"), ("file:{}/shop", "directory")]
+)
+def test_an_option_does_not_replace_the_store_of_the_address(
+    pool: Any, url: str, option: str, tmp_path: Path
+) -> None:
+    url = url.format(tmp_path)
+    with pytest.raises(ValueError, match=f"the option {option} names another store"):
+        pool.from_url(f"{url}?{option}=other")
+    with pytest.raises(ValueError, match=f"the option {option} names another store"):
+        pool.from_url(url, **{option: "other"})
+
+
+@pytest.mark.parametrize("url", ["memory:?name=shop", "memory:shop?name=shop"])
+def test_an_option_may_name_a_store_in_memory_if_the_address_names_no_other(url: str) -> None:
+    assert Pool.from_url(url).connection_kwargs["name"] == "shop"
