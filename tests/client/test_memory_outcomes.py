@@ -384,3 +384,24 @@ def test_a_write_whose_client_is_closed_during_the_login_is_known_not_to_have_ru
         with pytest.raises(redis.ConnectionError, match=r"^nothing was changed"):
             db.incr("n")
     assert db.incr("n") == 1
+
+
+def test_a_write_whose_client_is_closed_during_an_invalidation_has_an_unknown_outcome(
+    name: str,
+) -> None:
+    async def main() -> None:
+        other = quoit.connect(f"memory:{name}")
+        db: Any = quoit.connect_async(f"memory:{name}", protocol=3, single_connection_client=True)
+        await db.execute_command("CLIENT", "TRACKING", "ON")
+        await db.get("k")
+
+        async def close(news: object) -> None:
+            await asyncio.create_task(db.aclose())
+
+        db.connection._parser.set_invalidation_push_handler(close)
+        other.set("k", "v")
+        with pytest.raises(quoit.OutcomeUnknown):
+            await db.incr("n")
+        assert other.get("n") == b"1"
+
+    asyncio.run(main())

@@ -11,6 +11,7 @@ from hiredis import PushNotification
 from redis.asyncio.connection import AbstractConnection as AsyncAbstractConnection
 
 from quoit.client.interrupts import raise_own
+from quoit.client.kinds import HARMLESS, kind_of
 from quoit.client.memory_channel import LOST, SILENT, Channel, Common, is_news
 from quoit.client.packing import as_pipeline
 from quoit.client.retries import AsyncSingleAttempt
@@ -190,9 +191,10 @@ class AsyncMemoryConnection(Common, AsyncConnectionBase, AsyncAbstractConnection
     ) -> Any:
         if self._writer is None:
             # Since 8.2, redis-py lets other tasks run between the replies to a long pipeline.
-            raise redis.ConnectionError(
-                LOST if len(self._sent) > 1 else "the connection was closed"
-            )
+            # They also run while the program's handler for invalidations waits.
+            has_written = any(kind_of(name) not in HARMLESS for name in self._sent)
+            is_lost = len(self._sent) > 1 or (has_written and not self._was_answered)
+            raise redis.ConnectionError(LOST if is_lost else "the connection was closed")
         channel = self._channel
         if channel.must_wait(self._replies, wants_message=wants_message):
             try:
