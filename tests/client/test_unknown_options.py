@@ -41,16 +41,16 @@ def test_options_do_not_change_the_host_or_the_port(pool: Any, query: str) -> No
 @pytest.mark.parametrize(
     ("url", "option"), [("memory:shop", "name"), ("file:{}/shop", "directory")]
 )
-def test_an_option_does_not_replace_the_store_of_the_address(
-    pool: Any, url: str, option: str, tmp_path: Path
+def test_an_option_that_replaces_the_store_of_the_address_gets_a_warning(
+    pool: Any, url: str, option: str, tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     url = url.format(tmp_path)
-    with pytest.raises(ValueError, match=f"the option {option} names another store"):
-        pool.from_url(f"{url}?{option}=other")
-    with pytest.raises(ValueError, match=f"the option {option} names another store"):
-        pool.from_url(url, **{option: "other"})
+    assert pool.from_url(f"{url}?{option}=other").connection_kwargs[option] == "other"
+    assert pool.from_url(url, **{option: "other"}).connection_kwargs[option] == "other"
+    assert caplog.text.count(f"the option {option} replaces the store") == 2
 
 
 @pytest.mark.parametrize("url", ["memory:?name=shop", "memory:shop?name=shop"])
-def test_an_option_may_name_a_store_in_memory_if_the_address_names_no_other(url: str) -> None:
+def test_an_option_may_name_a_store_in_memory_if_the_address_names_no_other(url, caplog):
     assert Pool.from_url(url).connection_kwargs["name"] == "shop"
+    assert not caplog.text

@@ -5,6 +5,7 @@ and a pool class, such as Django's cache.
 import asyncio
 import contextlib
 import functools
+import logging
 import os
 import threading
 import weakref
@@ -210,7 +211,7 @@ def _suitable(place: Place, options: dict[str, Any]) -> tuple[Place, dict[str, A
 
     Programs often have the same options for all their stores. redis.Redis ignores those for TLS without
     ssl=True, and a store on this machine has no use for those of networks. Its data are never old."""
-    _check_same_store(place, {**options, **place.options})
+    _warn_of_other_store(place, {**options, **place.options})
     age_ms = milliseconds({**options, **place.options}.get("max_age"))
     options = _without(without_unset(options), "max_age")
     place = msgspec.structs.replace(place, options=_without(place.options, "max_age"))
@@ -233,14 +234,18 @@ def _suitable(place: Place, options: dict[str, Any]) -> tuple[Place, dict[str, A
     return msgspec.structs.replace(place, tls=tls), rest
 
 
-def _check_same_store(place: Place, options: dict[str, Any]) -> None:
-    """Raise ValueError if an option would lead the connections to another store than the address names."""
+def _warn_of_other_store(place: Place, options: dict[str, Any]) -> None:
+    """An option can lead the connections to another store than the address names. That is probably a
+    mistake, but a program may have its data there."""
     option = "name" if place.kind == places.MEMORY else "directory"
     if not place.name or option not in options:
         return
     normal: Any = str if place.kind == places.MEMORY else os.path.abspath
     if normal(options[option]) != normal(place.name):
-        raise ValueError(f"the option {option} names another store than the address; leave it out")
+        logging.getLogger("quoit").warning(
+            "the option %s replaces the store of the address with %s; name that one in the address instead",
+            option, options[option],
+        )  # fmt: skip
 
 
 def _local(options: dict[str, Any], kind: str) -> dict[str, Any]:
