@@ -65,6 +65,7 @@ _OWN = "own"
 _PARTIAL = "new"
 _TABLE = ".sst"
 _MANIFEST = "MANIFEST-"
+_VITAL = re.compile(r"[0-9]+\.sst|MANIFEST-[0-9]+")
 _CURRENT = "CURRENT"
 _IDENTITY = "IDENTITY"
 _MAGIC = 0x88E241B785F4CFF7.to_bytes(8, "little")
@@ -222,7 +223,14 @@ class SparedEngine(RocksEngine):
 
 
 def _is_vital(name: str) -> bool:
-    return name.endswith(_TABLE) or name.startswith(_MANIFEST)
+    """Whether RocksDB gives this name to a table or a manifest. `MANIFEST-000005.bak` is neither."""
+    return _VITAL.fullmatch(name) is not None
+
+
+def _manifests(data: Path) -> list[str]:
+    """The names of the engine's manifests, oldest first."""
+    names = filter(_is_vital, (path.name for path in matching(data, f"{_MANIFEST}*")))
+    return sorted(names, key=len)
 
 
 def _start_of_end(table: Path, size: int) -> int | None:
@@ -312,11 +320,7 @@ def mend(data: Path) -> list[str]:
         original = data / path.name
         if found is None:
             continue
-        if (
-            path.name.startswith(_MANIFEST)
-            and not exists(original)
-            and matching(data, f"{_MANIFEST}*")
-        ):
+        if path.name.startswith(_MANIFEST) and not exists(original) and _manifests(data):
             continue  # RocksDB has begun a new one since.
         start, copy = found
         if _is_same(original, start, copy) or _is_of_another(original, copy):
@@ -356,7 +360,7 @@ def _set_identity_aside(data: Path) -> bool:
 
 def _name_manifest(data: Path) -> bool:
     """Write CURRENT again if it does not name a manifest. Returns whether that was necessary."""
-    manifests = [path.name for path in matching(data, f"{_MANIFEST}*")]
+    manifests = _manifests(data)
     with contextlib.suppress(OSError):
         if patiently((data / _CURRENT).read_bytes) in [f"{name}\n".encode() for name in manifests]:
             return False

@@ -1,5 +1,6 @@
 """Files of other programs in the folder `data`, as with `--data-dir .` in a project."""
 
+import errno
 import os
 from contextlib import closing
 from pathlib import Path
@@ -8,9 +9,10 @@ import pytest
 from rocksdict import Options, Rdict
 
 from quoit.base.errors import BadRequest, EngineDamaged
+from quoit.runtime.damaged_engine import open_damaged
 from quoit.runtime.foreign_data import delete_engine, keep_foreign_data
 from quoit.runtime.lost import note_loss
-from quoit.runtime.spares import SparedEngine
+from quoit.runtime.spares import SparedEngine, mend
 from quoit.shard.state import ShardState, encode_state, state_key
 from quoit.storage.api import Recovery
 from quoit.storage.engine import RocksEngine
@@ -189,3 +191,51 @@ def test_a_file_that_cannot_be_deleted_keeps_no_other_one_of_the_engine(tmp_path
     monkeypatch.setattr(type(folder), "unlink", failing_once)
     delete_engine(folder, ignore_errors=True)
     assert {path.name for path in folder.iterdir()} == {*stuck, "x.csv"}
+
+
+def store_beside(data, name):
+    """An engine with one record, which has run beside this foreign file. Returns its manifest."""
+    create(data, [name])
+    (data / name).write_text("mine")
+    with closing(SparedEngine(str(data))) as engine:
+        engine.fill({b"m1": b"value"})
+        engine.flush()
+    return data / (data / "CURRENT").read_text().strip()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("name", ["MANIFEST-2024.csv", "MANIFEST-000005.bak", "MANIFEST-old/x.csv"])
+@pytest.mark.parametrize("lost", ["CURRENT", "manifest"])
+def test_a_name_like_that_of_a_manifest_does_not_prevent_a_salvage(tmp_path, name, lost):
+    manifest = store_beside(tmp_path, name)
+    (manifest if lost == "manifest" else tmp_path / lost).unlink()
+    with closing(open_damaged(tmp_path)) as engine:
+        assert engine.get(b"m1") == b"value"
+
+
+@pytest.mark.slow
+def test_a_salvage_does_not_undo_the_changes_of_a_foreign_file(tmp_path):
+    store_beside(tmp_path, "MANIFEST-2024.csv")
+    (tmp_path / "MANIFEST-2024.csv").write_text("edited")
+    assert mend(tmp_path) == []
+    assert (tmp_path / "MANIFEST-2024.csv").read_text() == "edited"
+
+
+@pytest.mark.slow
+def test_a_salvage_goes_on_after_a_crash_while_it_replaced_an_unreadable_manifest(
+    tmp_path, monkeypatch
+):
+    manifest = store_beside(tmp_path, "x.csv")
+    create(tmp_path, [f"{manifest.name}.new"])
+    pread = os.pread
+
+    with manifest.open("rb") as bad:
+
+        def failing(descriptor, size, at):
+            if os.path.sameopenfile(descriptor, bad.fileno()):
+                raise OSError(errno.EIO, os.strerror(errno.EIO))
+            return pread(descriptor, size, at)
+
+        monkeypatch.setattr(os, "pread", failing)
+        with closing(open_damaged(tmp_path)) as engine:
+            assert engine.get(b"m1") == b"value"
