@@ -6,6 +6,7 @@ from typing import Any
 import pytest
 
 import quoit
+from tests.known_limits import beyond
 
 
 @pytest.mark.slow
@@ -17,3 +18,17 @@ def test_a_later_connection_goes_to_the_same_store(
     pool = connect("file:./data").connection_pool
     monkeypatch.chdir(tmp_path.parent)
     assert pool.make_connection().directory == tmp_path.resolve() / "data"
+
+
+@pytest.mark.parametrize("connect", [quoit.connect, quoit.connect_async])
+@pytest.mark.parametrize(
+    "option", ["{}/other", beyond("each connection resolves a relative path anew", "other")]
+)
+def test_the_option_directory_names_one_store_only_with_an_absolute_path(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, connect: Any, option: str
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    pool = connect("file:./data", directory=option.format(tmp_path)).connection_pool
+    first = pool.make_connection()
+    monkeypatch.chdir(tmp_path.parent)
+    assert pool.make_connection().directory == first.directory
