@@ -517,6 +517,17 @@ LOAD_MUTANTS = [
         "::test_it_stays_for_the_transactions_of_another_node",
     ),
     Mutant(
+        id="xLASTPOP9",
+        what="a node ends while popped elements wait for a slow peer",
+        module="quoit.runtime.driver",
+        function="Driver.stop",
+        old=" or self.connections.has_unsent",
+        new="",
+        checks="test",
+        test="tests/unit/runtime/test_stop_with_unsent_replies.py"
+        "::test_it_stays_until_the_peer_has_read_the_reply_or_the_time_is_over",
+    ),
+    Mutant(
         id="xONEWAY2",
         what="a transaction locks keys although it needs a leader whose replies do not arrive",
         module="quoit.node.dispatcher",

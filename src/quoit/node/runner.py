@@ -91,7 +91,7 @@ class Ending:
 
     def is_over(self, now_us: int, *, turn_due: bool) -> bool:
         """Whether the process may end now. Call this every POLL_US. `turn_due` says that another turn will
-        follow, which may bring replies."""
+        follow, which may bring replies, or that earlier turns have left frames unsent."""
         clients, node = self.clients, self.node
         if now_us >= self.refuse_us:
             node.commands.receiver.close()

@@ -127,6 +127,11 @@ class PeerConnections:
             if dialer.is_plain:
                 dialer.end_older(PROTOCOL + 1)
 
+    @property
+    def has_unsent(self) -> bool:
+        """Whether frames wait for a slow peer. They may have the only copy of a popped element."""
+        return any(dialer.has_unsent for dialer in self.dialers.values())
+
     def refuse(self) -> None:
         """Accept no further connections."""
         for server in self.servers:

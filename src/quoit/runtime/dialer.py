@@ -348,6 +348,12 @@ class Dialer:
         """Whether the node is connected with the peer without TLS."""
         return self.current is not None and self.current.tls is None
 
+    @property
+    def has_unsent(self) -> bool:
+        """Whether frames wait in this process, so that its end would discard them."""
+        transport = self.current.transport if self.current is not None else None
+        return transport is not None and bool(self.waiting or transport.get_write_buffer_size())
+
     def _reset(self) -> None:
         self.current = None
         self.paused = False
