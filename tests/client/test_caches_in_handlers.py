@@ -126,6 +126,29 @@ def test_a_single_client_keeps_no_value_that_a_handler_has_just_replaced(
         assert db.get("k") == b"of the handler"
 
 
+@pytest.mark.parametrize(
+    "is_foreign", [False, beyond("only redis-py's own class gets a new map", True)]
+)
+def test_a_passed_cache_follows_a_key_that_a_handler_has_written_during_a_read(
+    quoit_memory: MemoryStore, monkeypatch: pytest.MonkeyPatch, is_foreign: bool
+) -> None:
+    def write_first(entries: Any, entry: Any) -> Any:
+        if entry.status is cache.CacheEntryStatus.VALID:
+            monkeypatch.undo()
+            _write(db)
+        return keep(entries, entry)
+
+    keep, other = cache.DefaultCache.set, quoit_memory.client()
+    kind = type("Foreign", (cache.DefaultCache,), {}) if is_foreign else cache.DefaultCache
+    with quoit_memory.client(protocol=3, cache=kind(cache.CacheConfig())) as db:
+        other.mset({"k": "old", "other": "value"})
+        db.get("other")
+        monkeypatch.setattr(cache.DefaultCache, "set", write_first)
+        db.get("k")
+        other.set("k", "new")
+        assert db.get("k") == b"new"
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize("is_cached", [False, True])
 def test_a_read_raises_only_errors_of_redis_if_a_handler_closes_and_uses_its_single_client(

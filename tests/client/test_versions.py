@@ -12,7 +12,7 @@ import tomllib
 import uuid
 import warnings
 from collections.abc import Callable
-from concurrent.futures import Future, ThreadPoolExecutor
+from concurrent.futures import Future, ThreadPoolExecutor, wait
 from contextlib import closing, nullcontext
 from functools import partial
 from pathlib import Path
@@ -32,7 +32,8 @@ from quoit.runtime.authority import Authority
 from quoit.runtime.directory import listening_socket
 from quoit.runtime.tls import ANY_NODE
 from tests.client.fake import HANG_UP, SILENCE, FakeNode, shorten_time_out
-from tests.real.nodes import PATIENCE_S
+from tests.known_limits import beyond
+from tests.real.nodes import PATIENCE_S, until
 
 PROJECT = Path(__file__).parents[2] / "pyproject.toml"
 since_8_2 = pytest.mark.skipif(redis.VERSION < (8, 2), reason="redis-py 8.2 has introduced this")
@@ -248,6 +249,28 @@ def test_a_blocking_command_leaves_a_machine_that_has_not_acknowledged_it(
     assert db.blmove("new", "taken", 0) == b"job"
     # The wait does not count for the age of the repetition, which nodes limit.
     assert int(other.greetings[-1][-1]) / 1000 < time.monotonic() - began_s - 0.5
+
+
+@pytest.mark.slow
+@pytest.mark.usefixtures("quick_probes")
+@pytest.mark.parametrize(
+    ("probes", "patience_s"),
+    [(True, PATIENCE_S), beyond("only probes show that the machine is gone", False, 4)],
+)
+def test_a_command_that_waits_without_a_time_out_leaves_a_dead_machine(
+    probes: bool, patience_s: float
+) -> None:
+    """Probes would take two seconds."""
+    dead, other = FakeNode(SILENCE), FakeNode(b"$3\r\njob\r\n")
+    dead.once = other.once = b":1\r\n"
+    url = f"redis://{dead.address},{other.address}"
+    with quoit.connect(url, socket_keepalive=probes) as db, ThreadPoolExecutor(1) as thread:
+        job = thread.submit(db.blmove, "new", "taken", 0)
+        until(lambda: dead.asked)
+        dead.lose_power()
+        has_left = bool(wait([job], patience_s).done)
+        dead.close()
+    assert has_left and job.result() == b"job"
 
 
 @pytest.mark.usefixtures("quick_probes")

@@ -5,6 +5,7 @@ import pytest
 from quoit.shard.holders import HOLDERS_LEVEL
 from quoit.shard.receipt_format import pin_key
 from quoit.shard.receipts import LEVEL, OVERTAKEN
+from tests.known_limits import beyond
 from tests.upgrade.releases import SHORT_LOGS, cluster_of, next_release, released
 from tests.upgrade.test_receipts import HALF, NEW, change, repeating
 
@@ -110,3 +111,44 @@ def test_a_merge_keeps_the_newer_pin_that_an_older_leader_has_written(monkeypatc
     change(cluster, releases, "BeginMerge", child)
     forget(cluster, NEW)
     assert counting(cluster, new, NEW, 6).ask("INCR", "a") == OVERTAKEN
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "waits_at", [NEW, beyond("86ac28cd does not check whether a pipeline was repeated", 1)]
+)
+def test_a_write_behind_a_pop_that_outlasts_the_receipts_runs_once(monkeypatch, waits_at):
+    """A second stands for the two minutes. The first attempt waits behind another worker."""
+    old = released("86ac28cd")
+    new = next_release(old.protocol)
+    for module in (
+        old.part("shard.receipts"),
+        *map(new.part, ("shard.forgetting", "node.numbering")),
+    ):
+        monkeypatch.setattr(module, "FORGET_MS", 1_000)
+    monkeypatch.setattr(new.part("node.services.waiting"), "_RECEIPT_US", 250_000)
+    releases = {1: old, 2: old, NEW: new}
+    cluster = cluster_of(releases)
+    cluster.pass_ms(2000)
+    cluster.lead(2)  # A newer leader would pin the repetition's receipts.
+    other = cluster.client(2)
+
+    def send(node, **more):
+        client = counting(cluster, releases[node], node, 1, depth=2, **more)
+        client.send("BLPOP", "jobs", "5")
+        client.ask("INCR", "done")
+        return client
+
+    cluster.client(waits_at).ask("BLPOP", "jobs", "0")
+    send(waits_at)
+    repetition = send(2, again=2)
+    cluster.slow = {(2, waits_at)}
+    other.ask("RPUSH", "jobs", "job")
+    cluster.release()
+    cluster.run()
+    if repetition.replies.get(2) != b":1\r\n":
+        pytest.fail(f"the repetition got {repetition.replies}")
+    for _ in range(7):
+        cluster.pass_ms(1000)
+        other.ask("INCR", "busy")
+    assert other.ask("GET", "done") == b"$1\r\n1\r\n"

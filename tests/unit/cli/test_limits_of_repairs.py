@@ -108,6 +108,26 @@ def test_a_new_half_without_a_gap_keeps_its_writes_although_data_were_deleted(
 
 
 @pytest.mark.parametrize(
+    "changes", [False, beyond("a repair replays no new half beside a change of members", True)]
+)
+def test_a_new_half_keeps_its_writes_although_another_shard_has_had_a_learner(
+    tmp_path: Path, changes: bool
+) -> None:
+    async def write(driver: Driver) -> None:
+        await change_setting(driver)
+        await split(driver, 0, 8192)
+        assert await Client(driver).insist("SET", UPPER, "1") == OK
+        core = driver.node.replicas[0].core
+        for members in (core.members.with_learner(2), core.members) if changes else ():
+            core.change(members, driver.clock.now_us())
+            assert await Client(driver).insist("SET", LOWER, "1") == OK
+
+    live(tmp_path, write)
+    repair_without_data(tmp_path, has_gap=True)
+    assert ask(tmp_path, "GET", UPPER) == ONE
+
+
+@pytest.mark.parametrize(
     "copy_file",
     [shutil.copy2, beyond("both directories have the same mark", os.link, raises=DataLost)],
     ids=["cp -a", "cp -al"],

@@ -69,6 +69,37 @@ def test_a_command_with_a_short_reply_does_not_hold_all_large_members(shard, lin
 
 
 @pytest.mark.parametrize(
+    "line",
+    [
+        "ZREMRANGEBYRANK zset 0 0",
+        "ZRANGESTORE target zset 0 0",
+        beyond(HOLDS, "ZREMRANGEBYRANK zset 0 98"),
+        beyond(HOLDS, "ZREMRANGEBYSCORE zset 0 98"),
+        beyond(HOLDS, "ZREMRANGEBYLEX letters - (099"),
+        beyond(HOLDS, "COPY zset target"),
+        beyond(HOLDS, "ZRANGESTORE target zset 0 -1"),
+        beyond(HOLDS, "ZUNIONSTORE target 1 zset"),
+        beyond(HOLDS, "SUNIONSTORE target set"),
+        beyond(HOLDS, "SORT set ALPHA STORE target"),
+    ],
+)
+def test_a_write_holds_few_of_the_large_members_that_it_removes_or_stores(shard, line):
+    shard.run("SADD", "set", *MEMBERS)
+    shard.run("ZADD", "zset", *(word for pair in enumerate(MEMBERS) for word in pair))
+    shard.run("ZADD", "letters", *(word for member in MEMBERS for word in (0, member)))
+    tracemalloc.start()
+    try:
+        reply = shard.run(*line.split())
+        kept, peak = tracemalloc.get_traced_memory()
+    finally:
+        tracemalloc.stop()
+    if not reply.startswith(b":") or reply == b":0\r\n":
+        pytest.fail(reply.decode())
+    # The engine is in memory, so what it keeps does not count.
+    assert peak - kept < sum(map(len, MEMBERS)) // 4
+
+
+@pytest.mark.parametrize(
     "prefix", ["", beyond("RANDOMKEY draws a slot before it draws a key", "{tag}")]
 )
 def test_randomkey_does_not_favour_one_of_many_keys(shard, prefix):

@@ -3,7 +3,7 @@
 import asyncio
 import shutil
 import tempfile
-from contextlib import closing
+from contextlib import closing, suppress
 from pathlib import Path
 
 import pytest
@@ -53,9 +53,62 @@ def test_a_torn_record_of_the_manifest_causes_no_rebuild(tmp_path, nodes, rest):
     run(life, "GET a", b"$1\r\n1\r\n")
 
 
-def tear_manifests(place, rest):
+@pytest.mark.parametrize(
+    ("torn", "patience_s"),
+    [(1, 120), beyond("only voters that wait for a snapshot have the whole log", 2, 3)],
+)
+def test_a_shard_gets_a_leader_after_manifests_without_copies_were_torn(tmp_path, torn, patience_s):
+    """The logs are too short for a rebuild. Node 3 has missed the last write, so it cannot lead instead.
+    Three seconds are 20 election time-outs."""
+    ports = free_ports(3)
+
+    def driver_of(number):
+        short = {"flush_log_bytes": 1_000, "log_tail_entries": 1, "log_tail_bytes": 1}
+        return Driver(options(tmp_path, number, ports, "rocks", **short))
+
+    async def start(number):
+        driver = driver_of(number)
+        try:
+            await driver.start()
+        except EngineDamaged:
+            driver.directory.lock.release()
+            driver = driver_of(number)
+            await driver.start()
+        return driver
+
+    async def life(work, *numbers):
+        drivers = [await start(number) for number in numbers]
+        try:
+            await work(drivers)
+        finally:
+            await asyncio.gather(*(driver.stop(0) for driver in drivers))
+
+    async def write(drivers):
+        client = Client(drivers[0])
+        while not all(driver.node.replicas[0].core.first_index > 5 for driver in drivers):
+            await client.insist("SET", "filler", "x" * 1_000)
+
+    async def write_last(drivers):
+        await Client(drivers[0]).insist("SET", "a", "1")
+
+    async def read(drivers):
+        with suppress(TimeoutError):
+            async with asyncio.timeout(patience_s):
+                replies.append(await Client(drivers[2]).insist("GET", "a"))
+
+    replies = []
+    run(life, write, 1, 2, 3)
+    run(life, write_last, 1, 2)
+    for number in range(1, torn + 1):
+        shutil.rmtree(tmp_path / f"n{number}" / "data" / "spare")
+        tear_manifests(tmp_path, "zeros", f"n{number}")
+    run(life, read, 1, 2, 3)
+    assert replies == [b"$1\r\n1\r\n"]
+
+
+def tear_manifests(place, rest, nodes="*"):
     """Append the first bytes of a record to each node's manifest. The `rest` is "zeros" or "missing"."""
-    for manifest in place.glob("*/data/MANIFEST-*"):
+    for manifest in place.glob(f"{nodes}/data/MANIFEST-*"):
         data = manifest.read_bytes()
         record = data[records(data)[-1] :]
         written = record[:8].ljust(len(record) if rest == "zeros" else 0, b"\0")

@@ -45,6 +45,29 @@ def test_a_restored_store_refuses_the_ids_of_a_store_that_has_stopped(archive, t
     assert outcome == "GONE"
 
 
+@pytest.mark.parametrize("is_in_use", [False, beyond("an ID does not name its store", True)])
+def test_a_restored_store_refuses_the_ids_of_the_old_store(archive, tmp_path, is_in_use):
+    """No clock is ahead: the old store's is an hour behind, and at most catches up."""
+    cluster = Cluster(1)
+    clock = cluster.clock
+    clock.wall_shift_ms = time.time_ns() // 1_000_000 - HOUR_MS - clock.wall_ms()
+    write(cluster, "kept")
+    back_up(cluster, archive)
+    restore(archive, tmp_path / "restored")
+    with closing(quoit.connect(f"file:{tmp_path}/restored")) as db:
+        db.set("new", 1)
+        if is_in_use:
+            clock.wall_shift_ms += time.time_ns() // 1_000_000 - clock.wall_ms()
+        write(cluster, "lost")
+        consumer = Consumer(cluster)
+        consumer.read_all()
+        try:
+            outcome = list(quoit.changes(db, start=consumer.after, block=False))
+        except quoit.ChangesGone:
+            outcome = "GONE"
+    assert outcome == "GONE"
+
+
 @pytest.mark.parametrize("after", ["0", "+", beyond("`$` takes its node's time", "$")])
 def test_a_consumer_on_a_follower_whose_clock_is_ahead_does_not_change_a_restore(archive, after):
     cluster = SkewedCluster()

@@ -21,6 +21,7 @@ from quoit.shard.history_clock import HISTORY_LEVEL
 from quoit.storage.memory import MemoryEngine
 from quoit.wire.handshake import PROTOCOL
 from tests.known_limits import beyond
+from tests.unit.cluster.test_observers import sealed_site
 from tests.unit.node.backups.test_backup_users import Gateway, change, new_cluster
 from tests.unit.node.backups.test_history import Through, archive, back_up, values, write
 from tests.unit.node.blocking.test_late_returns import abandon, length
@@ -149,6 +150,32 @@ def test_a_backup_through_a_node_that_misses_the_records_leader_has_no_deleted_u
     cluster.pass_ms(100)
     cluster.pass_s(seconds)
     assert not create(Source(Gateway(cluster, outsider)), archive).users
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "cut_off", [{4}, beyond("the node's only peer has an old copy, too", {3, 4})]
+)
+def test_a_backup_through_a_node_that_asks_its_peers_has_no_deleted_user(archive, cut_off):
+    """Nodes 1 and 2 are a majority of the record, and nodes 3 and 4 one of the data."""
+    site = sealed_site(size=4, shards=1)
+    site.settings(split=False, rebalance=False)
+    site.join(4)
+    site.wait(1)
+    site.operate("move", 0, 4, source=1)
+    cluster = site.cluster
+    for shard, node in ((META_SHARD, 1), (0, 3)):
+        if (old := cluster.leader(shard)) != node:
+            cluster.nodes[old].replicas[shard].core.transfer(node, cluster.clock.us)
+            cluster.pass_ms(100)
+    change(cluster, ChangeUser("fired", ("on",), User()))
+    cluster.pass_s(2)
+    for node in cut_off:
+        for other in (1, 2):
+            cluster.disconnect(node, other)
+    change(cluster, DeleteUsers(("fired",)))
+    cluster.pass_s(5)  # Longer than a node trusts its own copy.
+    assert not create(Source(Gateway(cluster, 4)), archive).users
 
 
 @pytest.mark.slow

@@ -4,6 +4,7 @@ import pytest
 
 from quoit.data.commands import hyperloglog, keyspace
 from quoit.data.glob import Glob
+from tests.known_limits import beyond
 from tests.unit.node.harness import Client, Cluster
 from tests.unit.node.load.test_deadlines import OVERDUE
 from tests.unit.node.load.test_long_commands import slow
@@ -127,6 +128,19 @@ def test_the_deadline_ends_a_transaction_that_looks_through_all_keys(monkeypatch
     assert b"ran for too long" in outcome(client, "DEL k1", "KEYS none*")
     assert len(names) <= shards * 512
     assert client.ask("DEL", "k1") == b":1\r\n"
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("shards", [1, beyond("each shard has the whole time of a command", 4)])
+def test_a_transaction_that_looks_through_all_keys_costs_the_time_of_one_command(
+    monkeypatch, shards
+):
+    """The clock is read after 512 names, which take longer than a command may."""
+    client = with_keys(shards, 3_000)
+    names = time_comparisons(client.cluster, monkeypatch, 20_000)
+    if b"ran for too long" not in outcome(client, "DEL k1", "KEYS none*"):
+        pytest.fail("the transaction has met its deadline")
+    assert len(names) <= 512
 
 
 @pytest.mark.slow

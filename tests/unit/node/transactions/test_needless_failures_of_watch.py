@@ -4,6 +4,7 @@ import pytest
 
 from tests.known_limits import beyond
 from tests.unit.node.harness import Client, Cluster
+from tests.unit.node.splits.test_splitting import merge
 
 DONE = b"*1\r\n+OK\r\n"
 
@@ -29,3 +30,15 @@ def test_a_change_of_another_database_does_not_fail_an_exec(line):
     watcher.watch(b"lock")
     other.ask(*line.split())
     assert watcher.transact("SET lock mine") == DONE
+
+
+@pytest.mark.parametrize("merges", [False, beyond("a merge counts as a deletion", True)])
+def test_writes_to_another_shard_do_not_fail_an_exec(merges):
+    """The keys with the tag `b` are in the lower shard, and the others in the upper one."""
+    cluster = Cluster(1, shards=2)
+    watcher, other = Client(cluster, 1), Client(cluster, 1)
+    watcher.watch(b"{a}lock")
+    other.ask("SET", "{b}other", "v")
+    if merges:
+        merge(cluster)
+    assert watcher.transact("SET {a}lock mine") == DONE
