@@ -210,6 +210,9 @@ def sentence(status: dict[str, Any]) -> tuple[bool, str]:
     if damaged:
         verb = "is" if len(damaged) == 1 else "are"
         text += f" {len(damaged)} of this node's replicas {verb} damaged and cannot vote yet."
+        # With fewer voters, the others may be unable to heal the replica.
+        if all(len(shard["replicas"]) >= 3 for shard in damaged):
+            text += " Leave this node and the other voters running so that it can heal, and check its disk."
     if silent:
         text += f" This node does not hear {', '.join(peer['name'] for peer in silent)}."
     late = [peer["name"] for peer in lagging if peer not in silent]
@@ -248,7 +251,9 @@ def sentence(status: dict[str, Any]) -> tuple[bool, str]:
 
 def paragraphs(summary: str) -> list[str]:
     """A short summary as a whole, or each sentence of a long one."""
-    return [summary] if len(summary) <= _PARAGRAPH_MAX else re.split(r"(?<=\.) (?=[A-Z])", summary)
+    if len(summary) <= _PARAGRAPH_MAX:
+        return [summary]
+    return re.split(r"(?<=\.) (?=[A-Z0-9])", summary)
 
 
 def idle_nodes(status: dict[str, Any]) -> list[str]:

@@ -9,7 +9,7 @@ from typing import Any
 import msgspec
 import pytest
 
-from quoit.cli import shard, status, top
+from quoit.cli import health, shard, status, top
 from quoit.cluster.narrator import Narrator
 from quoit.cluster.state import ClusterState
 from tests.unit.cluster.large import large_frame
@@ -61,6 +61,26 @@ def test_a_majority_that_elects_nobody_is_told_to_bring_back_the_other_voter() -
     assert "`quoit shard info SHARD`" in text
     assert "bring back" not in status.sentence(_status("live", "live", "down"))[1]
     assert "bring back" not in status.sentence(_status("live", "live", "live", leader=0))[1]
+
+
+def _with_damaged_log(*states: str) -> dict[str, Any]:
+    """What n1 reports while its log is damaged and no shard has a leader."""
+    found = _status(*states, leader=0) | {"node_id": 1}
+    found["shards"][0]["role"] = "damaged"
+    found["record"] = dict(found["shards"][0])
+    return found
+
+
+def test_damaged_replicas_get_a_line_of_their_own() -> None:
+    lines = health.paragraphs(status.sentence(_with_damaged_log("live", "down", "live"))[1])
+    assert "2 of this node's replicas are damaged and cannot vote yet." in lines
+
+
+def test_a_damaged_node_is_told_to_wait_only_if_others_can_heal_it() -> None:
+    advice = "Leave this node and the other voters running so that it can heal, and check its disk."
+    assert advice in status.sentence(_with_damaged_log("live", "down", "live"))[1]
+    assert "heal" not in status.sentence(_with_damaged_log("live", "live"))[1]
+    assert "heal" not in status.sentence(_with_damaged_log("live"))[1]
 
 
 def test_without_a_quorum_the_operator_is_warned_of_a_start_on_an_empty_directory() -> None:
