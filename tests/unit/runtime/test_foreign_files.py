@@ -137,10 +137,10 @@ def test_an_engine_that_has_lost_current_and_the_small_files_stays_in_place(tmp_
 
 @pytest.mark.slow
 def test_a_folder_for_trash_is_safe_where_it_is(tmp_path):
-    create(tmp_path / "data", [".trash/note.md"])
+    create(tmp_path / "data", [".trash/note.txt"])
     keep_foreign_data(tmp_path, pytest.fail)
     SparedEngine(str(tmp_path / "data")).close()
-    assert files(tmp_path / "data" / ".trash") == ["note.md"]
+    assert files(tmp_path / "data" / ".trash") == ["note.txt"]
 
 
 @pytest.mark.slow
