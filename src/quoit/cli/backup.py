@@ -477,9 +477,10 @@ def _recent_moment(text: str, days_ago: int) -> int:
     """The time of day in `text`, so many days before the present day in its zone. Today's time may be still
     to come: yesterday's would restore data that are a day too old if the user has mistaken the zone."""
     hour, _, rest = text.partition(":")
-    clock = datetime.fromisoformat(f"1970-01-01 {hour:0>2}:{rest}").timetz()
+    clock = datetime.fromisoformat(f"1970-01-01 {hour:0>2}:{rest}")
+    days_ago -= clock.day - 1  # Since 3.14, Python reads 24:00 as the start of the next day.
     day = datetime.fromtimestamp(time.time(), clock.tzinfo).date() - timedelta(days_ago)
-    return _moment_of(datetime.combine(day, clock))
+    return _moment_of(datetime.combine(day, clock.timetz()))
 
 
 def _moment(text: str, as_json: bool) -> int:

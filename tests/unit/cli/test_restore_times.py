@@ -1,5 +1,6 @@
 """How `quoit backup restore --at` reads a time without a date or an offset."""
 
+import sys
 import time
 from collections.abc import Iterator
 from datetime import datetime
@@ -37,6 +38,12 @@ def test_a_time_of_day_is_one_of_today_in_its_zone(
     ("now", "at", "meant"),
     [
         ("2026-12-17 12:00:07", "yesterday", "2026-12-16 12:00:07"),
+        pytest.param(
+            "2026-12-17 12:00",
+            "yesterday 24:00",
+            "2026-12-17 00:00",
+            marks=pytest.mark.skipif(sys.version_info < (3, 14), reason="older ones refuse 24:00"),
+        ),
         ("2027-01-01 00:10", "Yesterday 23:50", "2026-12-31 23:50"),
         ("2026-12-17 23:30Z", "yesterday 1:15+02:00", "2026-12-17 01:15+02:00"),
     ],
