@@ -410,6 +410,13 @@ def test_the_advice_is_a_sentence_although_no_voter_of_a_shard_is_known(tab):
 
 
 @pytest.mark.slow
+def test_the_advice_for_an_election_says_what_to_do_if_it_does_not_end(tab):
+    """A frame does not show that a voter's log is damaged."""
+    script = "given.shards[0].leader = 0; say(prepare(given).truth.advice);"
+    assert "quoit status" in tab(script, frame_at(60))[0]
+
+
+@pytest.mark.slow
 @pytest.mark.parametrize("view", ["DataView", "QueuesView"])
 def test_a_list_does_not_show_the_rows_of_another_database(tab, view):
     script = """

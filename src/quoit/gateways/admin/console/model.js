@@ -159,7 +159,7 @@ function truth(f) {
   }
   if (electing.length) {
     return { level: 'warn', say: `${some(electing.length, f, 'is', 'are')} electing a leader.`,
-      rest: `${away}Commands for ${verb(electing.length, 'its', 'their')} keys wait.`, advice: 'This usually takes a second or two.' };
+      rest: `${away}Commands for ${verb(electing.length, 'its', 'their')} keys wait.`, advice: 'This usually takes a second or two. Otherwise, quoit status says more.' };
   }
   const say = `${some(f.shards.length, f, 'has', 'have')} a leader.`;
   if (f.has_lost) {
