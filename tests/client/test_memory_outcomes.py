@@ -15,6 +15,7 @@ import quoit
 from quoit.base.errors import InvariantViolated
 from quoit.client.memory import MemoryConnection
 from quoit.client.store import Store, store_named
+from tests.known_limits import beyond
 
 Connect = Callable[..., Any]
 
@@ -403,5 +404,41 @@ def test_a_write_whose_client_is_closed_during_an_invalidation_has_an_unknown_ou
         with pytest.raises(quoit.OutcomeUnknown):
             await db.incr("n")
         assert other.get("n") == b"1"
+
+    asyncio.run(main())
+
+
+@pytest.mark.parametrize(
+    ("handler_waits", "awaits_task"),
+    [(False, False), (True, True), beyond("the handler has to end first", True, False)],
+)
+def test_a_pop_that_is_cancelled_after_an_invalidation_takes_no_element(
+    name: str, handler_waits: bool, awaits_task: bool
+) -> None:
+    async def main() -> None:
+        other = quoit.connect(f"memory:{name}")
+        db: Any = quoit.connect_async(f"memory:{name}", protocol=3, single_connection_client=True)
+        await db.execute_command("CLIENT", "TRACKING", "ON")
+        await db.get("k")
+        heard = asyncio.Event()
+
+        async def handle(news: object) -> None:
+            heard.set()
+            if handler_waits:
+                await asyncio.Event().wait()
+
+        db.connection._parser.set_invalidation_push_handler(handle)
+        pop = asyncio.create_task(db.blpop("jobs", 0))
+        while not other.info("clients")["blocked_clients"]:
+            await asyncio.sleep(0)
+        other.set("k", "v")
+        await heard.wait()
+        pop.cancel()
+        if awaits_task:
+            await asyncio.wait([pop])
+        other.rpush("jobs", "job")
+        await asyncio.wait([pop])
+        await db.aclose()
+        assert other.lrange("jobs", 0, -1) == [b"job"]
 
     asyncio.run(main())
