@@ -160,6 +160,9 @@ def _from_file(path: str) -> dict[str, Any]:
         if key not in ServeConfig.__struct_fields__:
             near = did_you_mean(key, ServeConfig.__struct_fields__)
             raise BadRequest(f"{path}: there is no setting {key!r}.{near}")
+        # Flags and variables cannot contain one.
+        if key.endswith(("_dir", "_file", "_command")) and "\0" in str(values[key]):
+            raise BadRequest(f"{path}: {key} must not contain a null character")
     return values
 
 

@@ -116,3 +116,12 @@ def test_a_local_node_is_found_in_a_directory_that_is_not_utf8(tmp_path: Path) -
             assert LocalCluster(tmp_path).running({"pid": process.pid, "data": data})
         finally:
             process.kill()
+
+
+@pytest.mark.parametrize("name", ["data_dir", "password_file", "key_file", "key_command"])
+def test_a_path_with_a_null_character_is_refused(
+    name: str, capsys: pytest.CaptureFixture[str]
+) -> None:
+    Path("quoit.toml").write_text(f'{name} = "a\\u0000b"\n')
+    assert dispatch(["serve", "--config", "quoit.toml"]) == 2
+    assert f"{name} must not contain a null character" in capsys.readouterr().err
