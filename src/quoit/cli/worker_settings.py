@@ -4,6 +4,8 @@ Worker k (1 to N) has the number `node_id` + k - 1, the directory DATA_DIR/worke
 Its ports are 10 * (k - 1) higher than the machine's, unless a list of peers names other ones.
 """
 
+import hashlib
+import os
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
 from itertools import zip_longest
@@ -26,6 +28,7 @@ from quoit.cli.listening import (
     known_name,
     open_ports,
 )
+from quoit.cluster.fields import unfit_zone
 from quoit.node.config import PeerAddress
 from quoit.runtime.directory import take_over
 from quoit.runtime.disk import RealDisk
@@ -91,7 +94,7 @@ def workers_of(
     listed = {peer.id: peer for peer in map(parse_peer, base.peers)}
     # A worker with the number 0 asks the cluster for its number.
     ours = [base.node_id + place if base.node_id else 0 for place in range(base.workers)]
-    machine = f"n{base.node_id}" if base.node_id else f"{gethostname()}-{base.peer_port}"
+    machine = f"n{base.node_id}" if base.node_id else _zone_of_host(base.peer_port)
     # A list of peers that has one of the workers must match the settings.
     is_listed = listed.keys() & (ours if base.node_id else _assigned(base))
     recorded = "" if base.zone or is_listed else _known_zone(base)
@@ -101,7 +104,7 @@ def workers_of(
         _check_listed(listed, ours, zone, partly=bool(base.join) or known)
     configs = []
     for place, number in enumerate(ours):
-        directory = Path(base.data_dir) / f"worker-{place + 1}"
+        directory = _unambiguous(Path(base.data_dir, f"worker-{place + 1}"), warn)
         usual = (known_name(directory, number) or f"n{number}") if number else ""
         own = {
             **values, "node_id": number, "workers": 1, "zone": zone,
@@ -159,6 +162,31 @@ def workers_of(
             Worker(config=config, words=words, place=place, is_joiner=is_joiner, is_new=is_new)
         )
     return workers
+
+
+def _zone_of_host(peer_port: int) -> str:
+    """The default zone of a machine without a name or number. A digest stands for a host name that is too
+    long for a zone, or has other characters."""
+    host = gethostname()
+    if unfit_zone(f"{host}-{peer_port}"):
+        host = hashlib.sha256(os.fsencode(host)).hexdigest()[:16]
+    return f"{host}-{peer_port}"
+
+
+def _unambiguous(directory: Path, warn: Callable[[str], object]) -> Path:
+    """A worker's directory in a form that `expanded` leaves alone. Below a directory called `~`, a new worker
+    would otherwise go to the home directory, away from the machine's password and encryption. One that an
+    earlier release has put there stays, because it would start without its data."""
+    if not str(directory).startswith("~"):
+        return directory
+    found = Path(expanded(str(directory)))
+    if found == directory or not _is_a_node(found):
+        return directory.absolute()
+    warn(
+        f"a worker has its data in {found}, where the password, secret and encryption of the machine's "
+        f"directory do not apply; stop quoit serve, and move them to {directory.absolute()}"
+    )
+    return found
 
 
 def _own_cluster(base: ServeConfig) -> dict[str, str]:

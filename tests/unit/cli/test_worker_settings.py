@@ -2,6 +2,7 @@
 
 import os
 import socket
+from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
@@ -357,3 +358,49 @@ def test_a_start_without_workers_is_told_only_real_numbers(
     with pytest.raises(BadRequest, match=advice):
         check_directory(ServeConfig(data_dir=str(tmp_path)))
     assert check_directory(first)
+
+
+def _two_workers(warn: Callable[[str], object] = print, **values: Any) -> list[ServeConfig]:
+    resp, admin, peer = choose(20, 0)[0]
+    ports = {"resp_port": resp, "admin_port": admin, "peer_port": peer}
+    return [worker.config for worker in workers_of({}, {"workers": 2, **ports, **values}, warn)]
+
+
+@pytest.fixture
+def tilde(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    """The directory `data` in a directory called `~`, which is not the home directory."""
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("HOME", str(tmp_path / "home"))
+    (tmp_path / "~" / "data").mkdir(parents=True)
+    return tmp_path / "~" / "data"
+
+
+@pytest.mark.parametrize("data_dir", ["~/data", "./~/data"])
+def test_workers_stay_in_a_directory_called_tilde(tilde: Path, data_dir: str) -> None:
+    """A worker looks for the machine's password beside its own directory."""
+    (tilde / "worker-1").mkdir()
+    for number, config in enumerate(_two_workers(data_dir=data_dir), 1):
+        assert Path(config.data_dir).absolute() == tilde / f"worker-{number}"
+        assert Path(config.ready_file).absolute() == tilde / f"worker-{number}.ready"
+
+
+def test_a_worker_keeps_the_data_that_it_has_in_the_home_directory(tilde: Path) -> None:
+    used = Path.home() / "data" / "worker-1"
+    used.mkdir(parents=True)
+    (used / "node.json").touch()
+    warnings: list[str] = []
+    assert _two_workers(warnings.append, data_dir="~/data")[0].data_dir == str(used)
+    assert len(warnings) == 1 and f"move them to {tilde / 'worker-1'}" in warnings[0]
+
+
+@pytest.mark.parametrize("host", ["a" * 62, "(none)", "_büro"])
+def test_workers_can_join_whatever_the_host_is_called(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, host: str
+) -> None:
+    zones = []
+    for name in (f"{host}1", f"{host}2", f"{host}1"):
+        monkeypatch.setattr("quoit.cli.worker_settings.gethostname", lambda name=name: name)
+        values = {"data_dir": str(tmp_path), "join": "127.0.0.1:1"}
+        (zone,) = {config.zone for config in _two_workers(**values)}
+        zones.append(zone.rpartition("-")[0])
+    assert zones[0] == zones[2] != zones[1]
