@@ -40,3 +40,8 @@ def test_a_scan_notices_its_deadline_only_after_hundreds_of_large_strings(shard,
     shard.view.deadline = Deadline().begin(lambda: 1, 0, 0)
     assert shard.run("SCAN", 0, "COUNT", 1000).startswith(b"-ERR the command ran for too long")
     assert 500 < len(sizes) < KEYS
+
+
+def test_randomkey_reads_the_strings_of_all_keys_among_which_it_chooses(shard, sizes):
+    shard.run("RANDOMKEY")
+    assert 16 <= len(sizes) <= 32
