@@ -4,6 +4,7 @@ from contextlib import closing
 
 import pytest
 
+from quoit.copying.errors import Unreachable
 from quoit.copying.ledger import Ledger
 from quoit.copying.notifications import SETTING, Notifications
 
@@ -103,3 +104,41 @@ def test_the_setting_is_put_back_through_a_node_that_has_just_started(ledger):
     with following(source, ledger):
         source.has_heard = False
     assert source.flags == set("Ex")
+
+
+class Breaking(Source):
+    """Loses the replies to a pipeline that changes the setting, if `breaks` is set."""
+
+    breaks = False
+
+    def ask(self, db, commands):
+        replies = super().ask(db, commands)
+        if self.breaks and commands[0][1] == "SET":
+            self.breaks = False
+            raise Unreachable("the connection has broken")
+        return replies
+
+
+def test_a_lost_reply_to_config_set_does_not_hide_that_changes_were_missed(ledger):
+    source = Breaking(REDIS_7, "")
+    with following(source, ledger) as notifications:
+        notifications._opened()
+        assert (notifications.take(), notifications.take()) == (None, {})
+        source.flags, source.breaks, notifications._check_s = set(), True, 0.0
+        with pytest.raises(Unreachable):
+            notifications.take()
+        assert notifications.take() is None
+
+
+@pytest.mark.parametrize(("classes", "setting"), [(REDIS_6, "Ex"), (REDIS_7, "Edn")])
+def test_a_lost_reply_to_config_set_leaves_the_flags_on_if_the_source_shows_others(
+    classes, setting, ledger
+):
+    """The manual states this limit: the copy cannot tell these flags from somebody else's choice."""
+    source = Breaking(classes, setting)
+    source.breaks = True
+    with pytest.raises(Unreachable):
+        following(source, ledger)
+    with following(source, ledger):
+        pass
+    assert source.flags == set(setting + "K" + REDIS_6)

@@ -100,6 +100,8 @@ class Notifications(Listener):
         found = _setting(self._source)
         self.is_confirmed = found is not None
         if found is not None and not _flags(found) >= set(_NEEDED):
+            # This comes first, because the next call finds the flags on if only the reply gets lost.
+            self._lose()
             ours = found + _NEEDED
             self._ledger.note(SETTING, json.dumps([found, ours]))
             reply, after = self._source.ask(0, [("CONFIG", "SET", SETTING, ours), _GET])
@@ -108,7 +110,6 @@ class Notifications(Listener):
                 raise Unsuitable(f"{self._source.says(reply)}; --follow needs {SETTING} KA there")
             # The source may show other flags than it got: in Redis 6.0, A lacks d, and in 7.0 it hides n.
             self._ledger.note(SETTING, json.dumps([found, _shown(after) or ours]))
-            self._lose()
         self._check_s = time.monotonic() + _CHECK_S
 
     def _listen(self, line: Line) -> None:
