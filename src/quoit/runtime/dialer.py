@@ -23,6 +23,7 @@ import msgspec
 from quoit.base import limits
 from quoit.base.errors import PeerFault
 from quoit.node.config import PeerAddress
+from quoit.runtime.descriptors import unsent_bytes
 from quoit.runtime.names import Names, Resolver, look_up
 from quoit.runtime.tls import SharedTls
 from quoit.runtime.transport import (
@@ -350,9 +351,15 @@ class Dialer:
 
     @property
     def has_unsent(self) -> bool:
-        """Whether frames wait in this process, so that its end would discard them."""
+        """Whether frames wait in this process or in its kernel. The kernel would still send them after the
+        process has ended, but by then the peer has lost its own connection and given up its commands."""
         transport = self.current.transport if self.current is not None else None
-        return transport is not None and bool(self.waiting or transport.get_write_buffer_size())
+        if transport is None:
+            return False
+        if self.waiting or transport.get_write_buffer_size():
+            return True
+        found = transport.get_extra_info("socket")
+        return found is not None and unsent_bytes(found.fileno()) > 0
 
     def _reset(self) -> None:
         self.current = None
