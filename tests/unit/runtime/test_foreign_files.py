@@ -93,7 +93,7 @@ def test_nothing_is_deleted_behind_a_link(tmp_path):
     "name",
     [
         "20240101.blob", "5.dbtmp", "OPTIONS-2024.csv", "LOG", "LOG.old.1", "spare/parts.csv",
-        "mail.trash", ".trash", "MANIFEST-20240101",
+        "mail.trash", ".trash", "MANIFEST-20240101", "IDENTITY",
     ],
 )  # fmt: skip
 def test_the_starts_of_a_new_node_delete_no_foreign_file(tmp_path, name):
