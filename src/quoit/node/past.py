@@ -148,7 +148,10 @@ class Past:
         core, applied = replica.core, replica.state.applied_index
         if after >= applied and not self.leads:
             return None
-        before = crc32c(_entry(replica, after).data) if after >= core.first_index else None
+        before = None
+        if after >= core.first_index:
+            with suppress(Corruption):  # The reader does not need this entry.
+                before = crc32c(_entry(replica, after).data)
         entries = core.entries_between(after + 1, applied + 1, bytes_max)
         more = after + len(entries) < applied if self.leads else not self._ends(entries)
         return LogPart(entries, before, more)
@@ -214,7 +217,7 @@ class Past:
                     raise
                 low = last_read + 1
                 continue
-            if log.after < low and low > replica.core.first_index:
+            if log.since > moment and low > replica.core.first_index:
                 raise Corruption(f"entry {low - 1} is damaged, and may be later than the moment")
             return log
 

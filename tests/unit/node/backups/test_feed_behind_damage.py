@@ -1,9 +1,12 @@
-"""The change feed when an entry is damaged that its replica still keeps, but only on the disk."""
+"""The change feed and backups when an entry is damaged that its replica still keeps, but only on the disk."""
 
 import pytest
 
+from quoit.backup.archive import Archive
+from quoit.backup.place import open_place
 from tests.known_limits import beyond
 from tests.unit.node.backups.test_feed import Consumer, write
+from tests.unit.node.backups.test_history import back_up, restorable
 from tests.unit.node.harness import Client, Cluster
 
 pytestmark = pytest.mark.slow
@@ -40,15 +43,46 @@ def test_a_new_consumer_is_not_stopped_by_damage_to_an_earlier_change(size, dama
     assert write(cluster, "new", 1) == consumer.read_all()
 
 
-@pytest.mark.parametrize("damaged", [0, beyond("the entry at an ID must be readable", 1)])
-def test_a_consumer_goes_on_after_damage_to_a_change_that_it_has_read(damaged):
+@pytest.mark.parametrize(
+    ("damaged", "forgets"),
+    [(0, False), (1, False), (0, True), beyond("the entry at an ID must be readable", 1, True)],
+)
+def test_a_consumer_goes_on_after_damage_to_a_change_that_it_has_read(damaged, forgets):
     cluster = Cluster(1, segment_bytes=1 << 22)
     consumer = Consumer(cluster, after="+")
     consumer.read()
     fill(cluster, range(2))
     assert len(consumer.read_all()) == 2
     damage(cluster, damaged)
+    if forgets:
+        cluster.members[1].feed.kept.clear()
     assert write(cluster, "new", 1) == consumer.read_all()[2:]
+
+
+def test_followers_make_up_for_the_damaged_last_entry_of_their_leader():
+    cluster = Cluster(3, segment_bytes=1 << 22)
+    consumer = Consumer(cluster, cluster.leader(), "+")
+    consumer.read()
+    fill(cluster, range(2))
+    damage(cluster, 1)
+    assert len(consumer.read_all()) == 2
+
+
+def test_damage_to_the_last_entry_that_a_backup_has_copied_leaves_no_gap(tmp_path):
+    cluster, archive = Cluster(1, segment_bytes=1 << 22), Archive(open_place(str(tmp_path)))
+    cluster.pass_ms(100)
+    back_up(cluster, archive)
+    values = ["<0>"]
+
+    def before(name, *_):
+        if name == "LOG" and values:
+            write(cluster, values.pop(), 1)
+
+    back_up(cluster, archive, before=before)
+    fill(cluster, [1])
+    damage(cluster, 0)
+    back_up(cluster, archive)
+    assert len(restorable(archive)) == 1
 
 
 @pytest.mark.parametrize("start", ["0", "+"])
