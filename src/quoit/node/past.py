@@ -125,6 +125,18 @@ class _Live(msgspec.Struct, frozen=True):
     state: ShardState
 
 
+class _Reading:
+    """Reads entries, and remembers the `last` index that was asked for. After Corruption, that is damaged."""
+
+    def __init__(self, read: Read) -> None:
+        self._read = read
+        self.last = 0
+
+    def __call__(self, index: int) -> Entry:
+        self.last = index
+        return self._read(index)
+
+
 class Past:
     """One shard on this node, for one question.
 
@@ -201,13 +213,7 @@ class Past:
         still in it then. Raises Corruption otherwise."""
         low, high = replica.core.first_index, replica.state.applied_index
         merges = self.disk.log.old.merges(self.shard, low, high)
-        last_read = low
-
-        def read(index: int) -> Entry:
-            nonlocal last_read
-            last_read = index
-            return _entry(replica, index)
-
+        read = _Reading(partial(_entry, replica))
         while True:
             try:
                 log = self._stretch(read, low, high, merges, moment)
@@ -215,7 +221,7 @@ class Past:
                 # A reader from 0 needs the oldest entries, and one of an ended shard needs its GIVE.
                 if not moment or replica.state.given is not None:
                     raise
-                low = last_read + 1
+                low = read.last + 1
                 continue
             if log.since > moment and low > replica.core.first_index:
                 raise Corruption(f"entry {low - 1} is damaged, and may be later than the moment")
@@ -244,15 +250,25 @@ class Past:
             high = runs[-1].last
             if live is not None and runs[0].first < live.log.first:
                 high = min(high, live.log.first - 1)
-            # Damage makes a stretch begin later.
-            for low in (run.first for run in runs if run.first <= high):
-                with suppress(Corruption):
-                    found.append(self._stretch(old.entry, low, high, merges, moment))
-                    break
+            if stretch := self._old_stretch(old, runs, high, merges, moment):
+                found.append(stretch)
         if live is None:
             return found
         before = next((one for one in found if one.last + 1 == live.log.first), None)
         return [*(one for one in found if one is not before), _with_replica(before, live)]
+
+    def _old_stretch(
+        self, old: OldReader, runs: list[Run], high: int, merges: list[int], moment: int
+    ) -> Stretch | None:
+        """The stretch of these runs up to `high`. Damage makes it begin later, for 0 only with a run."""
+        read = _Reading(old.entry)
+        for run in runs:
+            low = run.first
+            while low <= min(run.last, high):
+                with suppress(Corruption):
+                    return self._stretch(read, low, high, merges, moment)
+                low = (read.last if moment else run.last) + 1
+        return None
 
 
 def _with_replica(before: Stretch | None, live: _Live) -> Stretch:

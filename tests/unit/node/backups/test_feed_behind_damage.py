@@ -1,4 +1,4 @@
-"""The change feed and backups when an entry is damaged that its replica still keeps, but only on the disk."""
+"""The change feed and backups when a log entry is damaged that is only on the disk."""
 
 import pytest
 
@@ -6,7 +6,8 @@ from quoit.backup.archive import Archive
 from quoit.backup.place import open_place
 from tests.known_limits import beyond
 from tests.unit.node.backups.test_feed import Consumer, write
-from tests.unit.node.backups.test_history import back_up, restorable
+from tests.unit.node.backups.test_history import Through, back_up, restorable, state
+from tests.unit.node.backups.test_limits_of_backups import is_refused
 from tests.unit.node.harness import Client, Cluster
 
 pytestmark = pytest.mark.slow
@@ -85,6 +86,24 @@ def test_damage_to_the_last_entry_that_a_backup_has_copied_leaves_no_gap(tmp_pat
     assert len(restorable(archive)) == 1
 
 
+@pytest.mark.parametrize(
+    "is_damaged", [False, beyond("only the last copied entry shows the store's past", True)]
+)
+def test_a_backup_refuses_a_store_that_was_set_back_and_has_caught_up(tmp_path, is_damaged):
+    cluster, older_copy = (Cluster(1, segment_bytes=1 << 22) for _ in range(2))
+    archive = Archive(open_place(str(tmp_path)))
+    for one in (cluster, older_copy):
+        write(one, "old", 1)
+    back_up(cluster, archive)
+    write(cluster, "undone", 1)
+    copied = back_up(cluster, archive).tips[0].position.index
+    older_copy.pass_ms(100)
+    fill(older_copy, range(state(older_copy).applied_index + 1, copied + 3))
+    if is_damaged:
+        damage(older_copy, copied)
+    assert is_refused(Through(older_copy, 1), archive)
+
+
 @pytest.mark.parametrize("start", ["0", "+"])
 def test_a_consumer_does_not_skip_a_damaged_change(start):
     cluster = Cluster(1, segment_bytes=1 << 22)
@@ -98,3 +117,24 @@ def test_a_consumer_does_not_skip_a_damaged_change(start):
         pass
     assert reply.startswith("GONE")
     assert len(consumer.seen) <= ENTRIES // 2
+
+
+def test_damage_in_the_history_spares_the_later_changes_of_its_segment():
+    cluster = Cluster(1, segment_bytes=1 << 22, flush_log_bytes=2_000, log_tail_entries=2)
+    consumer = Consumer(cluster, after="+")
+    consumer.read()
+    written, ids = [], []
+    for number in range(12):
+        written += write(cluster, f"<{number}>".ljust(1000), 1)
+        cluster.pass_ms(10)
+        consumer.read_all()
+        ids.append(consumer.after)
+    damage(cluster, 3)
+    assert cluster.nodes[1].replicas[0].core.first_index > 8
+    cluster.members[1].feed.kept.clear()
+    for count, after in enumerate(ids, 1):
+        consumer = Consumer(cluster, after=after)
+        if count <= 3:
+            assert consumer.read().startswith("GONE")
+        elif count > 4:
+            assert consumer.read_all() == written[count:]
