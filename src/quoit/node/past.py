@@ -163,7 +163,7 @@ class Past:
         before = None
         if after >= core.first_index:
             with suppress(Corruption):  # The reader does not need this entry.
-                before = crc32c(_entry(replica, after).data)
+                before = replica.checksum(after)
         entries = core.entries_between(after + 1, applied + 1, bytes_max)
         more = after + len(entries) < applied if self.leads else not self._ends(entries)
         return LogPart(entries, before, more)
