@@ -93,7 +93,7 @@ def test_nothing_is_deleted_behind_a_link(tmp_path):
     "name",
     [
         "20240101.blob", "5.dbtmp", "OPTIONS-2024.csv", "LOG", "LOG.old.1", "spare/parts.csv",
-        "mail.trash", ".trash", "MANIFEST-20240101", "IDENTITY",
+        "mail.trash", ".trash", "MANIFEST-20240101", "IDENTITY", "rocksdict-config.json",
     ],
 )  # fmt: skip
 def test_the_starts_of_a_new_node_delete_no_foreign_file(tmp_path, name):
@@ -103,6 +103,14 @@ def test_the_starts_of_a_new_node_delete_no_foreign_file(tmp_path, name):
     for _ in range(3):
         SparedEngine(str(tmp_path / "data")).close()
     assert [one.read_text() for one in tmp_path.glob(f"data*/{name}")].count("mine") == 1
+
+
+@pytest.mark.parametrize("name", ["18446744073709551615.ldb", "METADB-18446744073709551615"])
+def test_a_new_engine_does_not_number_its_files_after_a_foreign_one(tmp_path, name):
+    """RocksDB goes on behind the highest number that it finds, and crashes if that overflows."""
+    create(tmp_path / "data", [name])
+    keep_foreign_data(tmp_path, lambda text: None)
+    assert files(tmp_path) == [f"data.before-quoit-1/{name}"]
 
 
 @pytest.mark.slow
