@@ -1842,6 +1842,17 @@ DISK_MUTANTS = [
         "::test_a_running_engine_keeps_the_copy_of_a_manifest_that_was_deleted",
     ),
     Mutant(
+        id="xHeldManifest",
+        what="the spare copy follows the name of a manifest, and not the file that RocksDB writes",
+        module="quoit.runtime.spares",
+        function="SparedEngine._copy",
+        old="size = os.stat(source).st_size",
+        new="size = os.stat(path).st_size",
+        checks="test",
+        test="tests/unit/runtime/test_outdated_spares.py"
+        "::test_a_crash_loses_nothing_long_after_the_manifest_was_taken",
+    ),
+    Mutant(
         id="xGONE5",
         what="a file that is no table turns off the check for a manifest that was cut between two records",
         module="quoit.runtime.spares",

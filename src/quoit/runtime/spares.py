@@ -89,6 +89,8 @@ class SparedEngine(RocksEngine):
 
     _copied  file -> size of its original when it was copied; -1 if that was in an earlier life of the
              process. It has `own` only while that copy is up to date
+    _held    manifest -> its descriptor. If another program deletes or replaces the file, RocksDB goes on
+             writing to the one that it has open, so the copy has to follow that one
     _changed  a copy was replaced, but the directory is not synced yet
     _own     the records that belong into `own`
     _failure  why the last call of `keep` failed, or ""
@@ -107,6 +109,7 @@ class SparedEngine(RocksEngine):
         self._copied = dict.fromkeys(self._spare.list(), -1)
         self._copied.pop(_PARTIAL, None)
         self._copied.pop(_OWN, None)
+        self._held: dict[str, int] = {}
         self._changed = False
         self._failure = ""
         try:
@@ -139,6 +142,8 @@ class SparedEngine(RocksEngine):
                 self._keep()
             except (OSError, DiskFault) as error:
                 failure = survived(error)
+        if self._closed:
+            self._release(set(self._held))
         if failure and not self._failure:
             logger.warning("no_spare_copies", reason=failure)
         self._failure = failure
@@ -151,6 +156,8 @@ class SparedEngine(RocksEngine):
         if not any(name.startswith(_MANIFEST) for name in names):
             # Another program has deleted the manifest, so a start after a crash depends on its copy.
             unneeded = {name for name in unneeded if not name.startswith(_MANIFEST)}
+            names.update(self._held)
+        self._release(self._held.keys() - names)
         # First make room.
         for name in unneeded:
             try:
@@ -186,7 +193,10 @@ class SparedEngine(RocksEngine):
 
     def _copy(self, name: str, *, is_table: bool) -> None:
         path = self._path / name
-        size = path.stat().st_size
+        if not (is_table or name in self._held):
+            self._held[name] = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
+        source = self._held.get(name, path)
+        size = os.stat(source).st_size
         if self._copied.get(name, -1) >= size:
             return  # Only damage makes a file shorter.
         start, known = 0, b""
@@ -198,10 +208,15 @@ class SparedEngine(RocksEngine):
         elif 0 < self._copied.get(name, 0) < size:
             # Read only what is new, because the older part of the original may have decayed since.
             known = read_copy(self._path, name)
-        with open(path, "rb") as file:
+        with open(source, "rb", closefd=is_table) as file:
             at = file.seek(start + len(known))
             self._write(name, start, known + file.read(size - at))
         self._copied[name] = size
+
+    def _release(self, manifests: set[str]) -> None:
+        for name in manifests:
+            with contextlib.suppress(OSError):
+                os.close(self._held.pop(name))
 
     def _write(self, name: str, offset: int, data: bytes) -> None:
         """Replace a copy atomically. It is durable when `_keep` ends."""
@@ -218,6 +233,7 @@ class SparedEngine(RocksEngine):
     def close(self) -> None:
         """See Engine. After that, RocksDB changes nothing any more, so the copies are complete."""
         if not self._closed:
+            self._release(set(self._held))  # Closing may fail, and then no `keep` follows.
             super().close()
             self.keep()
 

@@ -1,9 +1,11 @@
 """A node without peers crashes, and its manifest is damaged in a part that the spare copy does not have."""
 
 import asyncio
+import os
 import shutil
 from contextlib import closing, contextmanager, nullcontext
 from functools import partial
+from pathlib import Path
 
 import pytest
 
@@ -12,11 +14,12 @@ from quoit.runtime import opening
 from quoit.runtime.driver import Driver
 from quoit.runtime.quarantine import Quarantine
 from quoit.runtime.spares import SparedEngine, read_copy
+from tests.known_limits import beyond
 from tests.unit.runtime.test_damage_alone import KEYS, fill, long, serve, short, value
 from tests.unit.runtime.test_driver import OK, Client, run
 from tests.unit.runtime.test_manifest import records
 from tests.unit.runtime.test_salvage import spoil
-from tests.unit.runtime.test_spares import tables
+from tests.unit.runtime.test_spares import tables, wait_until
 
 pytestmark = pytest.mark.slow
 
@@ -241,3 +244,43 @@ def test_a_running_engine_keeps_the_copy_of_a_manifest_that_was_deleted(tmp_path
     crashed.rename(data)
     run(start_with_salvage, tmp_path)
     assert read(tmp_path)[0] == VALUES
+
+
+def delete_manifest(data):
+    (data / (data / "CURRENT").read_text().strip()).unlink()
+
+
+def replace_folder(data):
+    """A copy takes the place of each file, as when somebody moves the folder to another disk and back."""
+    shutil.copytree(data.rename(data.parent.parent / "moved"), data)
+
+
+@pytest.mark.parametrize("take", [delete_manifest, replace_folder])
+@pytest.mark.parametrize(
+    "has_looked", [True, beyond("a node follows a manifest from its first copy on", False)]
+)
+def test_a_crash_loses_nothing_long_after_the_manifest_was_taken(tmp_path, data, take, has_looked):
+    """RocksDB goes on writing to the file that it has open, and deletes the tables that it merges."""
+    with closing(SparedEngine(str(data))) as engine:
+        old = set(engine.levels())
+        if has_looked:
+            engine.keep()
+        take(data)
+        engine.erase()
+        engine.keep()
+        new = set(engine.levels())
+        assert old.isdisjoint(new)
+        wait_until(lambda: tables(data) == new)
+        crashed = shutil.copytree(data, tmp_path / "crashed")
+    shutil.rmtree(data)
+    crashed.rename(data)
+    assert read(tmp_path)[0] == VALUES
+
+
+def test_a_closed_engine_keeps_no_manifest_open(tmp_path):
+    engine = SparedEngine(str(tmp_path))
+    engine.keep()
+    engine.close()
+    engine.keep()
+    targets = [os.path.realpath(one) for one in Path("/proc/self/fd").iterdir()]
+    assert not [one for one in targets if one.startswith(f"{tmp_path}/")]
