@@ -39,7 +39,9 @@ import email.parser  # noqa: F401
 import encodings.idna  # noqa: F401
 import os
 from contextlib import suppress
+from functools import partial
 from importlib import import_module
+from threading import get_ident
 from typing import Any
 
 import redis
@@ -47,6 +49,7 @@ import redis.retry
 
 from quoit.client.careful_async import AsyncCareful
 from quoit.client.clock import real_s
+from quoit.client.descriptors import Descriptors
 from quoit.client.duplex import while_reading
 from quoit.client.interrupts import raise_own
 from quoit.client.kinds import READS, Sent, effective_name, kind_of, name_of, state_words
@@ -84,6 +87,7 @@ class Careful(Rule, NewsReader):
     _retry: Retry
 
     def __init__(self, *args: Any, **options: Any) -> None:
+        self._descriptors = Descriptors()
         packer = Packer(options.get("encoding_errors"))
         super().__init__(*args, **{"command_packer": packer, **options})
 
@@ -150,6 +154,11 @@ class Careful(Rule, NewsReader):
             raise
         finally:
             self._logs_in = False
+
+    def disconnect(self, *args: Any, **options: Any) -> None:
+        # The parent's reader does not exist in a child, and would never release the descriptor.
+        sock = None if self._is_foreign() else self._sock
+        self._descriptors.close(sock, partial(super().disconnect, *args, **options))
 
     def _introduce(self) -> None:
         """Tell the node which commands come next."""
@@ -375,8 +384,9 @@ class Careful(Rule, NewsReader):
             return self.encoder.decode(b"OK")
         if not (self._unread or kwargs.get("push_request")) and (words := self.unsent()):
             self.send_command(*words)
-        sock = self._sock
+        sock, descriptors = self._sock, self._descriptors
         try:
+            descriptors.reader = get_ident()
             if self._unread < 0 and self._wait_as_monitor():
                 self.update_current_socket_timeout(self.socket_timeout)
             if self.has_cache and kwargs.get("push_request"):
@@ -437,5 +447,8 @@ class Careful(Rule, NewsReader):
             self._failed()
             raise self._unanswered(redis.ConnectionError(CLOSED)) from None
         finally:
+            descriptors.reader = 0
+            if descriptors.kept:
+                descriptors.release()
             if self._usual_s and not (self._unread > 0 and self.is_connected):
                 self._end_long_wait()

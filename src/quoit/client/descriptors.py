@@ -1,0 +1,51 @@
+"""Keeps the descriptor of a socket from being reused while another thread waits on it.
+
+Python waits for a socket in poll(). A shutdown wakes that call, which then looks its descriptor up again. If
+the socket is closed by then, and a new one has got its number, the thread sleeps until its time-out.
+"""
+
+import socket
+from collections.abc import Callable
+from threading import get_ident
+from typing import Any
+
+from quoit.client.interrupts import raise_own
+
+__all__ = ["Descriptors"]
+
+
+class Descriptors:
+    """The descriptors of one connection's sockets.
+
+    reader  the thread that is reading a reply, or 0. It calls `release` afterwards if `kept` is not empty
+    kept    a file for each closed socket that the reader may still wait on. Python frees the descriptor of
+            a socket only when its files are closed, too
+    """
+
+    def __init__(self) -> None:
+        self.reader = 0
+        self.kept: list[Any] = []
+
+    def close(self, sock: Any, disconnect: Callable[[], object]) -> None:
+        """Call `disconnect`, which shuts `sock` down and closes it. If another thread is reading, leave the
+        descriptor to that thread."""
+        # gevent and Eventlet wake their readers themselves, and a simulated cluster has no real sockets.
+        if not isinstance(sock, socket.socket) or socket.socket.__module__ != "socket":
+            disconnect()
+            return
+        # A read can begin until `disconnect` has taken the socket from the parser.
+        file = sock.makefile("rb", buffering=0)
+        try:
+            disconnect()
+        finally:
+            self.kept.append(file)
+            if self.reader in (0, get_ident()):
+                self.release()
+
+    def release(self) -> None:
+        """Free the descriptors that were kept. Several threads may call this at once."""
+        while self.kept:
+            try:
+                self.kept.pop().close()
+            except (IndexError, OSError) as error:
+                raise_own(error)
