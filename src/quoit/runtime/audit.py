@@ -102,6 +102,7 @@ class Audit:
     is_closed  whether `close` has run. From then on, `place` may no longer lead to the node's files
     _last      the newest durable line; None until the files have been read
     _name, _size  the newest file, and its size up to this line. A failed write may have left more
+    _has_refused_lines  whether such a write could not be removed, so that the next one has to replace it
     _sums      what `count` has seen since `_since_ms` -> how often
     _heads     peer -> its newest head, if that is not written yet
     _witnessed  peer -> the head that was written last
@@ -125,6 +126,7 @@ class Audit:
         self._file_bytes = file_bytes
         self._last: Head | None = None
         self._name, self._size = "", 0
+        self._has_refused_lines = False
         self._sums: dict[tuple[tuple[str, object], ...], int] = {}
         self._since_ms = self._retry_ms = 0
         self._heads: dict[int, Head] = {}
@@ -274,11 +276,19 @@ class Audit:
         return not (is_usable and (self.place / self._name).exists())
 
     def _would_replace_lines(self) -> bool:
-        """Whether the next line would be the first of a file, although somebody has put later lines back
-        since the files were read."""
+        """Whether the next line would take the place of later lines that somebody has put back since the
+        files were read."""
         if self._needs_file():
             return max(self.files(), default="") > self._name
-        return not self._size and (self.place / self._name).stat().st_size > 0
+        if (self.place / self._name).stat().st_size <= self._size:
+            return False
+        if not self._size:
+            return True
+        if self._last and not self._has_refused_lines:
+            with contextlib.suppress(OSError):  # A bad block in old lines must not refuse new ones.
+                lines = self.read(self._name)
+                return len(lines) > max(self._size, _end_of_chain(lines, self._last[1]))
+        return False
 
     def _write(self, events: list[Event]) -> None:
         if self._would_replace_lines():
@@ -326,9 +336,12 @@ class Audit:
                 if not size:
                     disk.sync_directory()
             except DiskFault:
+                self._has_refused_lines = True
                 with contextlib.suppress(DiskFault):
                     file.truncate(size)
+                    self._has_refused_lines = False
                 raise
+        self._has_refused_lines = False
         self._name, self._size = name, size + len(data)
         self._last, self.head = (number, digest), head
         # Going on after a failure would leave a gap in the chain. The next rotation tries again.

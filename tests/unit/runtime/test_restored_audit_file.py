@@ -62,3 +62,15 @@ def test_a_torn_line_is_replaced_even_if_the_file_cannot_be_read(tmp_path, monke
     monkeypatch.setattr(log, "read", fail)
     log.fill(1)
     assert not problems(Log(tmp_path))
+
+
+@pytest.mark.parametrize("missing_bytes", [1, 40, 300])
+def test_the_end_of_a_file_that_is_put_back_just_after_a_start_stays(tmp_path, missing_bytes):
+    log = Log(tmp_path).fill(5)
+    path = log.place / log.files()[0]
+    whole = path.read_bytes()
+    path.write_bytes(whole[:-missing_bytes])
+    log = Log(tmp_path)
+    path.write_bytes(whole)
+    assert [event["by"] for event in log.fill(1, by="bob").events()] == ["ada"] * 5 + ["bob"]
+    assert not problems(log)
