@@ -85,7 +85,7 @@ def workers_of(
         stored = _stored(Path(base.data_dir))
         # A start that has failed before any worker had a number decides nothing.
         names = _directories(stored)[: base.workers]
-        used = any(_is_a_node(Path(base.data_dir, name)) for name in names)
+        used = any(_is_a_node(_parent_of_workers(base.data_dir) / name) for name in names)
         first = stored.node_id if stored is not None and used else int(not base.join)
         base = msgspec.structs.replace(base, node_id=first)
     base, sockets = open_ports(base, values, base.workers)
@@ -187,6 +187,15 @@ def _unambiguous(directory: Path, warn: Callable[[str], object]) -> Path:
         f"directory do not apply; stop quoit serve, and move them to {directory.absolute()}"
     )
     return found
+
+
+def _parent_of_workers(data_dir: str) -> Path:
+    """DATA_DIR, unless an earlier release has put the workers into the home directory (see `_unambiguous`).
+    That release may have created a single node in DATA_DIR afterwards, which must still start."""
+    place = Path(data_dir)
+    first = Path(expanded(str(place / "worker-1")))
+    is_elsewhere = first.parent != place and _is_a_node(first) and not _is_a_node(place)
+    return first.parent if is_elsewhere else place
 
 
 def _own_cluster(base: ServeConfig) -> dict[str, str]:
@@ -347,13 +356,14 @@ def check_directory(config: ServeConfig) -> bool:
             "another --data-dir"
         )
     found = _stored(place)
-    begun = any(may_exist(place / name / "node.json") for name in _directories(found))
+    parent = _parent_of_workers(config.data_dir)
+    begun = any(may_exist(parent / name / "node.json") for name in _directories(found))
     if found is None or not begun:
         return False
     wanted = _Machine(config.node_id, config.workers)
     if found != wanted:
         if found.node_id == wanted.node_id and (
-            config.join if found.workers < wanted.workers else _can_shrink(place, found, wanted)
+            config.join if found.workers < wanted.workers else _can_shrink(parent, found, wanted)
         ):
             return True
         if found.node_id:

@@ -393,6 +393,38 @@ def test_a_worker_keeps_the_data_that_it_has_in_the_home_directory(tilde: Path) 
     assert len(warnings) == 1 and f"move them to {tilde / 'worker-1'}" in warnings[0]
 
 
+def _put_workers_in_home(machine: ServeConfig) -> None:
+    """Leave the directories of this machine as an earlier release did."""
+    remember_workers(machine)
+    for name in ("worker-1", "worker-2"):
+        (Path.home() / "data" / name).mkdir(parents=True)
+        (Path.home() / "data" / name / "node.json").touch()
+
+
+@pytest.mark.usefixtures("tilde")
+@pytest.mark.parametrize("workers", [1, 3])
+def test_workers_in_the_home_directory_keep_other_nodes_from_starting(workers: int) -> None:
+    """A single node would serve an empty store, and a third worker would found another cluster."""
+    machine = ServeConfig(data_dir="~/data", node_id=1, workers=2)
+    _put_workers_in_home(machine)
+    with pytest.raises(BadRequest, match="holds the data of 2 workers"):
+        check_directory(ServeConfig(data_dir="~/data", node_id=1, workers=workers))
+    assert check_directory(machine)
+
+
+@pytest.mark.usefixtures("tilde")
+def test_founders_in_the_home_directory_keep_their_numbers_if_they_get_join() -> None:
+    _put_workers_in_home(ServeConfig(data_dir="~/data", node_id=1, workers=2))
+    configs = _two_workers(data_dir="~/data", join="127.0.0.1:1")
+    assert [config.node_id for config in configs] == [1, 2]
+
+
+def test_a_single_node_still_starts_beside_workers_in_the_home_directory(tilde: Path) -> None:
+    _put_workers_in_home(ServeConfig(data_dir="~/data", node_id=1, workers=2))
+    (tilde / "node.json").touch()
+    assert not check_directory(ServeConfig(data_dir="~/data"))
+
+
 @pytest.mark.parametrize("host", ["a" * 62, "(none)", "_büro"])
 def test_workers_can_join_whatever_the_host_is_called(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, host: str
