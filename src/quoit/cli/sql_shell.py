@@ -34,6 +34,8 @@ _BARE_ESCAPE = re.compile(r"""'[^']*'|"(?:\\.|[^"\\])*"|(\\)[nrt]|\\.""")
 """Group 1 is the backslash of a tab or a line break outside quotes."""
 _OPENING = re.compile(r"""--|/\*|['"`\[]""")
 _CLOSING = {"/*": "*/", "[": "]"}
+_MARK = re.compile("(?<![^; \t\r])\ufeff")
+"""A byte order mark where a file may begin after `cat` has joined several."""
 _OWN_OBJECTS = "from sqlite_master where name not like 'sqlite\\_%' escape '\\' and tbl_name like ?"
 _OF_SHADOW = (
     "tbl_name collate nocase in (select name from temp.pragma_table_list where type = 'shadow' "
@@ -138,11 +140,11 @@ class SqlShell(Shell):
             return line
         if line is not None:
             self._ends = False
-            if prompt == self.moreprompt != self.prompt:
+            if self._lines:
                 line = self._up_to_an_end(line)
             else:
+                line = _without_marks(line, "")
                 self._closing = _closing_after(line, "")
-                line = line.removeprefix("\ufeff") if self.input_line_number == 1 else line
             self._lines.append(line)
             return line
         # If a semicolon does not complete the statement, the next call ends it with an error.
@@ -155,6 +157,7 @@ class SqlShell(Shell):
         a text with a semicolon in each line."""
         lines = [line]
         while True:
+            lines[-1] = _without_marks(lines[-1], self._closing)
             self._closing = _closing_after(lines[-1], self._closing)
             if not self._closing and (";" in lines[-1] or "*/" in lines[-1]):
                 break
@@ -313,6 +316,19 @@ def _closing_after(line: str, closing: str) -> str:
             return ""
         closing, at = _CLOSING.get(found[0], found[0]), found.end()
     return closing
+
+
+def _without_marks(line: str, closing: str) -> str:
+    """`line` without the byte order marks of joined files. apsw would take one for a letter, overlook a
+    CREATE TRIGGER behind it, and end the statement inside the body. `closing` is as in `_closing_after`."""
+    if "\ufeff" not in line:
+        return line
+    first, *others = _MARK.split(line)
+    parts = [first]
+    for part in others:
+        closing = _closing_after(parts[-1], closing)
+        parts += ["\ufeff" if closing else "", part]
+    return "".join(parts)
 
 
 def _is_whole(lines: list[str]) -> bool:

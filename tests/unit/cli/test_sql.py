@@ -991,3 +991,30 @@ def test_ctrl_c_ends_the_arguments_even_on_a_terminal(sql, capsys, monkeypatch, 
     capsys.readouterr()
     assert sql("shop", "select count(*) from t") == 0
     assert (code, capsys.readouterr().out) == (130, "1\n")
+
+
+@pytest.mark.parametrize("end", [";\n", ";", "\n; ", "; -- done\n"])
+@pytest.mark.parametrize("bail", ["on", "off"])
+def test_joined_scripts_may_each_begin_with_a_byte_order_mark(sql, capsys, monkeypatch, bail, end):
+    """The shell must not end a trigger at its first semicolon, and run the rest of its body."""
+    pytest.importorskip("apsw")
+    first = (
+        f"\ufeff.bail {bail}\ncreate table t(x); create table u(x);\ninsert into t values (1){end}"
+    )
+    second = "\ufeffcreate trigger clean after delete on u begin\nselect 1;\ndelete from t;\nend;\n"
+    monkeypatch.setattr(sys, "stdin", io.StringIO(first + second))
+    assert sql("shop") == 0
+    assert sql("shop", "select count(*) from t", ".schema u") == 0
+    assert (
+        capsys.readouterr().out
+        == "1\nCREATE TABLE u(x);\nCREATE TRIGGER " + second.partition("trigger ")[2]
+    )
+
+
+@pytest.mark.parametrize("start", ["", ".prompt > >\n"])
+def test_a_text_in_a_script_keeps_its_byte_order_marks(sql, capsys, monkeypatch, start):
+    pytest.importorskip("apsw")
+    value = "a;\ufeff\n\ufeffb;\ufeff\n\ufeff"
+    monkeypatch.setattr(sys, "stdin", io.StringIO(f"{start}select '{value}';\n"))
+    assert sql("shop") == 0
+    assert capsys.readouterr().out == value + "\n"
