@@ -92,7 +92,9 @@ def _has_whole_end(table: bytes) -> bool:
             _check(table, at, size, number)
     except _Invalid:
         return False
-    return True
+    # `_read_footer` ignores the unused bytes, but RocksDB refuses the table if one of them has changed.
+    footer = table[-_footer.size :]
+    return footer == _footer.pack(*_footer.unpack(footer))
 
 
 def _has_new_end(table: bytes) -> bool:

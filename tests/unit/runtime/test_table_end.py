@@ -108,6 +108,18 @@ def test_a_table_that_was_cut_short_gets_back_its_end(tmp_path: Path, missing: i
                 engine.get(b"m098")
 
 
+@pytest.mark.parametrize("back", [1, 12, 13, 36, 37, 41, 45, 49, 53])
+def test_a_changed_bit_in_any_field_of_the_footer_costs_no_keys(tmp_path: Path, back: int) -> None:
+    """The bytes 13 to 36 from the end are unused, but RocksDB's checksum covers them."""
+    with closing(RocksEngine(str(tmp_path))) as engine:
+        table, model = two_tables(engine, tmp_path)
+    content = bytearray(table.read_bytes())
+    content[-back] ^= 4
+    table.write_bytes(content)
+    assert renew_ends(tmp_path, find_sessions(tmp_path)) == [table.name]
+    assert read_all(tmp_path) == model
+
+
 def test_a_foreign_folder_is_not_taken_for_the_messages_of_the_engine(tmp_path: Path) -> None:
     """A folder `data` that a new node finds keeps its other files (foreign_data.py)."""
     (tmp_path / "LOGS").mkdir()
