@@ -5,6 +5,9 @@ that. So a leader sends its peers each script that a client has loaded or asked 
 from their caches until they begin to lead a shard, so that a late message does not undo a SCRIPT FLUSH.
 A write-all replica also takes one when it has to run it without a leader (parking.py).
 
+A restarted node leads the shards of which it has the only copy before any peer has connected. So it takes the
+first message of each peer into its cache, unless there has been a SCRIPT FLUSH since its start.
+
 With write-all, a node that is elected during an outage cannot serve that shard. It refuses the shard's part
 of a SCRIPT LOAD, and with it the parts for the shards that it does serve (session.py). So it takes all spares
 meanwhile.
@@ -40,6 +43,8 @@ class SpareScripts(Service):
     _unsent  digest of a spare -> the peers that lack it because their connections were full, or because
              `_new_bytes` was above _BYTES_MAX
     _new_bytes  the size of the spares that clients have added since the last tick
+    _senders  the peers that have sent spares since this node started
+    _was_flushed  whether this node has run a SCRIPT FLUSH since then, or has heard of one
     """
 
     number = 30
@@ -54,6 +59,8 @@ class SpareScripts(Service):
         self._elected: dict[int, None] = {}
         self._unsent: dict[bytes, set[int]] = {}
         self._new_bytes = 0
+        self._senders: set[int] = set()
+        self._was_flushed = False
         scripts.relied_on = self._relied_on
         scripts.flushed = self._flushed
         scripts.take_spare = self._take
@@ -97,6 +104,7 @@ class SpareScripts(Service):
         self._new_bytes = 0
 
     def _flushed(self) -> None:
+        self._was_flushed = True
         if self.spares:
             self._forget()
             for peer in self.links.connected:
@@ -131,11 +139,14 @@ class SpareScripts(Service):
         """See Spares."""
         message = _read(payload)
         if message.is_all:
+            self._was_flushed = True
             self._forget()
+        is_late = bool(self._led) and peer not in self._senders and not self._was_flushed
+        self._senders.add(peer)
         for source in message.sources:
             name = digest(source)
             self._keep(name, source)
-            if self._may_miss_loads():
+            if is_late or self._may_miss_loads():
                 self._take(name)
 
     def _may_miss_loads(self) -> bool:
