@@ -11,9 +11,11 @@ from typing import Any
 import pytest
 
 import quoit
+from quoit.client import directory_server
 from quoit.client.errors import DirectoryUnusable
 from quoit.runtime.directory import StartLock
 from tests.client.servers import server_of
+from tests.known_limits import limit
 from tests.real.nodes import PATIENCE_S, has_ended, until
 
 pytestmark = pytest.mark.real
@@ -59,6 +61,16 @@ def test_the_next_server_sends_no_keyspace_notifications(tmp_path: Path) -> None
         until(lambda: has_ended(server))
         assert db.get("k") == "v"
         assert db.config_get("notify-keyspace-events") == {"notify-keyspace-events": ""}
+
+
+@limit("a server that is still starting creates its directory again")
+def test_a_directory_that_is_deleted_before_its_server_has_locked_it_stays_deleted(
+    tmp_path: Path,
+) -> None:
+    deleted = tmp_path / "data"
+    if lock := directory_server._lock(deleted):
+        lock.release()
+    assert not deleted.exists()
 
 
 _FORKS_AND_DIES = """

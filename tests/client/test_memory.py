@@ -24,10 +24,12 @@ from redis.backoff import NoBackoff
 from redis.retry import Retry
 
 import quoit
+from quoit.base import limits
 from quoit.base.errors import InvariantViolated
 from quoit.client.signals import uninterrupted
 from quoit.client.store import Store, store_named
 from quoit.runtime.seams import RealClock
+from tests.known_limits import beyond
 from tests.real.nodes import PATIENCE_S
 
 
@@ -127,6 +129,29 @@ def test_an_exception_in_a_write_leaves_no_half_of_a_transaction(name: str) -> N
     with pytest.raises(MemoryError):
         fail(db, MemoryError())
     assert db.dbsize() == 1
+
+
+@pytest.mark.parametrize(
+    "transaction", [True, beyond("a large removal works in several steps", False)]
+)
+def test_an_exception_leaves_no_half_of_a_large_removal(
+    name: str, monkeypatch: pytest.MonkeyPatch, transaction: bool
+) -> None:
+    db = quoit.connect(f"memory:{name}")
+    db.zadd("z", {f"member{at:05}": at for at in range(300)})
+    monkeypatch.setattr(limits, "REMOVED_MEMBERS_MAX", 10)
+    monkeypatch.setattr(limits, "BATCH_BYTES_MAX", 5_000)
+    engine = store_of(db).engine
+    write = engine.write
+
+    def write_and_fail(groups: Any) -> None:
+        write(groups)
+        raise MemoryError
+
+    monkeypatch.setattr(engine, "write", write_and_fail)
+    with pytest.raises(MemoryError):
+        db.pipeline(transaction=transaction).zremrangebyscore("z", 0, 99).execute()
+    assert db.zcard("z") == 200
 
 
 def test_scripts_survive_an_exception_in_a_command(name: str) -> None:
