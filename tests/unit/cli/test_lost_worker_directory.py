@@ -76,9 +76,18 @@ def test_it_does_not_serve_the_store_that_an_older_build_has_founded(tmp_path: P
 
 @pytest.mark.slow
 def test_a_founder_still_starts_so_that_the_others_can_refuse_it(tmp_path: Path) -> None:
+    first, emptied = (worker.config for worker in machine_in(tmp_path, 4, founders=(4, 5)))
+    shutil.rmtree(emptied.data_dir)
+    ports = {name: getattr(first, name) for name in ("resp_port", "admin_port", "peer_port")}
+    worker = workers_of({}, {"data_dir": str(tmp_path), "workers": 2, **ports})[1]
+    assert asyncio.run(serves(worker))
+
+
+@pytest.mark.slow
+def test_but_not_if_its_directory_vanishes_after_the_machine_was_checked(tmp_path: Path) -> None:
     worker = machine_in(tmp_path, 4, founders=(4, 5))[1]
     shutil.rmtree(worker.config.data_dir)
-    assert asyncio.run(serves(worker))
+    assert not asyncio.run(serves(worker))
 
 
 @pytest.mark.slow
