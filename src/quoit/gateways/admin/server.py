@@ -14,6 +14,7 @@ from typing import Any, Protocol, cast
 import msgspec
 from aiohttp import web
 from aiohttp.http import HttpProcessingError, RawRequestMessage
+from aiohttp.http_exceptions import LineTooLong
 from prometheus_client import CollectorRegistry, ProcessCollector, generate_latest
 
 from quoit.base.version import VERSION
@@ -252,7 +253,31 @@ def _accept(server: web.Server, app: web.Application, /) -> asyncio.BaseProtocol
     node needs for its data."""
     # aiohttp lists a closed connection until its request has ended.
     count = len(server.connections) - app[READS].abandoned - app[WRITES].abandoned
-    return server() if count < others_possible() else Refused()
+    if count >= others_possible():
+        return Refused()
+    connection = server()
+    connection.__class__ = _Discreet  # aiohttp has no option for the class.
+    return connection
+
+
+class _Discreet(web.RequestHandler):
+    """aiohttp quotes the faulty line of a malformed request in its response. A script in the browser could
+    read the session's cookie there."""
+
+    __slots__ = ()
+
+    def handle_error(
+        self,
+        request: web.BaseRequest,
+        status: int = 500,
+        exc: BaseException | None = None,
+        message: str | None = None,
+    ) -> web.StreamResponse:
+        if isinstance(exc, LineTooLong):
+            message = "The address or a header is too long. In a browser, delete the cookies of this host."
+        elif message is not None:
+            message = "The request is not valid HTTP."
+        return super().handle_error(request, status, exc, message)
 
 
 def all_routes(
