@@ -30,7 +30,10 @@ class Descriptors:
         """Call `disconnect`, which shuts `sock` down and closes it. If another thread is reading, leave the
         descriptor to that thread."""
         # gevent and Eventlet wake their readers themselves, and a simulated cluster has no real sockets.
-        if not isinstance(sock, socket.socket) or socket.socket.__module__ != "socket":
+        # A test suite may have replaced `socket.socket` with something that is no class.
+        is_standard = getattr(socket.socket, "__module__", None) == "socket"
+        is_real = isinstance(sock, socket.SocketType)
+        if not (is_standard and is_real):
             disconnect()
             return
         # A read can begin until `disconnect` has taken the socket from the parser.
