@@ -32,6 +32,7 @@ from quoit.data.keys import physical_key
 from quoit.data.record import decode_record
 from quoit.runtime.lost import note_loss
 from quoit.storage.memory import MemoryEngine
+from tests.known_limits import beyond
 from tests.real import s3_server
 from tests.real.nodes import until
 from tests.real.test_command import Serving
@@ -292,6 +293,25 @@ def test_old_backups_go_after_the_clock_was_ahead_for_one_run(tmp_path, store, b
     assert moments[0] not in Archive(open_place(str(tmp_path))).moments()
     # The note of a base has none of its data.
     assert ahead & files(tmp_path) <= set(tmp_path.glob("*/base-*"))
+
+
+@pytest.mark.parametrize(
+    "hours", [0, beyond("a run removes backups as if the days of a wrong clock had passed", 72)]
+)
+def test_young_backups_outlast_a_run_whose_clock_is_ahead(tmp_path, backup, monkeypatch, hours):
+    young = [backup("create", tmp_path, "--full")["moment"] for _ in range(3)]
+    earlier = files(tmp_path)
+    backup("create", tmp_path, "--full")
+    ahead_s = time.time() + hours * HOUR_S
+    for path in files(tmp_path) - earlier:
+        os.utime(path, (ahead_s, ahead_s))
+    with monkeypatch.context() as patch:
+        patch.setattr("quoit.backup.place.time", Mock(wraps=time, time=lambda: ahead_s))
+        prune(Archive(open_place(str(tmp_path))), 24 * HOUR_S)
+    left = Archive(open_place(str(tmp_path))).moments()
+    if young[-1] not in left or backup("verify", tmp_path)["problems"]:
+        pytest.fail("the previous backup must stay, with all that it needs")
+    assert set(young) <= set(left)
 
 
 def test_no_earlier_backup_goes_because_the_clock_was_behind_for_one_run(tmp_path, backup):

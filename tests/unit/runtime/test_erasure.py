@@ -442,6 +442,46 @@ def test_the_history_outlasts_a_round_but_not_the_promise(tmp_path, later):
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize(
+    "ahead", [0, beyond("erasure can be late by the days that a clock was ahead", 2.5)]
+)
+def test_the_history_has_no_value_that_was_deleted_a_week_ago(tmp_path, later, ahead):
+    """The clock is `ahead` by so many days during the last round before the deletion."""
+    word = secrets.token_urlsafe(36)
+
+    async def main():
+        driver = Driver(options(tmp_path, 1, free_ports(1), "rocks"))
+        await driver.start()
+        client, member = Client(driver), driver.member
+        await until(lambda: member.commands.level >= HISTORY_LEVEL and 0 in member.shards.serving)
+
+        async def round_after(days):
+            await log_after(driver, 0)
+            before_ms = driver.erasure.begun_ms
+            later(days)
+            await erased(driver, before_ms)
+
+        await round_after(3.5)
+        later(-ahead)
+        index = member.shards.replicas[0].state.applied_index
+        await client.ask("SET", "key", word)
+        await client.ask("DEL", "key")
+        await round_after(3.5 + ahead)
+        found = [word.encode() in await log_after(driver, index)]
+        for days in (3.5 - ahead, ahead):
+            later(days)
+            member.retention.tick(driver.clock.now_us())
+            found.append(word.encode() in await log_after(driver, index))
+        await driver.stop()
+        return found
+
+    at_first, after_a_week, after_the_delay = asyncio.run(main())
+    if not at_first or after_the_delay:
+        pytest.fail("the history must have the value at first, and lose it after the delay")
+    assert not after_a_week
+
+
+@pytest.mark.slow
 def test_a_round_does_not_count_while_a_follower_has_not_heard_of_a_deletion(
     tmp_path, later, monkeypatch
 ):
