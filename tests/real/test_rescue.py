@@ -223,6 +223,28 @@ def test_the_recipe_for_kubernetes_brings_back_the_users(tmp_path, rescue, curre
                 db.auth(wrong)
 
 
+@pytest.mark.long
+@pytest.mark.parametrize(
+    "rule", [">first", beyond("the recipe skips a user `default` that has `nopass`", "nopass")]
+)
+def test_the_recipe_for_kubernetes_keeps_the_restrictions_of_default(tmp_path, rescue, rule):
+    with (
+        serving(tmp_path / "old", "first") as port,
+        redis.Redis(HOST, port, password="first") as db,
+    ):
+        sure(lambda: db.execute_command("ACL", "SETUSER", "default", rule, "-flushall"))
+    rescue(tmp_path / "old")
+    with serving(tmp_path / "pod", "first") as port:
+        names = {}
+        exec(recipe(tmp_path / "new", f"redis://:first@{HOST}:{port}"), names)
+        names["old"].close()
+        names["new"].close()
+        with redis.Redis(HOST, port) as db, pytest.raises(redis.AuthenticationError):
+            db.ping()
+        with redis.Redis(HOST, port, password="first") as db:
+            assert "-flushall" in db.acl_list()[0]
+
+
 def test_the_recipe_for_kubernetes_does_not_take_a_wrong_directory_for_an_empty_store(tmp_path):
     with pytest.raises(FileNotFoundError):
         exec(recipe(tmp_path / "typo", "memory:"), {})

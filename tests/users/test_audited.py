@@ -7,6 +7,7 @@ import pytest
 from quoit.base import limits
 from quoit.cli.audit import _text
 from quoit.runtime.audit import Audit
+from tests.known_limits import beyond
 
 
 @pytest.fixture
@@ -96,3 +97,26 @@ def test_both_ports_count_the_wrong_passwords_of_an_address_together(admin, audi
     assert "too many" in admin("AUTH nobody another")
     audit.close()
     assert json.loads(audit.read(audit.files()[0]))["address"] == host
+
+
+_SCRIPTED = "the audit log has no flushes that a script or function has called"
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        "FLUSHALL",
+        beyond(_SCRIPTED, "EVAL redis.call('FLUSHALL') 0"),
+        beyond(_SCRIPTED, "FCALL wipe 0"),
+    ],
+)
+def test_the_audit_log_says_who_has_flushed(cluster, admin, audit, line):
+    cluster.member(1).commands.flushing = admin.connection.gateway.access.note_flush
+    wipe = "redis.register_function('wipe', function() redis.call('FLUSHALL') end)"
+    admin("FUNCTION", "LOAD", f"#!lua name=tools\n{wipe}")
+    replies = admin("SET key value"), admin(line), admin("EXISTS key")
+    if replies[::2] != (b"OK", 0):
+        pytest.fail(f"nothing was flushed: {replies}")
+    audit.close()
+    events = [json.loads(one) for name in audit.files() for one in audit.read(name).splitlines()]
+    assert [(one["what"], one["by"]) for one in events] == [("flushall", "default")]

@@ -11,7 +11,7 @@ import pytest
 from quoit.runtime.audit import Audit, NotAudited
 from quoit.runtime.audit_check import AuditCheck
 from quoit.runtime.disk import RealDisk
-from tests.known_limits import limit
+from tests.known_limits import beyond, limit
 
 
 class AtOnce(Executor):
@@ -289,3 +289,15 @@ def test_lines_that_are_put_back_into_an_empty_file_just_after_a_start_stay(tmp_
     log.rewrite(lambda _: [line + b"\n" for line in lines])
     assert len(log.fill(1).lines()) == 4
     assert not problems(log)
+
+
+@pytest.mark.parametrize(
+    "seconds", [60, beyond("a node that is killed loses the sums of its last minute", 59)]
+)
+def test_a_flush_stays_in_the_log_of_a_node_that_is_killed_later(tmp_path, seconds):
+    killed = Log(tmp_path / "n1")
+    killed.count("flushall", "ada")
+    for _ in range(seconds + 1):
+        killed.tick(AtOnce())
+        killed.now_ms += 1000
+    assert [event["what"] for event in Log(tmp_path / "n1").events()] == ["flushall"]
