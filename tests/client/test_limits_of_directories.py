@@ -4,7 +4,7 @@ import os
 import signal
 import subprocess
 import sys
-from contextlib import closing
+from contextlib import closing, suppress
 from pathlib import Path
 from typing import Any
 
@@ -15,7 +15,7 @@ from quoit.client import directory_server
 from quoit.client.errors import DirectoryUnusable
 from quoit.runtime.directory import StartLock
 from tests.client.servers import server_of
-from tests.known_limits import limit
+from tests.known_limits import beyond, limit
 from tests.real.nodes import PATIENCE_S, has_ended, until
 
 pytestmark = pytest.mark.real
@@ -136,3 +136,33 @@ def test_without_posix_spawn_a_start_waits_for_a_child_of_another_thread(
     finally:
         for fd in inherited:
             os.close(fd)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "has_ended_before",
+    [True, beyond("with idle_s=0, the server writes files after close() has returned", False)],
+)
+def test_a_directory_can_be_deleted_after_its_last_client_is_closed(
+    tmp_path: Path, has_ended_before: bool
+) -> None:
+    """The deletion lists the files first, and the server gets no time until then."""
+    store = tmp_path / "store"
+
+    def let_the_server_end() -> None:
+        os.kill(server, signal.SIGCONT)
+        until(lambda: has_ended(server))
+
+    with quoit.connect(f"file:{store}?idle_s=0&wait=60") as db:
+        db.set("k", "v")  # Only the server's last flush puts this into a table.
+        server = server_of(store)
+        os.kill(server, signal.SIGSTOP)
+    if has_ended_before:
+        let_the_server_end()
+    listed = sorted(store.rglob("*"), reverse=True)
+    if not has_ended_before:
+        let_the_server_end()
+    for path in listed:
+        with suppress(OSError):
+            path.rmdir() if path.is_dir() else path.unlink()
+    assert not list(store.iterdir())

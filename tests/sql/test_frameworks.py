@@ -19,6 +19,7 @@ from sqlalchemy.orm import Session, declarative_base, scoped_session, sessionmak
 from quoit.client.sql.django.creation import DatabaseCreation
 from quoit.client.sql.sqlalchemy import Dialect
 from quoit.sql import Connection, redis_of
+from tests.known_limits import beyond
 from tests.sql.conftest import Connect, column, lose_lock
 
 _PROJECT = tomllib.loads((Path(__file__).parents[2] / "pyproject.toml").read_text())["project"]
@@ -1028,3 +1029,21 @@ for connect in sqlalchemy.create_engine("quoit:///shop?store=memory:").connect, 
 @pytest.mark.slow
 def test_the_frameworks_pass_on_the_busy_error_of_a_refused_hook() -> None:
     _run(_REFUSED_HOOK)
+
+
+_BEGINS_AGAIN = "in a listener of `begin`, redis_of begins the transaction again"
+
+
+@pytest.mark.parametrize(
+    "name", ["before_cursor_execute", beyond(_BEGINS_AGAIN, "begin", raises=RecursionError)]
+)
+def test_a_listener_of_the_engine_can_add_a_task(url: str, db: redis.Redis, name: str) -> None:
+    def add_task(connection, *_):
+        redis_of(connection).rpush("{shop}mails", "Ada")
+
+    engine = create_engine(f"quoit:///shop?store={url}")
+    with engine.connect() as connection:
+        sqlalchemy.event.listen(engine, name, add_task)
+        connection.execute(text("select 1"))
+        connection.commit()
+    assert db.lrange("{shop}mails", 0, -1) == [b"Ada"]
