@@ -233,6 +233,11 @@ class SparedEngine(RocksEngine):
     def close(self) -> None:
         """See Engine. After that, RocksDB changes nothing any more, so the copies are complete."""
         if not self._closed:
+            if self._held:
+                # Closing deletes the merged tables that the last copy names. If another program has taken the
+                # manifest, RocksDB writes a new one only after that.
+                with contextlib.suppress(OSError, DiskFault):
+                    self._keep()
             self._release(set(self._held))  # Closing may fail, and then no `keep` follows.
             super().close()
             self.keep()

@@ -14,6 +14,7 @@ from quoit.runtime import opening
 from quoit.runtime.driver import Driver
 from quoit.runtime.quarantine import Quarantine
 from quoit.runtime.spares import SparedEngine, read_copy
+from quoit.storage.room import Room
 from tests.known_limits import beyond
 from tests.unit.runtime.test_damage_alone import KEYS, fill, long, serve, short, value
 from tests.unit.runtime.test_driver import OK, Client, run
@@ -274,6 +275,32 @@ def test_a_crash_loses_nothing_long_after_the_manifest_was_taken(tmp_path, data,
         crashed = shutil.copytree(data, tmp_path / "crashed")
     shutil.rmtree(data)
     crashed.rename(data)
+    assert read(tmp_path)[0] == VALUES
+
+
+@pytest.mark.parametrize("take", [delete_manifest, replace_folder])
+@pytest.mark.parametrize("end", ["clean", "crash"])
+def test_a_stop_loses_nothing_after_the_manifest_was_taken(tmp_path, data, monkeypatch, take, end):
+    """A stop deletes the tables that were merged since the last copy. RocksDB writes a new manifest only
+    after that."""
+    engine = SparedEngine(str(data))
+    engine.keep()
+    take(data)
+    engine.erase()
+    new, unpin, left = set(engine.levels()), Room.close, tmp_path / "left"
+
+    def unpin_and_wait(room):
+        unpin(room)
+        wait_until(lambda: tables(data) == new)
+        if end == "crash":
+            shutil.copytree(data, left)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(Room, "close", unpin_and_wait)
+        engine.close()
+    if end == "crash":
+        shutil.rmtree(data)
+        left.rename(data)
     assert read(tmp_path)[0] == VALUES
 
 
