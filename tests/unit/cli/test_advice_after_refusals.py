@@ -21,6 +21,7 @@ from quoit.runtime.disk import RealDisk
 from quoit.runtime.record_file import write_record
 from quoit.storage.peer_marks import PeerMark, PeerMarks, write_peer_marks
 from quoit.wire.handshake import HELLO_BYTES_MAX, Welcome
+from tests.known_limits import beyond
 from tests.unit.runtime.test_driver import options
 
 _GUARD = RollbackGuard(Standing(1, 1, 0), {2: PeerMark(2, 2, 9)})
@@ -73,6 +74,15 @@ def test_a_node_that_joins_again_recommends_no_commands(
 def test_a_node_that_keeps_its_data_does_not_promise_to_join(tmp_path: Path, refusal: str) -> None:
     write_record(RealDisk(str(tmp_path)), _RECORD)
     assert reason_after(refusal, tmp_path).endswith(refusal)
+
+
+@pytest.mark.parametrize(
+    "refusal", [GONE, beyond("the guard knows only numbers", OLDER)], ids=["removed", "older"]
+)
+def test_a_refusal_calls_the_node_by_its_name(tmp_path: Path, refusal: str) -> None:
+    """docs/how-to/run-a-cluster.md states this limit."""
+    write_record(RealDisk(str(tmp_path)), _RECORD)
+    assert re.search(r"\bn2\b", laid_out(reason_after(refusal, tmp_path)))
 
 
 def test_without_the_setting_the_advice_stays(tmp_path: Path) -> None:
