@@ -5,8 +5,9 @@ that. So a leader sends its peers each script that a client has loaded or asked 
 from their caches until they begin to lead a shard, so that a late message does not undo a SCRIPT FLUSH.
 A write-all replica also takes one when it has to run it without a leader (parking.py).
 
-A restarted node leads the shards of which it has the only copy before any peer has connected. So it takes the
-first message of each peer into its cache, unless there has been a SCRIPT FLUSH since its start.
+A restarted node leads the shards of which it has the only copy before any peer has connected, and a node that
+is cut off misses loads. So a leader takes a peer's first message after each connection into its cache, unless
+there has been a SCRIPT FLUSH since its start.
 
 With write-all, a node that is elected during an outage cannot serve that shard. It refuses the shard's part
 of a SCRIPT LOAD, and with it the parts for the shards that it does serve (session.py). So it takes all spares
@@ -43,8 +44,10 @@ class SpareScripts(Service):
     _unsent  digest of a spare -> the peers that lack it because their connections were full, or because
              `_new_bytes` was above _BYTES_MAX
     _new_bytes  the size of the spares that clients have added since the last tick
-    _senders  the peers that have sent spares since this node started
-    _was_flushed  whether this node has run a SCRIPT FLUSH since then, or has heard of one
+    _senders  the peers that have sent spares since they were last connected
+    _uninformed  the peers that get the spares when this node leads a shard, because it led none when they
+             connected
+    _was_flushed  whether this node has run a SCRIPT FLUSH since its start, or has heard of one
     """
 
     number = 30
@@ -60,6 +63,7 @@ class SpareScripts(Service):
         self._unsent: dict[bytes, set[int]] = {}
         self._new_bytes = 0
         self._senders: set[int] = set()
+        self._uninformed: dict[int, None] = {}
         self._was_flushed = False
         scripts.relied_on = self._relied_on
         scripts.flushed = self._flushed
@@ -104,8 +108,9 @@ class SpareScripts(Service):
         self._new_bytes = 0
 
     def _flushed(self) -> None:
-        self._was_flushed = True
-        if self.spares:
+        # Peers may still have spares from before this node's start.
+        if self.spares or not self._was_flushed:
+            self._was_flushed = True
             self._forget()
             for peer in self.links.connected:
                 self.links.send(peer, self.number, Spares([], is_all=True))
@@ -128,12 +133,23 @@ class SpareScripts(Service):
             self._unsent.pop(oldest, None)
 
     def _forget(self) -> None:
-        self.spares, self._unsent, self._bytes = {}, {}, 0
+        self.spares, self._unsent, self._uninformed, self._bytes = {}, {}, {}, 0
 
     def connection(self, peer: int, connected: bool, now_us: int) -> None:
         """The peer may have started again."""
-        if connected and self.spares and self._led:
-            self.links.send(peer, self.number, Spares(list(self.spares.values())))
+        if not connected:
+            self._senders.discard(peer)
+            self._uninformed.pop(peer, None)
+        elif self.spares:
+            self._uninformed[peer] = None
+            self._inform()
+
+    def _inform(self) -> None:
+        """If this node leads a shard, send all spares to the peers that have connected."""
+        if self._led:
+            peers, self._uninformed = self._uninformed, {}
+            for peer in peers:
+                self.links.send(peer, self.number, Spares(list(self.spares.values())))
 
     def received(self, peer: int, payload: bytes, now_us: int) -> None:
         """See Spares."""
@@ -161,6 +177,7 @@ class SpareScripts(Service):
             is_new = shard not in self._led
             self._led[shard] = None
             self._elected.pop(shard, None)
+            self._inform()
         else:
             self._led.pop(shard, None)
             if replica is None or not replica.core.is_leader:
