@@ -299,3 +299,28 @@ def test_a_replaced_leader_does_not_heal_a_replica_that_lacks_a_committed_promot
     cluster.run(4 * T)
     assert not cluster.core(2).damaged
     assert cluster.core(2).applied_index == cluster.last_committed
+
+
+@pytest.mark.parametrize("protocol", ["raft", "paxos"])
+@pytest.mark.parametrize("lost", ["newest", "all"])
+def test_a_reply_from_before_the_damage_does_not_make_a_replica_count_again(protocol, lost):
+    cluster = Cluster(3, protocol=protocol, lease_enabled=False)
+    leader = cluster.elect(1)
+    cluster.now_us += 60_000
+    cluster.tick(1)
+    exchange(cluster, 1, 2, 3)
+    [late] = [one for one in cluster.bus if one[0] == 2]
+    cluster.bus = []
+    cluster.now_us += 2 * T
+    cluster.elect(3, 2, 3)
+    cluster.propose(3, b"acknowledged")
+    cluster.settle(2, 3)
+    lose(cluster, 2, lost)
+    leader.patient_us = cluster.now_us
+    index, _ = cluster.propose(1, b"only the damaged replica accepts this")
+    beat(cluster, 1, 2)
+    assert leader.reached(2) == index
+    cluster.deliver(late)
+    assert leader.commit_index < index
+    cluster.run(4 * T)
+    assert not cluster.core(2).damaged

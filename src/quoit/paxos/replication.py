@@ -121,12 +121,12 @@ def heard(
     if term != core.term or core.role != LEADER:
         return None
     follower = core.progress.get(sender)
-    if follower is None:
+    if follower is None or (voting and follower.may_predate_damage(round_number)):
         return None
     if not voting:
         if follower.voting:
             core.trace("distrust", node=core.id, term=term, follower=sender)
-            follower.distrust(core.log.last_index + 1)
+            follower.distrust(core.log.last_index + 1, core.rounds.current)
             core.woken()  # A silent leader must speak, or it would never ask the follower again.
         if core.config.quorum != "all":
             return follower

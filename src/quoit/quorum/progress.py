@@ -53,6 +53,7 @@ class Progress:
     probing      PROBE: an append is unanswered
     round        the newest round that the follower has acknowledged
     voting       whether the follower counts, because it is not damaged
+    damage_round the leader's newest round when it last learned that the follower is damaged
     heard_us     when the follower last replied as a voter; long ago if it never did
     empties      how many empty entries the leader added for it last time
     is_asking    it has asked for terms since the leader last considered adding some (see healing.py)
@@ -71,9 +72,9 @@ class Progress:
     """
 
     __slots__ = (
-        "empties", "heard_us", "inflight", "is_asking", "lap_index", "lap_us", "lost", "match_index",
-        "missed_us", "mode", "next_index", "paced_us", "paused", "probing", "pushed", "retry_us",
-        "round", "timed_index", "timed_us", "took_us", "voting", "window",
+        "damage_round", "empties", "heard_us", "inflight", "is_asking", "lap_index", "lap_us", "lost",
+        "match_index", "missed_us", "mode", "next_index", "paced_us", "paused", "probing", "pushed",
+        "retry_us", "round", "timed_index", "timed_us", "took_us", "voting", "window",
     )  # fmt: skip
 
     def __init__(self, next_index: Index, window: int) -> None:
@@ -84,6 +85,7 @@ class Progress:
         self.probing = False
         self.round = 0
         self.voting = True
+        self.damage_round = 0
         self.heard_us = _NEVER
         self.empties = self.paused = 0
         self.is_asking = self.pushed = False
@@ -216,14 +218,20 @@ class Progress:
         """The transfer of a snapshot has ended, and the follower may have the data at `index`."""
         self._probe_from(index + 1)
 
-    def distrust(self, next_index: Index) -> None:
+    def distrust(self, next_index: Index, round_number: int) -> None:
         """The follower's disk lost entries that it had acknowledged. Find out again what it has, and do not
-        count it until it is healed."""
+        count it until it is healed. `round_number` is the leader's newest round."""
         self.voting = False
+        self.damage_round = round_number
         self.empties = 0
         self.paced_us = _NEVER
         self.match_index = 0
         self._probe_from(next_index)
+
+    def may_predate_damage(self, round_number: int) -> bool:
+        """Whether a reply to this round, in which the follower says that it counts, may be older than the
+        damage that it has reported. Such a reply does not prove that the follower is healed."""
+        return not self.voting and round_number <= self.damage_round
 
     def _probe_from(self, next_index: Index) -> None:
         self.mode = PROBE
