@@ -62,6 +62,7 @@ Where it deviates from Redis 7.2, on purpose:
   - While a watched key does not exist, EXEC also fails if another key of its slot was deleted since WATCH.
     In databases 1 to 15, one in 16,384 other keys has this effect. EXEC may also fail if the key had just
     expired or been deleted when WATCH ran, after FLUSHDB of another database, and after a merge of shards.
+    It may also fail if the shard has got a new leader since WATCH, as during a rolling restart.
     It can succeed if one transaction over several shards has created the key and deleted it again.
   - For WATCH, a stream also changes with XSETID and with its groups, as by XACK or XREADGROUP. An LTRIM that
     removes nothing is no change.

@@ -42,3 +42,18 @@ def test_writes_to_another_shard_do_not_fail_an_exec(merges):
     if merges:
         merge(cluster)
     assert watcher.transact("SET {a}lock mine") == DONE
+
+
+@pytest.mark.parametrize("restarts", [False, beyond("a start counts as a deletion", True)])
+def test_a_new_leader_does_not_fail_an_exec(restarts):
+    cluster = Cluster()
+    watcher = Client(cluster, cluster.leader())
+    watcher.ask("SET", "other", "v")
+    cluster.pass_ms(100)
+    for number in cluster.followers() if restarts else ():
+        cluster.stop(number)
+        cluster.start(number)
+        cluster.pass_ms(500)
+    watcher.watch(b"lock")
+    cluster.move_leader()
+    assert watcher.transact("SET lock mine") == DONE
