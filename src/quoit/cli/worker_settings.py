@@ -198,11 +198,16 @@ def _parent_of_workers(data_dir: str) -> Path:
     return first.parent if is_elsewhere else place
 
 
+def _cluster_of(base: ServeConfig) -> ClusterView | None:
+    """The cluster to which the machine's workers belong, or None if all of them are new."""
+    return first_known(_parent_of_workers(base.data_dir), base.workers)[1]
+
+
 def _own_cluster(base: ServeConfig) -> dict[str, str]:
     """The flag that keeps a new worker from joining a cluster other than that of its machine."""
     if not base.join or base.cluster_id != ServeConfig().cluster_id:
         return {}
-    _, view = first_known(base.data_dir, base.workers)
+    view = _cluster_of(base)
     return {"cluster_id": view.cluster_id} if view else {}
 
 
@@ -229,13 +234,13 @@ def _known_zone(base: ServeConfig) -> str:
 def _usual_copies(base: ServeConfig) -> int:
     """The replication factor with which the machine's cluster was created. That of a new one is 1, because
     all workers are on one machine, so more copies would not survive more failures."""
-    _, view = first_known(base.data_dir, base.workers)
+    view = _cluster_of(base)
     return 1 if view is None else view.replication_factor
 
 
 def _joiners(base: ServeConfig, configs: list[ServeConfig]) -> list[ServeConfig]:
     """The workers that can get into the machine's cluster only by joining it, or have done so."""
-    _, view = first_known(base.data_dir, base.workers)
+    view = _cluster_of(base)
     if view is None:
         return [] if base.node_id else configs
     founders = _possible_founders(view, base.node_id)

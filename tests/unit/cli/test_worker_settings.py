@@ -419,6 +419,36 @@ def test_founders_in_the_home_directory_keep_their_numbers_if_they_get_join() ->
     assert [config.node_id for config in configs] == [1, 2]
 
 
+def _put_founders_in_home(workers: int, copies: int) -> None:
+    """Workers 1 and 2 have founded a cluster. The machine was last started with so many `workers`."""
+    _put_workers_in_home(ServeConfig(data_dir="~/data", node_id=1, workers=workers))
+    peers = [PeerAddress(number, f"n{number}", zone="n1") for number in (1, 2)]
+    for peer in peers:
+        node = NodeConfig(
+            node_id=peer.id, cluster_id="c", nodes=tuple(peers), replication_factor=copies
+        )
+        write_view(RealDisk(str(Path.home() / "data" / f"worker-{peer.id}")), view_of(node, peers))
+
+
+@pytest.mark.usefixtures("tilde")
+def test_a_worker_that_has_not_joined_founds_no_cluster_beside_those_in_the_home_directory() -> (
+    None
+):
+    _put_founders_in_home(workers=3, copies=1)
+    warnings: list[str] = []
+    configs = _two_workers(warnings.append, data_dir="~/data", workers=3)
+    assert [config.node_id for config in configs] == [1, 2]
+    assert "has not joined the cluster" in warnings[-1]
+
+
+@pytest.mark.usefixtures("tilde")
+def test_founders_in_the_home_directory_keep_their_replication_factor() -> None:
+    """With another one, they would refuse their directories."""
+    _put_founders_in_home(workers=2, copies=2)
+    configs = _two_workers(data_dir="~/data", join="127.0.0.1:1")
+    assert [config.replication_factor for config in configs] == [2, 2]
+
+
 def test_a_single_node_still_starts_beside_workers_in_the_home_directory(tilde: Path) -> None:
     _put_workers_in_home(ServeConfig(data_dir="~/data", node_id=1, workers=2))
     (tilde / "node.json").touch()
