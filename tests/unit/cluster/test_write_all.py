@@ -1,11 +1,14 @@
 """With write-all, a new leader serves only when all voters answer. Until then, the old one has to stay."""
 
+from contextlib import suppress
+
 import pytest
 
+from quoit.base.slots import META_SHARD
 from quoit.cluster.membership import Request
 from quoit.cluster.state import ClusterState
 from tests.known_limits import beyond
-from tests.unit.cluster.site import Site
+from tests.unit.cluster.site import Refused, Site
 from tests.unit.node.harness import Client, Cluster
 
 ONE = b"$1\r\n1\r\n"
@@ -116,3 +119,33 @@ def test_a_node_that_leaves_out_entries_can_be_replaced(quorum, gets_room):
     if gets_room:
         cluster.disks[full].full(False)
     site.until(lambda: full not in site.members_of(0), 30)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("quorum", "returns"),
+    [
+        ("majority", False),
+        ("all", True),
+        beyond("the record moves to the new node before any data do", "all", False),
+    ],
+)
+def test_a_replacement_can_be_undone_if_the_new_node_dies_before_it_has_data(quorum, returns):
+    """docs/how-to/change-a-cluster.md states this limit."""
+    site = Site(shards=1, consensus="paxos", quorum=quorum)
+    cluster = site.cluster
+    site.settings(rebalance=False, rebalance_bytes_per_s=100_000)
+    for number in range(8):
+        Client(cluster, 1).ask("SET", f"large{number}", "v" * 500_000)
+    site.join(4)
+    site.insist("decommission", "n3")
+    site.until(lambda: 3 not in site.members_of(META_SHARD), 10)
+    cluster.power_off(4)
+    site.wait(4)
+    if returns:
+        cluster.start(4)
+        site.wait(2)
+    assert Client(cluster, 1).ask("SET", "a", "1") == b"+OK\r\n"
+    with suppress(Refused):
+        site.command("recommission", "n3")
+    assert site.state.node(3).state == "live"
