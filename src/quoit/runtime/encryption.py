@@ -54,6 +54,7 @@ class Encryption:
     plain_peers   returns the names of the peers with which the node talks without TLS
     _was_plain    the setting when `follow` last looked
     _problem      why changed files could not be used, or ""
+    _ca_is_due    whether the file of the authorities is out of date, because it could not be written
     """
 
     def __init__(self, options: NodeOptions, setting: Callable[[], bool]) -> None:
@@ -62,6 +63,7 @@ class Encryption:
         self._entrances: dict[Port, Entrance] = {}
         self._was_plain = setting()
         self._problem = ""
+        self._ca_is_due = False
         self._watch: asyncio.Task[None] | None = None
         self.plain_peers: Callable[[], list[str]] = list
         self.certificates: Certificates | None = None
@@ -201,6 +203,8 @@ class Encryption:
                 problem = problem or str(error)
         if made.is_old(int(time.time())):
             made = self._made(tls, made.sources)
+        if self._ca_is_due:
+            self._save_ca(tls, made)
         return (None if made is present else made), problem
 
     def _with_secret(self, tls: TlsOptions, present: "Sources") -> "Sources":
@@ -233,10 +237,17 @@ class Encryption:
         return present._replace(certificates=certificates, key=key)
 
     def _made(self, tls: TlsOptions, sources: "Sources") -> "Certificates":
-        from quoit.runtime.authority import fingerprint_of
         from quoit.runtime.certificates import Certificates
 
         made = Certificates(self._options, tls, sources, int(time.time()))
+        self._save_ca(tls, made)
+        return made
+
+    def _save_ca(self, tls: TlsOptions, made: "Certificates") -> None:
+        """Write the file of the authorities if it is out of date. Logs only the first failure in a row."""
+        from quoit.runtime.authority import fingerprint_of
+
+        was_due, self._ca_is_due = self._ca_is_due, False
         stored: list[str] = []
         with suppress(BadRequest):
             stored = list(map(fingerprint_of, pem.certificates(pem.read(tls.ca_file), "")))
@@ -244,8 +255,9 @@ class Encryption:
             try:
                 write_ca(tls.ca_file, made.ca)
             except OSError as error:  # A node must also start on a full disk.
-                logger.warning("not_saved", reason=f"{tls.ca_file}: {error.strerror}")
-        return made
+                self._ca_is_due = True
+                if not was_due:
+                    logger.warning("not_saved", reason=f"{tls.ca_file}: {error.strerror}")
 
 
 def _warn_of_text(secret: bytes) -> None:
