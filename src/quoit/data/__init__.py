@@ -93,6 +93,7 @@ Where it deviates from Redis 7.2, on purpose:
     the script with EVAL through the same node before.
   - After EVAL or EVAL_RO, other nodes may still answer NOSCRIPT. SCRIPT LOAD reaches all leaders. SCRIPT
     FLUSH reaches only these, so a write-all follower may go on answering EVALSHA_RO.
+    A flushed script can run again when a former leader, or a node that was cut off, begins to lead.
     In a cluster, begin a pipeline with SCRIPT LOAD if its calls of a new script go to different shards.
     SCRIPT LOAD also succeeds if it cannot reach some leaders, and these may answer NOSCRIPT afterwards.
   - In a pipeline, an EVALSHA may reach another node as an EVAL if an earlier EVAL of its script went to
