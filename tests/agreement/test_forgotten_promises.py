@@ -324,3 +324,33 @@ def test_a_reply_from_before_the_damage_does_not_make_a_replica_count_again(prot
     assert leader.commit_index < index
     cluster.run(4 * T)
     assert not cluster.core(2).damaged
+
+
+@pytest.mark.parametrize("protocol", ["raft", "paxos"])
+def test_a_reply_from_between_two_damages_does_not_make_a_replica_count_again(protocol):
+    def is_held(message):
+        is_healed = message[0] == 2 and getattr(message[2], "voting", False)
+        if is_healed:
+            held.append(message)
+        return is_healed
+
+    cluster = Cluster(3, protocol=protocol, lease_enabled=False)
+    leader = cluster.elect(1)
+    held = []
+    lose(cluster, 2, "newest")
+    cluster.lost = is_held
+    cluster.run(T)
+    cluster.lost = lambda message: False
+    cluster.now_us += 2 * T
+    cluster.elect(3, 2, 3)
+    cluster.propose(3, b"acknowledged")
+    cluster.settle(2, 3)
+    lose(cluster, 2, "newest")
+    leader.patient_us = cluster.now_us
+    index, _ = cluster.propose(1, b"only the damaged replica accepts this")
+    beat(cluster, 1, 2)
+    assert leader.reached(2) == index
+    cluster.deliver(held[-1])
+    assert leader.commit_index < index
+    cluster.run(4 * T)
+    assert not cluster.core(2).damaged

@@ -124,9 +124,10 @@ def heard(
     if follower is None or (voting and follower.may_predate_damage(round_number)):
         return None
     if not voting:
+        follower.note_damage(core.rounds.current)
         if follower.voting:
             core.trace("distrust", node=core.id, term=term, follower=sender)
-            follower.distrust(core.log.last_index + 1, core.rounds.current)
+            follower.distrust(core.log.last_index + 1)
             core.woken()  # A silent leader must speak, or it would never ask the follower again.
         if core.config.quorum != "all":
             return follower

@@ -218,15 +218,19 @@ class Progress:
         """The transfer of a snapshot has ended, and the follower may have the data at `index`."""
         self._probe_from(index + 1)
 
-    def distrust(self, next_index: Index, round_number: int) -> None:
+    def distrust(self, next_index: Index) -> None:
         """The follower's disk lost entries that it had acknowledged. Find out again what it has, and do not
-        count it until it is healed. `round_number` is the leader's newest round."""
+        count it until it is healed."""
         self.voting = False
-        self.damage_round = round_number
         self.empties = 0
         self.paced_us = _NEVER
         self.match_index = 0
         self._probe_from(next_index)
+
+    def note_damage(self, round_number: int) -> None:
+        """The follower says that it is damaged, and `round_number` is the leader's newest round. Each such
+        report counts, because the follower may have healed unnoticed and been damaged again."""
+        self.damage_round = round_number
 
     def may_predate_damage(self, round_number: int) -> bool:
         """Whether a reply to this round, in which the follower says that it counts, may be older than the
