@@ -5,7 +5,7 @@ from copy import deepcopy
 import pytest
 
 from quoit.quorum.members import Members
-from tests.agreement.cluster import Cluster, Disk, T
+from tests.agreement.cluster import Cluster, Disk, Snapshot, T
 
 LOSSES = ["nothing", "all", "newest"]
 
@@ -354,3 +354,49 @@ def test_a_reply_from_between_two_damages_does_not_make_a_replica_count_again(pr
     assert leader.commit_index < index
     cluster.run(4 * T)
     assert not cluster.core(2).damaged
+
+
+@pytest.mark.parametrize("protocol", ["raft", "paxos"])
+@pytest.mark.parametrize("knows_of_damage", [False, True])
+def test_a_replaced_leader_commits_nothing_when_a_damaged_replica_declines_its_snapshot(
+    protocol, knows_of_damage
+):
+    """The successor has committed an entry of an earlier term (Raft, figure 8), and the damaged replica's
+    engine ends there. The snapshot is not late: a node offers it again when its peer reconnects."""
+
+    def is_held(message):
+        is_offer = isinstance(message[2], Snapshot)
+        if is_offer:
+            offers.append(message)
+        return is_offer
+
+    cluster = Cluster(3, protocol=protocol, lease_enabled=False)
+    cluster.elect(3)
+    cluster.propose(3, b"missed by 2")
+    beat(cluster, 3, 1)
+    cluster.flush(1)
+    cluster.compact(1, cluster.last_committed)
+    index, _ = cluster.propose(3, b"committed two terms later")
+    cluster.settle(3)
+    cluster.now_us += 2 * T
+    offers = []
+    cluster.lost = is_held
+    leader = cluster.elect(1, 1, 2)
+    cluster.lost = lambda message: False
+    assert leader.term_start == index
+    cluster.elect(3, 2, 3)
+    beat(cluster, 3, 2)
+    lose(cluster, 2, "newest")
+    cluster.crash(2)
+    cluster.replicas[2].disk.applied = index
+    cluster.start(2)
+    leader.patient_us = cluster.now_us
+    if knows_of_damage:
+        beat(cluster, 1, 2)
+    cluster.deliver(offers[0])
+    cluster.settle(1, 2)
+    assert leader.is_leader
+    assert leader.commit_index < index
+    cluster.run(4 * T)
+    assert not cluster.core(2).damaged
+    assert leader.applied_index == cluster.last_committed

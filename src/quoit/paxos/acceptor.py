@@ -127,4 +127,4 @@ def on_beat(core: Core, sender: NodeId, message: Beat, now_us: int) -> None:
 def on_snapshot(core: Core, sender: NodeId, message: TakeSnapshot, now_us: int) -> None:
     """The node has the data of this snapshot (*Paxos Made Live*, section 5.5)."""
     snapshot.install(core, sender, message.term, message.meta, now_us)
-    core.report_state(sender)
+    core.report_state(sender, message.meta.index)

@@ -7,6 +7,7 @@ from quoit.base.check import invariant
 from quoit.base.ids import Index, NodeId, Term
 from quoit.paxos.ballots import ballot, round_of
 from quoit.paxos.messages import Beat, Prepare, Promise, TakeSnapshotReply
+from quoit.quorum import healing
 from quoit.quorum.agreement import CONFIG, Entry, SnapshotMeta
 from quoit.quorum.core import CANDIDATE, FOLLOWER, LEADER, PRE_CANDIDATE, SharedCore
 from quoit.quorum.majority import agreed_value
@@ -233,6 +234,7 @@ class Core(SharedCore):
         for peer in self.progress:
             self.send_beat(peer, message)
 
-    def report_state(self, leader: NodeId) -> None:
-        """Answer a leader that offered a snapshot with this replica's ballot and commit index."""
-        self.send_after_persist(leader, TakeSnapshotReply(self.term, self.commit_index))
+    def report_state(self, leader: NodeId, offered: Index) -> None:
+        """Answer a leader's offer of a snapshot at `offered` with this replica's ballot and commit index."""
+        index = healing.reported_commit(self, offered)
+        self.send_after_persist(leader, TakeSnapshotReply(self.term, index))

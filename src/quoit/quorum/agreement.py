@@ -367,8 +367,8 @@ class Agreement(Protocol):
         """Leader: the last entry that `peer` is known to have on disk, or 0."""
         ...
 
-    def report_state(self, leader: NodeId) -> None:
-        """Answer a leader that offered a snapshot with this replica's term and commit index."""
+    def report_state(self, leader: NodeId, offered: Index) -> None:
+        """Answer a leader's offer of a snapshot at `offered` with this replica's term and commit index."""
         ...
 
     def offered(

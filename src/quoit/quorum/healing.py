@@ -22,7 +22,16 @@ from quoit.base.ids import Index, NodeId
 from quoit.quorum.core import SharedCore
 from quoit.quorum.majority import quorum_size
 
-__all__ = ["QUESTION", "answer", "ask", "assume_reach", "heal", "knows_enough", "must_ask"]
+__all__ = [
+    "QUESTION",
+    "answer",
+    "ask",
+    "assume_reach",
+    "heal",
+    "knows_enough",
+    "must_ask",
+    "reported_commit",
+]
 
 QUESTION = 0
 """The term of a pre-vote that only asks for the receiver's term."""
@@ -82,6 +91,13 @@ def assume_reach(core: SharedCore, commit: Index, prev: Index) -> None:
     if _may_have_forgotten(core) and (core.assumed_term < core.term or reach < core.must_reach):
         core.assumed_term = core.term
         core.must_reach = max(core.recorded_reach, reach)
+
+
+def reported_commit(core: SharedCore, offered: Index) -> Index:
+    """The commit index with which to answer a snapshot at `offered`. The leader commits its own entries up to
+    there. But a replica that has forgotten a term may have its later entries from that leader's successor,
+    even if they are of an earlier term (Raft section 5.4.2, figure 8)."""
+    return min(core.commit_index, offered) if _may_have_forgotten(core) else core.commit_index
 
 
 def knows_enough(core: SharedCore, accepted: Index) -> bool:

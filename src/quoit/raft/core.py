@@ -190,6 +190,7 @@ class Core(SharedCore):
             commit = min(progress.match_index, self.commit_index)
             self.send_beat(peer, Heartbeat(self.term, round_number, commit))
 
-    def report_state(self, leader: NodeId) -> None:
-        """Answer a leader that offered a snapshot with this replica's term and commit index."""
-        self.send_after_persist(leader, InstallSnapshotReply(self.term, self.commit_index))
+    def report_state(self, leader: NodeId, offered: Index) -> None:
+        """Answer a leader's offer of a snapshot at `offered` with this replica's term and commit index."""
+        index = healing.reported_commit(self, offered)
+        self.send_after_persist(leader, InstallSnapshotReply(self.term, index))

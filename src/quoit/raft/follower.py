@@ -111,4 +111,4 @@ def on_heartbeat(core: Core, sender: NodeId, message: Heartbeat, now_us: int) ->
 def on_install(core: Core, sender: NodeId, message: InstallSnapshot, now_us: int) -> None:
     """The node has the data of this snapshot (Raft section 7)."""
     snapshot.install(core, sender, message.term, message.meta, now_us)
-    core.report_state(sender)
+    core.report_state(sender, message.meta.index)
