@@ -293,6 +293,39 @@ REPLICA_MUTANTS = [
         "test_an_entry_that_only_its_engine_has_does_not_confirm_a_replaced_leader",
     ),
     Mutant(
+        id="xV5LateReply",
+        what="a reply from before a replica's damage makes it count again",
+        module="quoit.quorum.progress",
+        function="Progress.may_predate_damage",
+        old="round_number <= self.damage_round",
+        new="False",
+        checks="test",
+        test="tests/agreement/test_forgotten_promises.py::"
+        "test_a_reply_from_before_the_damage_does_not_make_a_replica_count_again",
+    ),
+    Mutant(
+        id="xV5SecondDamage",
+        what="a leader notes only a replica's first damage",
+        module="quoit.quorum.progress",
+        function="Progress.note_damage",
+        old="self.damage_round = round_number",
+        new="self.damage_round = round_number if self.voting else self.damage_round",
+        checks="test",
+        test="tests/agreement/test_forgotten_promises.py::"
+        "test_a_reply_from_between_two_damages_does_not_make_a_replica_count_again",
+    ),
+    Mutant(
+        id="xV5Declined",
+        what="a damaged replica tells a replaced leader what its successor has committed",
+        module="quoit.quorum.healing",
+        function="reported_commit",
+        old="min(core.commit_index, offered)",
+        new="core.commit_index",
+        checks="test",
+        test="tests/agreement/test_forgotten_promises.py::"
+        "test_a_replaced_leader_commits_nothing_when_a_damaged_replica_declines_its_snapshot",
+    ),
+    Mutant(
         id="xV5Resigned",
         what="a replaced leader tells its term once it has stepped down, and its late append heals",
         module="quoit.raft.election",
