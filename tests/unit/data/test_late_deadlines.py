@@ -5,7 +5,7 @@ import pytest
 from quoit.data.collections import Hash, SortedSet, Stream, sorted_set, tree
 from quoit.data.collections.buckets import LinearHash
 from quoit.data.commands import geo
-from quoit.data.commands.streams import ids
+from quoit.data.commands.streams import reading
 from quoit.data.deadline import Deadline
 from quoit.data.glob import Glob, _Segment
 from quoit.data.view import View
@@ -59,8 +59,8 @@ def test_the_deadline_ends_a_long_reply_of_places(shard, monkeypatch):
 @pytest.mark.parametrize(
     ("command", "owner", "name"),
     [
-        ("XREAD", ids, "entry_reply"),
-        ("XREADGROUP GROUP g c", ids, "entry_reply"),
+        ("XREAD", reading, "entry_reply"),
+        ("XREADGROUP GROUP g c", reading, "entry_reply"),
         ("XREADGROUP GROUP g c", Stream, "has_gap_after"),
     ],
 )

@@ -138,6 +138,26 @@ def test_streams_are_read_one_after_the_other(shard: Shard) -> None:
     assert reply == b"*-1\r\n"
 
 
+@pytest.mark.parametrize(
+    "line",
+    [
+        "XREAD STREAMS stream 0",
+        "XREADGROUP GROUP new one STREAMS stream >",
+        "XREADGROUP GROUP new one NOACK STREAMS stream >",
+        "XREADGROUP GROUP old one STREAMS stream 0",
+    ],
+)
+def test_a_reader_of_a_long_stream_stops_at_the_limit(shard: Shard, line: str) -> None:
+    shard.run("XGROUP", "CREATE", "stream", "new", 0, "MKSTREAM")
+    shard.run("XGROUP", "CREATE", "stream", "old", 0)
+    for id_ in IDS:
+        shard.run("XADD", "stream", id_, "field", LARGE)
+        shard.run("XREADGROUP", "GROUP", "old", "one", "STREAMS", "stream", ">")
+    before = dict(shard.engine)
+    assert run_in_little_memory(shard, *line.split()).startswith(TOO_LARGE)
+    assert shard.engine == before
+
+
 def test_a_group_stops_opening_streams_at_the_limit(shard: Shard) -> None:
     for number in range(TIMES):
         shard.run("XADD", number, "*", "field", LARGE)

@@ -9,7 +9,6 @@ from quoit.data.collections.stream import ID_BYTES, UNKNOWN, ZERO_ID, Group, Str
 from quoit.data.commands.parse import INT64_MAX, integer, integer_or_none
 from quoit.data.commands.streams.ids import (
     MAX_ID,
-    entries_reply,
     entry_reply,
     id_reply,
     limit_id,
@@ -23,11 +22,11 @@ from quoit.data.commands.streams.reading import (
     Reading,
     block_seconds,
     by_key,
+    entries_after,
     parse_reading,
     stream_keys,
 )
 from quoit.data.commands.values import Room
-from quoit.data.deadline import counted
 from quoit.data.errors import SYNTAX, CommandError
 from quoit.data.table import COMMANDS, Context, command, subcommand_error
 from quoit.data.view import View
@@ -124,15 +123,15 @@ def xreadgroup(view: View, args: list[bytes], context: Context) -> bytes:
         stream, group = opened[key]
         group.join(reading.consumer)
         if after is None or after == MAX_ID:
-            entries = _deliver_new(stream, group, reading)
+            entries = _deliver_new(stream, group, reading, room)
             if entries:
                 delivered.add(key)
-                found.append((key, room.take(entries_reply(counted(entries, view.spend)))))
+                found.append((key, resp.array(entries)))
         else:
-            again, has_delivered = _redeliver(stream, group, reading, after, context.proto)
+            again, has_delivered = _redeliver(stream, group, reading, after, context.proto, room)
             if has_delivered:
                 delivered.add(key)
-            found.append((key, room.take(again)))
+            found.append((key, again))
     context.only_looked = known - delivered
     waits = not found and reading.blocks
     if not (waits and context.may_wait and len(known) == len(opened)):
@@ -145,21 +144,21 @@ def xreadgroup(view: View, args: list[bytes], context: Context) -> bytes:
     return by_key(found, context.proto)
 
 
-def _deliver_new(stream: Stream, group: Group, reading: Reading) -> list[tuple[bytes, list[bytes]]]:
-    """Deliver entries to a consumer that the group has not received yet."""
+def _deliver_new(stream: Stream, group: Group, reading: Reading, room: Room) -> list[bytes]:
+    """Deliver entries to a consumer that the group has not received yet. Returns the reply for each."""
     if group.last >= stream.last:
         return []
-    entries = list(islice(stream.walk(shift_id(group.last, 1), MAX_ID), reading.count))
-    ids = [id_ for id_, _ in entries]
+    entries = entries_after(stream, group.last, reading.count, room)
+    ids = list(entries)
     group.advance(ids)
     if ids and not reading.acknowledged:
         group.deliver(ids, reading.consumer)
         group.join(reading.consumer).active_ms = stream.view.now_ms
-    return entries
+    return list(entries.values())
 
 
 def _redeliver(
-    stream: Stream, group: Group, reading: Reading, after: bytes, proto: int
+    stream: Stream, group: Group, reading: Reading, after: bytes, proto: int, room: Room
 ) -> tuple[bytes, bool]:
     """Deliver unacknowledged entries to their consumer again. Returns the reply, in which deleted entries
     have null instead of fields, and whether it has any others."""
@@ -169,10 +168,10 @@ def _redeliver(
     for id_, pending in list(islice(mine, reading.count)):
         fields = stream.get(id_)
         if fields is None:
-            parts.append(b"*2\r\n" + id_reply(id_) + resp.null_array(proto))
+            parts.append(room.take(b"*2\r\n" + id_reply(id_) + resp.null_array(proto)))
         else:
             group.assign(id_, reading.consumer, stream.view.now_ms, pending.deliveries + 1)
-            parts.append(entry_reply((id_, fields)))
+            parts.append(room.take(entry_reply((id_, fields))))
             has_delivered = True
     return resp.array(parts), has_delivered
 

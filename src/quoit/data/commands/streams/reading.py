@@ -10,6 +10,7 @@ from quoit.data.commands.parse import integer, integer_or_none
 from quoit.data.commands.streams.ids import (
     MAX_ID,
     entries_reply,
+    entry_reply,
     id_text,
     parse_id,
     range_end,
@@ -23,7 +24,15 @@ from quoit.data.table import Context, Handler, command
 from quoit.data.view import View
 from quoit.wire import resp
 
-__all__ = ["FEED_NAME", "Reading", "block_seconds", "by_key", "parse_reading", "stream_keys"]
+__all__ = [
+    "FEED_NAME",
+    "Reading",
+    "block_seconds",
+    "by_key",
+    "entries_after",
+    "parse_reading",
+    "stream_keys",
+]
 
 FEED_NAME = re.compile(rb"__keyspace@([0-9]|1[0-5])__:(.*)", re.DOTALL)
 """The name of a stream of changes (node/services/feed.py), with its database and pattern."""
@@ -174,6 +183,15 @@ def parse_reading(args: list[bytes], name: str) -> Reading:
     return found
 
 
+def entries_after(
+    stream: Stream, after: bytes, count: int | None, room: Room
+) -> dict[bytes, bytes]:
+    """ID -> reply for up to `count` entries after an ID. Raises CommandError as soon as they exceed the room,
+    because the whole stream may not fit into the memory."""
+    entries = counted(islice(stream.walk(shift_id(after, 1), MAX_ID), count), stream.view.spend)
+    return {entry[0]: room.take(entry_reply(entry)) for entry in entries}
+
+
 def by_key(found: list[tuple[bytes, bytes]], proto: int) -> bytes:
     """The reply of XREAD and XREADGROUP: the key and entries of each stream that has any."""
     if not found:
@@ -220,9 +238,9 @@ def xread(view: View, args: list[bytes], context: Context) -> bytes:
             after = parse_id(text)
         afters.append(after)
         if after < stream.last:
-            entries = list(islice(stream.walk(shift_id(after, 1), MAX_ID), reading.count))
+            entries = entries_after(stream, after, reading.count, room)
             if entries:
-                found.append((key, room.take(entries_reply(counted(entries, view.spend)))))
+                found.append((key, resp.array([*entries.values()])))
     if not found and reading.blocks:
         # Later, `$` would stand for another ID.
         ids = [id_text(after) for after in afters]
