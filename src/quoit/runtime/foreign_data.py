@@ -20,6 +20,7 @@ import msgspec
 from quoit.base.errors import BadRequest, WorldFault
 from quoit.node.inventory import stored_states
 from quoit.runtime.former_peers import has_log
+from quoit.runtime.manifest import check_manifest
 from quoit.runtime.paths import matching, unused_path
 from quoit.storage.engine import RocksEngine
 
@@ -83,6 +84,7 @@ def _has_shards(folder: Path) -> bool:
             for path in matching(folder, pattern):
                 Path(links, path.name).symlink_to(path.absolute())
         try:
+            check_manifest(Path(links))
             with closing(RocksEngine(links, read_only=True)) as engine:
                 return bool(stored_states(engine))
         except (WorldFault, msgspec.DecodeError):

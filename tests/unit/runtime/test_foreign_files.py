@@ -9,6 +9,7 @@ import pytest
 from rocksdict import Options, Rdict
 
 from quoit.base.errors import BadRequest, EngineDamaged
+from quoit.runtime import foreign_data
 from quoit.runtime.damaged_engine import open_damaged
 from quoit.runtime.foreign_data import delete_engine, keep_foreign_data
 from quoit.runtime.lost import note_loss
@@ -181,6 +182,15 @@ def test_the_engine_of_a_node_that_has_lost_other_files_is_not_refused(tmp_path,
         engine.flush()
     create(tmp_path, {"node.json": ["node.json"], "log": [f"log/{segment_name(1)}"]}.get(sign, []))
     keep_foreign_data(tmp_path, pytest.fail)
+
+
+def test_a_database_in_which_rocksdb_would_hang_is_refused_unopened(tmp_path, monkeypatch):
+    RocksEngine(str(tmp_path / "data")).close()
+    (manifest,) = tmp_path.glob("data/MANIFEST-*")
+    manifest.write_bytes(manifest.read_bytes() + b"\5" * 50)  # 5 is a type of recycled logs.
+    monkeypatch.setattr(foreign_data, "RocksEngine", lambda *_, **__: pytest.fail("it would hang"))
+    with pytest.raises(BadRequest, match="another program"):
+        keep_foreign_data(tmp_path, pytest.fail)
 
 
 def test_a_file_that_cannot_be_deleted_keeps_no_other_one_of_the_engine(tmp_path, monkeypatch):
