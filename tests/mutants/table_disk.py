@@ -1396,6 +1396,17 @@ DISK_MUTANTS = [
         "test_a_change_that_spans_two_blocks_shows_its_age",
     ),
     Mutant(
+        id="xLaterBlock",
+        what="a start hangs in garbage that reaches into the next block of the manifest",
+        module="quoit.runtime.manifest",
+        function="_meets_recycled_type",
+        old="(at, *blocks)",
+        new="(at,)",
+        checks="test",
+        test="tests/unit/runtime/test_manifest.py::"
+        "test_garbage_that_looks_like_a_recycled_log_in_a_later_block_costs_nothing",
+    ),
+    Mutant(
         id="xLONG1",
         what="a salvage overwrites the intact end of a table that is longer than the manifest says",
         module="quoit.runtime.table_end",

@@ -82,7 +82,7 @@ def check_manifest(directory: Path, *, must_be_newest: bool = False) -> None:
     records = list(_records(data))
     at = records[-1].end if records else 0
     head, rest = data[at : at + _head.size], data[at + _head.size :]
-    hangs = len(head) == _head.size and head[-1] in _RECYCLED
+    hangs = _meets_recycled_type(data, at)
     if hangs or (not any(head) and any(rest)) or _hides_records(path, data, at):
         raise EngineDamaged(
             f"the data in {directory} cannot be opened: {path.name} is damaged at byte {at}"
@@ -91,6 +91,14 @@ def check_manifest(directory: Path, *, must_be_newest: bool = False) -> None:
         raise EngineDamaged(
             f"the data in {directory} cannot be opened: {path.name} has the content of an earlier manifest"
         )
+
+
+def _meets_recycled_type(data: bytes, at: int) -> bool:
+    """Whether RocksDB finds a type for recycled logs in the invalid bytes from `at` on. After a bad record,
+    it goes on at the beginning of the next block."""
+    blocks = range(at - at % _BLOCK_BYTES + _BLOCK_BYTES, len(data), _BLOCK_BYTES)
+    heads = (data[start : start + _head.size] for start in (at, *blocks))
+    return any(len(head) == _head.size and head[-1] in _RECYCLED for head in heads)
 
 
 def _is_replaced(path: Path, records: list[_Record]) -> bool:

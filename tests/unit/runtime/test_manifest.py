@@ -3,11 +3,13 @@
 import shutil
 import subprocess
 import sys
+from contextlib import closing
 from pathlib import Path
 
 import pytest
 
 from quoit.base.errors import EngineDamaged
+from quoit.runtime.damaged_engine import open_damaged
 from quoit.runtime.manifest import _BLOCK_BYTES, _head, _valid_end, check_manifest
 from quoit.storage.engine import RocksEngine
 
@@ -94,6 +96,21 @@ def test_a_record_of_a_recycled_log_is_found_as_the_engine_might_not_come_back(m
     manifest.write_bytes(data)
     with pytest.raises(EngineDamaged, match=f"at byte {at}"):
         check_manifest(manifest.parent)
+
+
+@pytest.mark.parametrize("block", [1, 2])
+@pytest.mark.parametrize("garbage", [b"\1", b"\xff"], ids=["wrong checksum", "wrong length"])
+def test_garbage_that_looks_like_a_recycled_log_in_a_later_block_costs_nothing(
+    manifest, block, garbage
+):
+    """RocksDB skips the rest of a block behind a bad record, and would hang at the next one."""
+    data = manifest.read_bytes()
+    recycled = _head.pack(1, 20, 5) + garbage * 40
+    manifest.write_bytes(data.ljust(block * _BLOCK_BYTES, garbage) + recycled)
+    with pytest.raises(EngineDamaged, match=f"at byte {len(data)}"):
+        check_manifest(manifest.parent)
+    with closing(open_damaged(manifest.parent)) as engine:
+        assert engine.get(b"key") == b"2"
 
 
 @pytest.mark.slow
