@@ -5,6 +5,7 @@ import os
 import socket
 import threading
 from collections.abc import Callable, Iterator
+from contextlib import suppress
 from typing import Any
 
 import pytest
@@ -23,11 +24,13 @@ from quoit.gateways.resp.commands.client import _UPGRADE
 from quoit.gateways.resp.own import unknown_command
 from quoit.node.fanout import MOVING
 from quoit.node.services.waiting import Waiting
+from quoit.shard.forgetting import Forgetting
 from quoit.shard.receipts import Once
 from tests.client import disturbed
 from tests.client.disturbed import SoftTimeLimit, interrupt, moments
 from tests.client.fake import HANG_UP, FakeNode
 from tests.client.plain import KINDS, Plain
+from tests.known_limits import beyond
 from tests.real.nodes import PATIENCE_S
 
 
@@ -423,18 +426,26 @@ def test_an_error_whose_reply_got_lost_is_raised_although_it_begins_like_a_refus
 
 
 @pytest.mark.slow
-@pytest.mark.quoit(nodes=1)
-@pytest.mark.parametrize("command", ["LMOVE a b LEFT LEFT", "BLMOVE a b LEFT LEFT 0"])
+@pytest.mark.parametrize(
+    ("command", "seen_s"),
+    [
+        ("LMOVE a b LEFT LEFT", 150),
+        ("BLMOVE a b LEFT LEFT 0", 150),
+        beyond("a client whose clocks hide a pause repeats too late", "LMOVE a b LEFT LEFT", 0),
+    ],
+)
 def test_a_write_is_not_repeated_after_its_machine_has_slept(
-    quoit_cluster: SimulatedCluster, monkeypatch: pytest.MonkeyPatch, command: str
+    monkeypatch: pytest.MonkeyPatch, command: str, seen_s: int
 ) -> None:
     """The monotonic clock stands still meanwhile, and the cluster forgets the receipt."""
+    monkeypatch.setattr(Forgetting, "keep_for_ever", lambda _: None)
+    quoit_cluster = SimulatedCluster(nodes=1)
     db, other = quoit_cluster.client(), quoit_cluster.client()
     db.rpush("a", 1, 2)
     wait, clock = _Channel.wait, numbers.time.clock_gettime
 
     def afterwards(kind: int) -> float:
-        return clock(kind) + (150 if kind == numbers.time.CLOCK_REALTIME else 0)
+        return clock(kind) + (seen_s if kind == numbers.time.CLOCK_REALTIME else 0)
 
     def sleep(channel: _Channel, seconds: float | None) -> bytes:
         monkeypatch.setattr(_Channel, "wait", wait)
@@ -447,7 +458,7 @@ def test_a_write_is_not_repeated_after_its_machine_has_slept(
         return b""
 
     monkeypatch.setattr(_Channel, "wait", sleep)
-    with pytest.raises(quoit.OutcomeUnknown):
+    with pytest.raises(quoit.OutcomeUnknown) if seen_s else suppress(quoit.OutcomeUnknown):
         db.execute_command(*command.split())
     assert db.lrange("b", 0, -1) == [b"1"]
 
