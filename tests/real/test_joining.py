@@ -15,6 +15,7 @@ from typing import Any
 import pytest
 
 from quoit.cli.cluster_client import ask_cluster
+from quoit.cli.config import STRIDE
 from quoit.cli.join import joined
 from quoit.cli.main import dispatch
 from quoit.cli.ports import choose
@@ -23,7 +24,7 @@ from quoit.cluster.state import OBSERVERS_LEVEL
 from quoit.runtime.disk import RealDisk
 from quoit.storage.peer_marks import PeerMarks, read_peer_marks
 from tests.known_limits import limit
-from tests.real.nodes import PATIENCE_S, client_at, sure, until
+from tests.real.nodes import PATIENCE_S, Cluster, client_at, sure, until
 
 pytestmark = [pytest.mark.real, pytest.mark.long]
 
@@ -475,3 +476,65 @@ def test_a_member_whose_disk_is_not_mounted_creates_no_store(nodes: Nodes, worke
     nodes.launch("b", *settings, "--if-empty", "refuse")
     nodes.wait_ready("b")
     assert sure(lambda: client_at(second[0]).get("k")) == b"v"
+
+
+def test_a_node_needs_the_secret_of_a_local_cluster_to_join_it(
+    nodes: Nodes, capsys: pytest.CaptureFixture[str]
+) -> None:
+    """docs/how-to/change-a-cluster.md"""
+    with Cluster(nodes.place / "quoit-local").started(nodes=1) as cluster:
+        admin, (ports,) = cluster.nodes[0]["admin"], choose(1, 0)
+        assert dispatch(["node", "token", "--admin", admin]) == 0
+        (token,) = capsys.readouterr().out.split()
+        flags = [*port_flags(ports), "--join", admin, f"--join-token={token}"]
+        nodes.launch("new", *flags)
+        assert nodes.running["new"].wait(PATIENCE_S) != 0
+        assert "secret" in (nodes.place / "new.out").read_text()
+        assert len(ask_cluster(admin, "/v1/nodes")) == 1
+        nodes.launch("new", *flags, "--secret-file", "quoit-local/secret")
+        nodes.wait_ready("new")
+        until(lambda: ask_cluster(admin, "/v1/nodes/n2")["record"]["state"] == "live")
+
+
+def _stop(nodes: Nodes, *names: str) -> None:
+    for name in names:
+        nodes.running[name].terminate()
+        nodes.running[name].wait(PATIENCE_S)
+
+
+def test_workers_that_have_joined_find_a_moved_cluster_through_one_of_them(nodes: Nodes) -> None:
+    """docs/how-to/change-a-cluster.md"""
+    ports = choose(12, 0)
+    nodes.launch("a", *port_flags(ports[0]))
+    nodes.wait_ready("a")
+    nodes.launch("b", *port_flags(ports[1]), "--workers", "2", "--join", f"127.0.0.1:{ports[0][1]}")
+    nodes.wait_ready("b")
+    assert sure(lambda: client_at(ports[0][0]).set("k", "v"))
+    _stop(nodes, "a", "b")
+    join = ("--join", f"127.0.0.1:{ports[7][1]}")
+    nodes.launch("a", *port_flags(ports[6]), *join)
+    nodes.launch("b", *port_flags(ports[7]), "--workers", "2", *join)
+    nodes.wait_ready("a", "b")
+    assert sure(lambda: client_at(ports[7][0] + STRIDE).get("k")) == b"v"
+
+
+def test_a_removed_worker_needs_join_to_return_after_its_machine_has_moved(nodes: Nodes) -> None:
+    """docs/how-to/change-a-cluster.md states this limit."""
+    ports = choose(10, 0)
+    old, new = ([*port_flags(ports[place]), "--workers", "2"] for place in (0, 5))
+    before, after = (f"127.0.0.1:{ports[place][1] + STRIDE}" for place in (0, 5))
+    said = nodes.place / "a.out"
+    nodes.launch("a", *old)
+    nodes.wait_ready("a")
+    assert dispatch(["node", "decommission", "n1", "--admin", before]) == 0
+    until(lambda: "worker_stopped" in said.read_text())
+    assert dispatch(["node", "recommission", "n1", "--admin", before]) == 0
+    _stop(nodes, "a")
+    said.unlink()
+    nodes.launch("a", *new)
+    until(lambda: "worker_stopped" in said.read_text())
+    assert "no node has answered whether this one was taken back" in said.read_text()
+    _stop(nodes, "a")
+    nodes.launch("a", *new, "--join", after)
+    nodes.wait_ready("a")
+    until(lambda: ask_cluster(after, "/v1/nodes/n1")["record"]["state"] == "live")

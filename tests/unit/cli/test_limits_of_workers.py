@@ -4,7 +4,8 @@ import msgspec
 import pytest
 
 from quoit.cli import worker_settings
-from quoit.cli.config import ServeConfig
+from quoit.cli.config import ServeConfig, parse_peer
+from quoit.cli.join import joined
 from quoit.cli.ports import choose
 from quoit.cli.worker_settings import remember_workers, workers_of
 from quoit.cluster.state import ClusterState
@@ -40,12 +41,12 @@ def test_emptied_founders_without_a_list_of_peers_start_beside_a_worker_that_has
         )
         for k in range(3)
     ]
-    joined = NodeConfig(
+    joiner = NodeConfig(
         node_id=3, cluster_id="local", nodes=tuple(nodes), founders=(1, 2), lease_us=300_000
     )
     remember_workers(ServeConfig(data_dir=str(tmp_path), node_id=1, workers=3))
     disk = RealDisk(str(tmp_path / "worker-3"))
-    write_view(disk, view_of(joined, nodes))
+    write_view(disk, view_of(joiner, nodes))
     write_record(disk, ClusterState())
     (tmp_path / "worker-3" / "node.json").touch()
     machine = workers_of({}, {"data_dir": str(tmp_path), "workers": 3, "zone": "a", **first})
@@ -64,3 +65,18 @@ def test_a_restarted_node_looks_for_a_moved_peer_at_its_new_address(is_listed):
     )
     restarted = completed(settings, view_of(created, [own, moved]))
     assert [node.peer_port for node in restarted.nodes] == [7401, 7421]
+
+
+@pytest.mark.parametrize("node_id", [2, beyond("only nodes.json names the other workers", 0)])
+def test_the_workers_of_a_moved_machine_know_each_others_new_addresses(tmp_path, node_id):
+    nodes = tuple(PeerAddress(k, f"n{k}", "127.0.0.1", k, 10 + k, 20 + k, "a") for k in (1, 2, 3))
+    remember_workers(ServeConfig(data_dir=str(tmp_path), node_id=node_id, workers=2))
+    for number in (2, 3):
+        directory = tmp_path / f"worker-{number - 1}"
+        config = NodeConfig(node_id=number, cluster_id="local", nodes=nodes, founders=(1,))
+        write_view(RealDisk(str(directory)), view_of(config, nodes))
+        (directory / "node.json").touch()
+    values = {"data_dir": str(tmp_path), "workers": 2, "zone": "a", **ports()}
+    first, second = workers_of({}, values)
+    known = {peer.id: peer.peer_port for peer in map(parse_peer, joined(second.config).peers)}
+    assert known[2] == first.config.peer_port
