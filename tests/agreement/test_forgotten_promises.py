@@ -400,3 +400,35 @@ def test_a_replaced_leader_commits_nothing_when_a_damaged_replica_declines_its_s
     cluster.run(4 * T)
     assert not cluster.core(2).damaged
     assert leader.applied_index == cluster.last_committed
+
+
+@pytest.mark.parametrize("protocol", ["raft", "paxos"])
+@pytest.mark.parametrize("lost", ["all", "newest"])
+def test_a_damaged_replica_ignores_entries_that_differ_from_its_committed_ones(protocol, lost):
+    """Replica 3 commits its entry two terms later (Raft, figure 8), and its engine ends there. Leader 1 of
+    the term in between has noticed nothing. No message is late."""
+    cluster = Cluster(3, protocol=protocol, lease_enabled=False)
+    cluster.elect(3)
+    beat(cluster, 3, 1, 2)
+    index, _ = cluster.propose(3, b"committed two terms later")
+    cluster.settle(3)
+    disk = deepcopy(cluster.replicas[3].disk) if lost == "newest" else Disk()
+    cluster.now_us += 2 * T
+    cluster.lost = lambda message: bool(getattr(message[2], "entries", None))
+    leader = cluster.elect(1, 1, 2)
+    cluster.lost = lambda message: False
+    assert leader.term_start == index
+    cluster.propose(1, b"never committed")
+    cluster.settle(1)
+    cluster.elect(3, 2, 3)
+    cluster.crash(3)
+    disk.used, disk.damaged, disk.applied = True, (0, disk.hard_state.term), index
+    cluster.replicas[3].disk = disk
+    cluster.start(3)
+    leader.patient_us = cluster.now_us
+    beat(cluster, 1, 3)
+    assert (cluster.core(3).leader, cluster.core(3).last_index) == (1, index)
+    assert leader.commit_index < index
+    cluster.run(8 * T)
+    assert not cluster.core(3).damaged
+    assert leader.applied_index == cluster.last_committed

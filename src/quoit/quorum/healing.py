@@ -19,6 +19,7 @@ withholds its own answer until the replica does (raft/election.py).
 """
 
 from quoit.base.ids import Index, NodeId
+from quoit.quorum.agreement import Entry
 from quoit.quorum.core import SharedCore
 from quoit.quorum.majority import quorum_size
 
@@ -28,6 +29,7 @@ __all__ = [
     "ask",
     "assume_reach",
     "heal",
+    "is_from_replaced_leader",
     "knows_enough",
     "must_ask",
     "reported_commit",
@@ -98,6 +100,15 @@ def reported_commit(core: SharedCore, offered: Index) -> Index:
     there. But a replica that has forgotten a term may have its later entries from that leader's successor,
     even if they are of an earlier term (Raft section 5.4.2, figure 8)."""
     return min(core.commit_index, offered) if _may_have_forgotten(core) else core.commit_index
+
+
+def is_from_replaced_leader(core: SharedCore, entries: list[Entry]) -> bool:
+    """Whether one of these entries differs from one that was committed in a term which the replica has
+    forgotten. It would have refused their sender if it remembered that term."""
+    return _may_have_forgotten(core) and any(
+        entry.index <= core.commit_index and core.log.term(entry.index) not in (None, entry.term)
+        for entry in entries
+    )
 
 
 def knows_enough(core: SharedCore, accepted: Index) -> bool:

@@ -42,6 +42,9 @@ def on_append(core: Core, sender: NodeId, message: AppendEntries, now_us: int) -
         core.send_after_persist(sender, reply)
         return
     if core.damaged:
+        if healing.is_from_replaced_leader(core, entries):
+            core.trace("replaced_leader", node=core.id, term=core.term, sender=sender)
+            return
         healing.assume_reach(core, message.commit, prev)
     if core.incomplete:
         _ask_for_snapshot(core, sender, message.round)
