@@ -9,6 +9,7 @@ from quoit.node.services.snapshot_sending import SnapshotChunk
 from quoit.node.services.splitting import Splitting
 from quoit.paxos.messages import Beat
 from quoit.raft.messages import Heartbeat
+from tests.known_limits import beyond
 from tests.unit.node.harness import Client, Cluster
 from tests.unit.node.letters import letters
 from tests.unit.node.members.test_membership import begin
@@ -207,6 +208,46 @@ def test_a_leader_that_restarts_before_a_split_learns_of_it_from_a_node_that_nee
     cluster.pass_ms(2_000)
     assert Client(cluster, 2).ask("GET", LOWER) == b"$3\r\nnew\r\n"
     assert Client(cluster, 2).ask("GET", UPPER) == b"$3\r\nold\r\n"
+
+
+_UNKNOWN_SPLIT = "neither the leader nor the node that needs a copy knows the split to be committed"
+
+
+@pytest.mark.slow
+@pytest.mark.only("raft")
+@pytest.mark.parametrize(
+    "former", ["intact", beyond(_UNKNOWN_SPLIT, "away"), beyond(_UNKNOWN_SPLIT, "damaged")]
+)
+def test_a_leader_that_restarts_before_a_split_serves_with_a_node_that_has_missed_it(former):
+    """Node 3 has the new shard only from its announcement, so its commit index lies before the split."""
+    cluster = Cluster(**SMALL_LOG)
+    write(cluster, "old")
+    lead(cluster, 0, 1)
+    cluster.pass_ms(100)
+    cluster.stop(3)
+    cluster.still = {2}
+    cluster.members[1].splitting.begin(0, HALF, 1, 0)
+    cluster.pass_s(4)
+    for _ in range(20):
+        assert Client(cluster, 1).ask("SET", LOWER, "new") == OK
+    cluster.pass_ms(100)
+    cluster.edit = interrupt
+    cluster.start(3)
+    cluster.pass_s(2)
+    assert Client(cluster, 1).ask("SET", LOWER, "newest") == OK
+    cluster.stop(1)
+    cluster.power_off(2)
+    cluster.edit, cluster.still = None, set()
+    cluster.start(2)
+    cluster.pass_s(3)
+    if former == "damaged":
+        disk = cluster.disks[1]
+        name = [one for one in disk.list() if one.endswith(".log")][-1]
+        disk.flip_at(name, disk.open(name).pread(0, 1 << 20).index(b"newest"))
+    if former != "away":
+        cluster.start(1)
+    cluster.pass_s(10)
+    assert Client(cluster, 2).ask("GET", LOWER) == b"$6\r\nnewest\r\n"
 
 
 def test_the_log_of_a_shard_that_ended_just_before_a_restart_is_removed():
