@@ -326,6 +326,17 @@ REPLICA_MUTANTS = [
         "test_a_replaced_leader_commits_nothing_when_a_damaged_replica_declines_its_snapshot",
     ),
     Mutant(
+        id="xV5Differing",
+        what="a damaged replica accepts a replaced leader's entry in place of a committed one",
+        module="quoit.quorum.healing",
+        function="is_from_replaced_leader",
+        old="entry.index <= core.commit_index",
+        new="False",
+        checks="test",
+        test="tests/agreement/test_forgotten_promises.py::"
+        "test_a_damaged_replica_ignores_entries_that_differ_from_its_committed_ones",
+    ),
+    Mutant(
         id="xV5Resigned",
         what="a replaced leader tells its term once it has stepped down, and its late append heals",
         module="quoit.raft.election",
