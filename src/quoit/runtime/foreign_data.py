@@ -49,8 +49,8 @@ def keep_foreign_data(directory: Path, warn: Callable[[str], object]) -> None:
     if matching(data, "CURRENT"):
         if not (_has_run(directory) or _has_shards(data)):
             raise BadRequest(
-                f"{data} seems to be the database of another program, and was not changed; give the node "
-                "a directory of its own"
+                f"{data} seems to be the database of another program, or a damaged one without the node's "
+                "other files, and was not changed; give the node a directory of its own"
             )
     elif _is_at_risk(directory) and not _has_lost_current(directory):
         kept = _keep(data)

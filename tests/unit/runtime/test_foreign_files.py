@@ -189,7 +189,7 @@ def test_a_database_in_which_rocksdb_would_hang_is_refused_unopened(tmp_path, mo
     (manifest,) = tmp_path.glob("data/MANIFEST-*")
     manifest.write_bytes(manifest.read_bytes() + b"\5" * 50)  # 5 is a type of recycled logs.
     monkeypatch.setattr(foreign_data, "RocksEngine", lambda *_, **__: pytest.fail("it would hang"))
-    with pytest.raises(BadRequest, match="another program"):
+    with pytest.raises(BadRequest, match="another program, or a damaged one"):
         keep_foreign_data(tmp_path, pytest.fail)
 
 
