@@ -11,6 +11,7 @@ from typing import Protocol
 from quoit.base import limits
 from quoit.base.seams import Clock
 from quoit.data.commands.keyspace import within
+from quoit.data.errors import TOO_MANY_NAMES
 from quoit.data.own_keys import OwnPage
 from quoit.data.rights import decode_rights
 from quoit.data.table import COMMANDS
@@ -25,7 +26,7 @@ __all__ = ["Listing"]
 _PAGE_KEYS = b"10000"
 """SCAN looks at no more. This takes 10 to 30 ms. With smaller pages, the messages would take longer than the
 search."""
-_TOO_LARGE = b"-ERR the names of these keys are too large for one reply; use SCAN\r\n"
+_TOO_LARGE = resp.error(TOO_MANY_NAMES)
 
 Ask = Callable[[list[tuple[int, int, list[bytes]]], Callable[[list[bytes]], None]], None]
 """See Moments.ask."""

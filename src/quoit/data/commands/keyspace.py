@@ -3,14 +3,16 @@
 from collections.abc import Callable, Iterable
 from itertools import islice
 
+from quoit.base import limits
 from quoit.base.check import invariant
 from quoit.base.limits import SLOTS
 from quoit.base.slots import DATABASES, home_slot
 from quoit.data.commands.parse import integer, integer_or_none
-from quoit.data.errors import INVALID_CURSOR, SLOTS_MOVED, SYNTAX, CommandError
+from quoit.data.errors import INVALID_CURSOR, SLOTS_MOVED, SYNTAX, TOO_MANY_NAMES, CommandError
 from quoit.data.glob import Glob
 from quoit.data.keys import CURSOR_END, HEAD_BYTES, blurred, parse_cursor, physical_key, position_of
 from quoit.data.record import TYPE, TYPE_NAMES
+from quoit.data.scripts.contracts import Refused
 from quoit.data.table import COMMANDS, INTERNAL, Context, Spec, command
 from quoit.data.view import View
 from quoit.wire import resp
@@ -56,8 +58,21 @@ def keys(view: View, args: list[bytes], context: Context) -> bytes:
         found = view.owns(context.db, key) and view.exists(context.db, key)
         return resp.bulk_array(_visible([key] if found else [], context))
     if glob.everything:
-        return resp.bulk_array(_visible(view.keys(context.db), context))
-    return resp.bulk_array(_visible(filter(glob.matches, view.keys(context.db, args[1])), context))
+        return _names_reply(view.keys(context.db), context)
+    return _names_reply(filter(glob.matches, view.keys(context.db, args[1])), context)
+
+
+def _names_reply(names: Iterable[bytes], context: Context) -> bytes:
+    """The keys that the user may see. Raises Refused as soon as they exceed the limit, because all of them
+    may not fit into the memory. Like any reply of that size, this ends the whole script or MULTI."""
+    found = []
+    room = limits.KEYS_BYTES_MAX
+    for name in names if context.rights is None else filter(context.rights.sees, names):
+        room -= len(name)
+        if room < 0:
+            raise Refused(TOO_MANY_NAMES)
+        found.append(name)
+    return resp.bulk_array(found)
 
 
 def _visible(names: Iterable[bytes], context: Context) -> list[bytes]:

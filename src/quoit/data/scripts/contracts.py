@@ -54,7 +54,7 @@ def _compiled(patterns: tuple[bytes, ...]) -> tuple[Glob, ...]:
 
 
 class Refused(CommandError):
-    """A contract has refused a write. In a MULTI, this refuses all of its commands."""
+    """An error that refuses all commands of a MULTI, as when a contract has refused a write."""
 
 
 class Contracts:

@@ -1,5 +1,7 @@
 """KEYS collects its reply in pages."""
 
+import tracemalloc
+
 import pytest
 from msgspec.structs import replace
 
@@ -8,6 +10,7 @@ from quoit.data.rights import Rights
 from quoit.data.users import Selector
 from quoit.node import listing
 from quoit.node.fanout import MOVED
+from tests.known_limits import beyond
 from tests.unit.node.harness import Client, Cluster
 
 NAMES = {b"k%d" % number for number in range(40)}
@@ -122,3 +125,62 @@ def test_shards_may_change_again_later():
     cluster.run()
     cluster.pass_ms(200)
     assert sorted(names(client.replies[ticket])) == sorted(NAMES)
+
+
+LONG_NAMES_BYTES = 4_000_000
+
+
+def with_long_names(monkeypatch, shards=1):
+    """A client of a node whose keys exceed the limits for replies forty times."""
+    monkeypatch.setattr(limits, "KEYS_BYTES_MAX", LONG_NAMES_BYTES // 40)
+    monkeypatch.setattr(limits, "TRANSACTION_REPLIES_BYTES_MAX", LONG_NAMES_BYTES // 40)
+    client = Client(Cluster(size=1, shards=shards), 1)
+    for number in range(100):
+        client.ask("SET", str(number).ljust(LONG_NAMES_BYTES // 100, "x"), "v")
+    return client
+
+
+def peak_and_reply(ask, *words):
+    tracemalloc.start()
+    try:
+        reply = ask(*words)
+        return tracemalloc.get_traced_memory()[1], reply
+    finally:
+        tracemalloc.stop()
+
+
+@pytest.mark.parametrize("pattern", ["*", "*x"])
+@pytest.mark.parametrize("write", ["DBSIZE", "SET new v"])
+def test_a_transaction_stops_listing_at_the_limit(monkeypatch, pattern, write):
+    client = with_long_names(monkeypatch)
+    peak, reply = peak_and_reply(client.transact, write, f"KEYS {pattern}")
+    assert reply.startswith(b"-EXECABORT")
+    assert client.ask("EXISTS", "new") == b":0\r\n"
+    assert peak < LONG_NAMES_BYTES // 4
+
+
+def test_a_script_stops_listing_at_the_limit(monkeypatch):
+    client = with_long_names(monkeypatch)
+    client.ask("EVAL", "return 1", "0")
+    source = "redis.call('SET', 'new', 'v') return #redis.pcall('KEYS', '*')"
+    peak, reply = peak_and_reply(client.ask, "EVAL", source, "0")
+    assert reply.startswith(b"-ERR the names of these keys are too large")
+    assert client.ask("EXISTS", "new") == b":0\r\n"
+    assert peak < LONG_NAMES_BYTES // 4
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("shards", "page_keys"),
+    [
+        (1, b"3"),
+        beyond("KEYS checks its limit only after a whole page", 1, b"100"),
+        beyond("KEYS checks its limit only after a page of each shard", 16, b"3"),
+    ],
+)
+def test_the_node_stops_listing_near_the_limit(monkeypatch, shards, page_keys):
+    client = with_long_names(monkeypatch, shards)
+    monkeypatch.setattr(listing, "_PAGE_KEYS", page_keys)
+    peak, reply = peak_and_reply(client.ask, "KEYS", "*")
+    assert reply.startswith(b"-ERR the names of these keys are too large")
+    assert peak < LONG_NAMES_BYTES // 4
