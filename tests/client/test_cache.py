@@ -913,6 +913,40 @@ def test_values_from_a_frozen_node_stay_until_a_command_times_out_there() -> Non
     assert db.get("key") == b"new"
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize("is_single", [False, True])
+def test_values_from_a_frozen_node_go_when_a_login_times_out_there(is_single: bool) -> None:
+    """The client then works with another node, so no command would ever time out at the frozen one."""
+    cluster = SimulatedCluster()
+    db = cluster.client(
+        protocol=3,
+        cache_config=cache.CacheConfig(),
+        socket_timeout=1,
+        single_connection_client=is_single,
+    )
+    neighbour = cluster.client(2, protocol=3, cache_config=cache.CacheConfig())
+    db.set("key", "old")
+    # A node that begins to track keys may empty the cache once.
+    db.get("key")
+    neighbour.get("key")
+    cluster.run(1)
+    assert db.get("key") == b"old"
+    # Another thread has the first connection for a moment, so that the write opens a second one.
+    pool = db.connection_pool
+    first = None if is_single else pool.get_connection()
+    cluster.pause(1)
+    cluster.leader("key")
+    cluster.run(3)
+    with db.pipeline() as pipe:
+        pipe.watch("other")
+        if first is not None:
+            pool.release(first)
+        pipe.multi()
+        pipe.set("key", "new").execute()
+    assert db.get("key") == b"new"
+    assert db.get("key") == b"new" and db.get_cache().size == 1
+
+
 @pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning")
 def test_a_key_can_be_read_after_the_removal_of_its_entry_was_interrupted() -> None:
     """OrderedDict removes a key in two steps, and each compares keys by Python code. The cache removes an

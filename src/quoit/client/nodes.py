@@ -318,9 +318,11 @@ class NodeConnection(_Node, Careful, Connection):
     """A connection for redis.Redis.
 
     _stalls  the number of its node's stalls when the connection was opened
+    _cached_failures  the number of its node's failures when the connection was opened, or last emptied the
+             cache because of one
     """
 
-    _stalls = 0
+    _stalls = _cached_failures = 0
 
     def __init__(self, hosts: Hosts, max_age: float | None = None, **options: Any) -> None:
         self.hosts = hosts
@@ -340,6 +342,16 @@ class NodeConnection(_Node, Careful, Connection):
             # A subscriber loses messages when it moves, and notices by itself that its node has died.
             return self.hosts.stalls[self.host, self.port] != self._stalls
         return super()._is_suspect()
+
+    def can_read(self, timeout: float = 0) -> bool:
+        """The cache asks this before it uses a value that this connection has read. If another connection has
+        failed at the same node, that node may be frozen and report no changes."""
+        if self.has_cache:
+            failures = self.hosts.failures[self.host, self.port]
+            if failures != self._cached_failures:
+                self.forget_cached()
+                self._cached_failures = failures
+        return super().can_read(timeout)
 
     def _has_messages(self) -> bool:
         """Whether this is a subscriber that has yet to read something."""
@@ -373,7 +385,7 @@ class NodeConnection(_Node, Careful, Connection):
             self.socket_timeout = self.socket_connect_timeout
             for host in self._addresses():
                 self.host, self.port = host
-                self._failures = self.hosts.failures[host]
+                self._failures = self._cached_failures = self.hosts.failures[host]
                 self._stalls = self.hosts.stalls[host]
                 self._is_trial = host == self.hosts.on_trial
                 since_s = real_s()
