@@ -9,6 +9,7 @@ import redis
 
 import quoit
 from quoit.runtime.seams import RealClock
+from tests.known_limits import beyond
 
 
 @pytest.fixture
@@ -61,6 +62,33 @@ def test_thousands_of_expired_keys_need_several_calls(
     assert db.dbsize()
     clock.now_us += 3600 * 10**6
     assert not db.dbsize()
+
+
+@pytest.mark.slow
+@pytest.mark.skipif(redis.VERSION < (6, 2), reason="the cache needs a newer redis-py")
+@pytest.mark.parametrize(
+    ("others", "pause_s"),
+    [
+        (1, 3600),
+        beyond("the store does not look for expired keys yet", 1, 0),
+        beyond("the store deletes only some keys at a time", 3000, 3600),
+    ],
+)
+def test_a_cache_does_not_return_a_value_that_has_expired(
+    db: redis.Redis, clock: SimpleNamespace, others: int, pause_s: int
+) -> None:
+    """See docs/how-to/test-your-application.md."""
+    name = db.connection_pool.connection_kwargs["name"]
+    config = pytest.importorskip("redis.cache").CacheConfig()
+    db.eval("for n = 1, ARGV[1] do redis.call('SET', n, 1, 'EX', 600) end", 0, others)
+    with quoit.connect(f"memory:{name}", protocol=3, cache_config=config) as cached:
+        cached.set("session", 1, ex=1800)
+        clock.now_us += 10**6
+        cached.ping()
+        cached.get("session")
+        clock.now_us += pause_s * 10**6
+        clock.wall_ms += 3600 * 10**3
+        assert cached.get("session") is None
 
 
 def test_the_store_gets_ahead_of_a_frozen_clock(db: redis.Redis, clock: SimpleNamespace) -> None:
