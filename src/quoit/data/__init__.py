@@ -91,8 +91,8 @@ Where it deviates from Redis 7.2, on purpose:
   - A node that has just become a shard's leader may answer EVALSHA with NOSCRIPT, as a replica of Redis does.
     In a MULTI, such an EVALSHA makes EXEC answer EXECABORT, and nothing is changed, unless a client has sent
     the script with EVAL through the same node before.
-  - After EVAL or EVAL_RO, other nodes may still answer NOSCRIPT. SCRIPT LOAD reaches all leaders. SCRIPT
-    FLUSH reaches only these, so a write-all follower may go on answering EVALSHA_RO.
+  - After EVAL or EVAL_RO, other nodes may still answer NOSCRIPT. SCRIPT LOAD goes to all leaders. SCRIPT
+    FLUSH goes only to these, so a write-all follower may go on answering EVALSHA_RO.
     A flushed script can run again when a former leader, or a node that was cut off, begins to lead.
     In a cluster, begin a pipeline with SCRIPT LOAD if its calls of a new script go to different shards.
     SCRIPT LOAD also succeeds if it cannot reach some leaders, and these may answer NOSCRIPT afterwards.

@@ -126,7 +126,8 @@ class _Live(msgspec.Struct, frozen=True):
 
 
 class _Reading:
-    """Reads entries, and remembers the `last` index that was asked for. After Corruption, that is damaged."""
+    """Reads entries. `last` is the latest index that was asked for, so after Corruption it names the damaged
+    entry."""
 
     def __init__(self, read: Read) -> None:
         self._read = read

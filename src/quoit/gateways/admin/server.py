@@ -261,8 +261,8 @@ def _accept(server: web.Server, app: web.Application, /) -> asyncio.BaseProtocol
 
 
 class _Discreet(web.RequestHandler):
-    """aiohttp quotes the faulty line of a malformed request in its response. A script in the browser could
-    read the session's cookie there."""
+    """A connection that refuses a malformed request without quoting it. aiohttp would quote the faulty line,
+    in which a script in the browser could read the session's cookie."""
 
     __slots__ = ()
 
