@@ -7,8 +7,7 @@ in a large cluster causes thousands, which must not displace the other events.
 
 import math
 import zlib
-from bisect import bisect_right, insort
-from collections import deque
+from bisect import bisect_right
 from collections.abc import Iterable
 from heapq import merge
 from itertools import takewhile
@@ -19,11 +18,12 @@ import msgspec
 from quoit.base import limits
 from quoit.cluster.frame import Frame
 from quoit.cluster.narrator import Event
+from quoit.cluster.packed_records import PackedRecords
 from quoit.cluster.status import NodeStatus
 
 __all__ = ["SERIES", "Chronicle", "Curves", "Record", "Sample", "Scene", "series_of"]
 
-_TIME, _ID = attrgetter("t"), attrgetter("id")
+_ID = attrgetter("id")
 _REACH_S = 6 * 3600
 """Scenes are thinned out rather than cut off, so that they reach back at least so far."""
 _THINNED = 8
@@ -68,8 +68,8 @@ class Scene(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
     @property
     def size(self) -> int:
-        """Its bytes in memory, roughly."""
-        return len(self.frame) + len(self.status) + 200
+        """Its bytes in the chronicle."""
+        return len(msgspec.msgpack.encode(self))
 
 
 class Curves(msgspec.Struct):
@@ -113,11 +113,10 @@ class Chronicle:
     """
 
     def __init__(self) -> None:
-        self._samples: deque[Sample] = deque()
-        self._scenes: deque[Scene] = deque()
-        self._scene_bytes = 0
-        self._events: deque[Event] = deque(maxlen=limits.CHRONICLE_EVENTS_MAX)
-        self._leaders: deque[Event] = deque(maxlen=limits.CHRONICLE_LEADERS_MAX)
+        self._samples = PackedRecords(Sample)
+        self._scenes = PackedRecords(Scene)
+        self._events = PackedRecords(Event)
+        self._leaders = PackedRecords(Event)
         self.newest = 0
 
     def add(self, record: Record) -> None:
@@ -125,69 +124,72 @@ class Chronicle:
         scenes that now lie in the future stay, because it may be corrected. They are the first to go when
         room is needed, or a clock that was once far ahead would leave none for the present."""
         if isinstance(record, Event):
-            # With the time in it, an id is new even if the files are lost.
-            record.id = record.id or max(self.newest + 1, int(record.t * 1e6))
-            self.newest = max(self.newest, record.id)
-            (self._leaders if record.kind == "leader" else self._events).append(record)
+            self._add_event(record)
         elif isinstance(record, Sample):
             self._add_sample(record)
         else:
             self._add_scene(record)
 
+    def _add_event(self, event: Event) -> None:
+        # With the time in it, an id is new even if the files are lost.
+        event.id = event.id or max(self.newest + 1, int(event.t * 1e6))
+        self.newest = max(self.newest, event.id)
+        events, most = self._events, limits.CHRONICLE_EVENTS_MAX
+        if event.kind == "leader":
+            events, most = self._leaders, limits.CHRONICLE_LEADERS_MAX
+        events.insert(len(events), event)
+        if len(events) > most:
+            del events[0]
+
     def _add_sample(self, sample: Sample) -> None:
-        samples = self._samples
-        insort(samples, sample, key=_TIME)
+        samples, times = self._samples, self._samples.times
+        samples.insert(bisect_right(times, sample.t), sample)
         if len(samples) > limits.CHRONICLE_SAMPLES_MAX:
-            del samples[-1 if samples[-1].t > sample.t else 0]
+            del samples[-1 if times[-1] > sample.t else 0]
 
     def _add_scene(self, scene: Scene) -> None:
-        scenes = self._scenes
-        insort(scenes, scene, key=_TIME)
-        self._scene_bytes += scene.size
-        while self._scene_bytes > limits.CHRONICLE_SCENE_BYTES_MAX:
-            if scenes[-1].t > scene.t:
-                self._scene_bytes -= scenes.pop().size
-            elif len(scenes) < _THINNED or scenes[1].t < scene.t - _REACH_S:
-                self._scene_bytes -= scenes.popleft().size
+        self._scenes.insert(bisect_right(self._scenes.times, scene.t), scene)
+        while self._scenes.size > limits.CHRONICLE_SCENE_BYTES_MAX:
+            times = self._scenes.times
+            if times[-1] > scene.t:
+                del self._scenes[-1]
+            elif len(times) < _THINNED or times[1] < scene.t - _REACH_S:
+                del self._scenes[0]
             else:
                 self._thin()
 
     def _thin(self) -> None:
         """Remove the scenes that leave the smallest gaps for their age. Otherwise a few restless minutes of a
         large cluster would displace all that came before."""
-        scenes = list(self._scenes)
-        now = scenes[-1].t
+        times = self._scenes.times
 
         def gap(at: int) -> float:
-            return (scenes[at + 1].t - scenes[at - 1].t) / (now - scenes[at].t + 60)
+            return (times[at + 1] - times[at - 1]) / (times[-1] - times[at] + 60)
 
         gone: set[int] = set()
-        for at in sorted(range(1, len(scenes) - 1), key=gap):
-            if at - 1 not in gone and at + 1 not in gone and len(gone) < len(scenes) // _THINNED:
+        for at in sorted(range(1, len(times) - 1), key=gap):
+            if at - 1 not in gone and at + 1 not in gone and len(gone) < len(times) // _THINNED:
                 gone.add(at)
-                self._scene_bytes -= scenes[at].size
-        self._scenes.clear()
-        self._scenes.extend(scene for at, scene in enumerate(scenes) if at not in gone)
+        kept = (scene for at, scene in enumerate(self._scenes) if at not in gone)
+        self._scenes = PackedRecords(Scene, kept)
 
     def continue_with(self, later: "Chronicle") -> None:
         """Add all records of a chronicle that began after this one."""
         records: list[Record] = [*later._samples, *later._scenes, *later._events, *later._leaders]
         for record in records:
             self.add(record)
-        for events in (self._events, self._leaders):
-            ordered = sorted(events, key=_ID)
-            events.clear()
-            events.extend(ordered)
+        self._events = PackedRecords(Event, sorted(self._events, key=_ID))
+        self._leaders = PackedRecords(Event, sorted(self._leaders, key=_ID))
 
     # Questions
 
     @property
     def oldest(self) -> float | None:
         """The time of the oldest scene."""
-        return self._scenes[0].t if self._scenes else None
+        return self._scenes.times[0] if self._scenes else None
 
     def _scene(self, t: float) -> Scene | None:
-        place = bisect_right(self._scenes, t, key=_TIME)
+        place = bisect_right(self._scenes.times, t)
         return self._scenes[place - 1] if place else None
 
     def frame_at(self, t: float) -> Frame | None:
@@ -196,7 +198,7 @@ class Chronicle:
         if scene is None:
             return None
         frame = msgspec.json.decode(zlib.decompress(scene.frame), type=Frame)
-        frame.oldest = self._scenes[0].t
+        frame.oldest = self._scenes.times[0]
         peers = msgspec.json.decode(zlib.decompress(scene.status))["peers"]
         frame.full = [peer["id"] for peer in peers if peer.get("full")]
         return frame

@@ -1,0 +1,48 @@
+"""The buffer in which the chronicle keeps its records."""
+
+import gc
+import random
+import sys
+
+import msgspec
+import pytest
+
+from quoit.cluster.chronicle import Chronicle, Sample, Scene
+from quoit.cluster.narrator import Event
+from quoit.cluster.packed_records import PackedRecords
+
+
+@pytest.mark.parametrize("seed", range(5))
+def test_packed_records_behave_like_a_list(seed):
+    rng = random.Random(seed)
+    packed, model = PackedRecords(Scene), []
+    for _ in range(200):
+        if model and rng.random() < 0.45:
+            place = rng.choice([0, -1, rng.randrange(-len(model), len(model))])
+            assert packed[place] == model[place]
+            del packed[place], model[place]
+        else:
+            place = rng.randint(0, len(model))
+            scene = Scene(rng.random(), rng.randbytes(rng.randrange(400)), b"")
+            packed.insert(place, scene)
+            model.insert(place, scene)
+        assert list(packed) == model
+        assert list(reversed(packed)) == model[::-1]
+        assert list(packed.times) == [scene.t for scene in model]
+    assert packed.size == sum(len(msgspec.msgpack.encode(scene)) for scene in model)
+    with pytest.raises(IndexError):
+        packed[len(model)]
+
+
+def test_the_chronicle_keeps_no_object_for_each_record():
+    """Such objects keep pages of the heap, which makes a node's memory grow for hours."""
+    chronicle = Chronicle()
+    gc.collect()
+    before = sys.getallocatedblocks()
+    for number in range(1, 2001):
+        t = float(number)
+        chronicle.add(Sample(t, 1.0, t / 2, t / 3, None, None, 0, 0))
+        chronicle.add(Scene(t, b"frame %d" % number, b"status %d" % number))
+        chronicle.add(Event(t, "note", "info", f"note {number}"))
+    assert sys.getallocatedblocks() - before < 2000
+    assert len(list(chronicle.events())) == 2000
