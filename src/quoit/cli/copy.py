@@ -308,7 +308,8 @@ def _report(tally: Tally, as_json: bool, *, only_check: bool) -> None:
         fail(shared.FAILED, "DIFFERENT", "the two sides differ", hint, as_json=as_json)
     if tally.conflicts:
         message = "the target has values that this copy did not write; everything else was copied"
-        fail(shared.CONFLICT, "CONFLICT", message, "--replace overwrites them", as_json=as_json)
+        hint = "if programs have switched to the target, keep its values; otherwise --replace overwrites them"
+        fail(shared.CONFLICT, "CONFLICT", message, hint, as_json=as_json)
 
 
 def main(argv: list[str]) -> int:
