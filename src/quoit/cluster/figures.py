@@ -49,7 +49,8 @@ class LeaderFigures(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 class ReplicaFigures(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """One replica of the sender."""
+    """One replica of the sender. `damaged` is false for a learner, where that is normal, and older releases
+    do not send it."""
 
     term: int
     first: int
@@ -59,6 +60,7 @@ class ReplicaFigures(msgspec.Struct, frozen=True, array_like=True, gc=False):
     keys: int
     pending: int
     leading: LeaderFigures | None = None
+    damaged: bool = False
 
 
 class Figures(msgspec.Struct, frozen=True, array_like=True):
@@ -241,6 +243,7 @@ class Exchange(Service):
             core.term, core.first_index, core.last_index, core.commit_index, replica.state.applied_index,
             sum(keys_of_databases(replica.state.counts).values()), replica.pending(),
             self._leading(replica, now_us) if replica.was_serving and core.is_leader else None,
+            core.damaged and self._links.own in core.members.voters,
         )  # fmt: skip
 
     def _leading(self, replica: Replica, now_us: int) -> LeaderFigures:

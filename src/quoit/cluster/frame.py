@@ -43,6 +43,7 @@ class FrameNode(msgspec.Struct, kw_only=True):
     hears     The nodes that it is connected to, unless they are unreachable or answer only through others.
     trips     Node -> round trip in milliseconds, for up to 16 nodes that share a shard with it.
     paused_s  For how many more seconds a CLIENT PAUSE holds its clients; absent without one.
+    damaged   The shards in which its replica is damaged and cannot vote yet; absent if none is known.
     """
 
     id: int
@@ -76,6 +77,7 @@ class FrameNode(msgspec.Struct, kw_only=True):
     hears: list[int] | None = None
     trips: dict[int, float] | None = None
     paused_s: int | msgspec.UnsetType = msgspec.UNSET
+    damaged: list[int] | msgspec.UnsetType = msgspec.UNSET
 
 
 class Place(msgspec.Struct, gc=False):

@@ -205,6 +205,8 @@ class _Merge:
         node.clients = figures.vitals.traffic.clients
         if paused_s := figures.vitals.traffic.paused_s:
             node.paused_s = paused_s
+        if damaged := [shard for shard, replica in figures.replicas.items() if replica.damaged]:
+            node.damaged = damaged
         deaf = {number, *figures.deaf}
         node.hears = [other for other in ids if other not in deaf]
         node.trips = {other: round(us / 1000, 2) for other, us in figures.trips_us.items()}

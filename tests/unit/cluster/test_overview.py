@@ -263,3 +263,12 @@ def test_figures_pass_a_full_connection_as_long_as_it_moves(
         cluster.pass_ms(500, tick_ms=50)
         frame = look(cluster)
         assert (frame.nodes[0].reported == frame.nodes[3].reported) == moves
+
+
+def test_another_node_sees_which_replicas_are_damaged(cluster: Cluster) -> None:
+    shard = look(cluster).shards[0]
+    follower = next(place.node for place in shard.members if place.role == "follower")
+    cluster.pass_ms(300, tick_ms=50)
+    cluster.members[follower].shards.replicas[shard.id].core.damaged = True
+    damaged = {node.id: node.damaged for node in look(cluster).nodes if node.damaged}
+    assert damaged == {follower: [shard.id]}

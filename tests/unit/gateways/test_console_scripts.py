@@ -411,9 +411,26 @@ def test_the_advice_is_a_sentence_although_no_voter_of_a_shard_is_known(tab):
 
 @pytest.mark.slow
 def test_the_advice_for_an_election_says_what_to_do_if_it_does_not_end(tab):
-    """A frame does not show that a voter's log is damaged."""
+    """An older release does not say that its log is damaged."""
     script = "given.shards[0].leader = 0; say(prepare(given).truth.advice);"
     assert "quoit status" in tab(script, frame_at(60))[0]
+
+
+@pytest.mark.slow
+def test_an_election_that_damage_blocks_is_not_called_a_matter_of_seconds(tab):
+    frame = large_frame(4, 1, down=(1,))
+    shard = frame.shards[0]
+    shard.leader, frame.nodes[1].damaged = 0, [shard.id]
+    script = """
+    const f = prepare(given), { level, rest, advice } = f.truth;
+    say([level, rest, advice, f.node(2).word]);
+    """
+    assert tab(script, frame)[0] == [
+        "bad",
+        "n1 does not answer. n2 is damaged and cannot vote.",
+        "Start n1 again with its data. quoit status says more.",
+        "damaged",
+    ]
 
 
 @pytest.mark.slow

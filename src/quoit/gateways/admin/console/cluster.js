@@ -1,7 +1,7 @@
 // The views of the cluster. Each begins with a sentence that answers the question that people open it with.
 import { html } from './render.js';
 import { ask, call, change, edit, expire, isNow, link, may, recent, ui } from './state.js';
-import { bytes, count, ms, noAnswer, promises, quoted, remedy, short, span, sum, verb, whole } from './model.js';
+import { aboutDamage, bytes, count, ms, noAnswer, promises, quoted, remedy, short, span, sum, verb, whole } from './model.js';
 import {
   Act, Chart, Choice, Command, Copy, Events, Facts, Field, Glyph, Head, Lane, Moves, Node, Paged, Problem, Progress,
   Shard, State, Table, Ticks, dated, lasting, moment, stretches,
@@ -10,7 +10,7 @@ import { Ring, SECTORS_MAX, TRACKS_MAX, tracksOf } from './ring.js';
 
 const until = (events) => events.filter((e) => e.text && e.t <= moment()).reverse();
 const Filter = (hint, text) => Field('Filter', text, (filter) => edit({ filter, page: 0 }), hint);
-const urgent = (nodes) => nodes.toSorted((a, b) => a.up - b.up || (a.state === 'live') - (b.state === 'live') || a.may_stop - b.may_stop);
+const urgent = (nodes) => nodes.toSorted((a, b) => a.up - b.up || (a.word === 'live') - (b.word === 'live') || a.may_stop - b.may_stop);
 // A node that the cluster knows only as 0.0.0.0 runs on the machine that has served this page.
 const host = (n) => (['0.0.0.0', '::'].includes(n.host) ? location.hostname : n.host.includes(':') ? `[${n.host}]` : n.host);
 const mayStop = (n) => (n.may_stop ? 'yes' : html`<strong>no</strong>${n.stops > 0 && `, ${count(n.stops, 'shard')} would stop`}`);
@@ -176,7 +176,7 @@ export function ShardView(f) {
   const away = s.gone.length ? `${noAnswer(s.gone)} ` : '', late = s.voters.filter((m) => m.behind).length;
   const head = f.missing_founders?.length ? f.truth : s.state === 'cut' ? { level: 'bad', say: `Shard ${s.id} ${s.leader ? 'accepts no writes' : 'has no leader'}.`,
     rest: `${away}A write needs ${ofIts(s.needs, s.voters.length, 'replica')}.`, advice: remedy([s]) }
-    : !s.leader ? { level: 'warn', say: `Shard ${s.id} is electing a leader.`, rest: `${away}Its commands wait.` }
+    : s.blocked ? { level: 'bad', say: `Shard ${s.id} has no leader.`, ...aboutDamage([s]) } : !s.leader ? { level: 'warn', say: `Shard ${s.id} is electing a leader.`, rest: `${away}Its commands wait.` }
       : { level: !!away && 'warn', say: `${f.node(s.leader).name} leads shard ${s.id}.`,
         rest: s.voters.length === 1 ? 'It has only one replica.' : `It has ${s.standing} of ${count(s.voters.length, 'replica')}, and a write needs ${s.needs}. ${
           away || (late ? `${late} ${verb(late, 'is', 'are')} catching up.` : '')}` };
@@ -188,7 +188,7 @@ export function ShardView(f) {
     const n = f.node(m.node), copy = s.copy?.node === m.node, width = copy ? s.copy.over : m.index == null ? 0 : 1 - 0.72 * lag(m) / spread;
     // The frame does not have the name of a removed node.
     const request = { action: 'move', shard: s.id, from: n.seen ? n.name : n.id, to: free[0]?.name };
-    return { key: m.node, cells: [Node(m.node), n.up ? m.role : State(n),
+    return { key: m.node, cells: [Node(m.node), !n.up ? State(n) : n.damaged?.includes(s.id) ? 'damaged' : m.role,
       html`<i class=${copy ? 'copy' : !n.up ? 'lost' : m.node === s.leader ? 'leads' : null} style=${{ width: `${100 * width}%` }} />`,
       whole(m.index), whole(lag(m)), ...may('operate') && free.length ? [s.voters.includes(m) && Act('Move', request, `Move shard ${s.id} from ${n.name}`)] : []] };
   });

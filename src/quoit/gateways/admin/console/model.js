@@ -48,6 +48,7 @@ export function prepare(f) {
     if (taken.indexOf(n.name) !== taken.lastIndexOf(n.name)) n.name = String(n.id);
     n.up = n.seen === 'live' && (n.state !== 'dead' || n.id === f.asked);
     n.word = n.state === 'dead' || n.state === 'joining' || n.up ? n.state : n.seen;
+    if (n.word === 'live' && n.damaged) n.word = 'damaged';
     n.full = f.full?.includes(n.id);
     n.shards = [];
     n.stops = 0;
@@ -56,6 +57,7 @@ export function prepare(f) {
     s.voters = s.members.filter((m) => m.role === 'leader' || m.role === 'follower');
     s.gone = s.voters.map((m) => f.node(m.node)).filter((n) => !n.up);
     s.standing = s.voters.length - s.gone.length;
+    s.damaged = s.voters.map((m) => f.node(m.node)).filter((n) => n.damaged?.includes(s.id));
     // A leader that has fallen silent, or is the asked node and has lost its quorum, serves nobody.
     if (!f.node(s.leader).up || (s.leader === f.asked && s.standing < s.needs && !f.all)) s.leader = 0;
     // After a restart, a replica counts too few keys until a leader tells it what is committed.
@@ -66,6 +68,8 @@ export function prepare(f) {
     s.state = lacks && (f.all || !s.leader) ? 'cut' : !s.leader ? 'electing'
       : s.gone.length ? 'thin' : s.copy ? 'moving' : 'whole';
     s.stuck = s.state === 'cut' || !s.leader;
+    // Damaged replicas do not vote, so such an election cannot end by itself.
+    s.blocked = s.state === 'electing' && !f.all && s.damaged.length > 0 && s.standing - s.damaged.length < s.needs;
     for (const m of s.members) f.node(m.node).shards.push(s);
     const fit = s.voters.filter((m) => !m.behind && f.node(m.node).up);
     s.tight = fit.length <= s.needs;
@@ -100,6 +104,13 @@ export function remedy(shards) {
   const enough = gone.filter((n) => shards.every((s) => s.gone.includes(n) && s.standing + 1 >= s.needs));
   return enough.length > 1 ? `Start ${names(enough, 'or')} again with its data: one of them is enough.`
     : `Start ${names(enough.length ? enough : gone)} again with ${verb(enough.length || gone.length, 'its', 'their')} data.`;
+}
+
+/** Why these shards cannot elect a leader although enough voters answer, and what helps. */
+export function aboutDamage(shards) {
+  const damaged = [...new Set(shards.flatMap((s) => s.damaged))], gone = [...new Set(shards.flatMap((s) => s.gone))].filter((n) => !isRemoved(n));
+  return { rest: `${gone.length ? `${noAnswer(gone)} ` : ''}${names(damaged)} ${verb(damaged.length, 'is', 'are')} damaged and cannot vote.`,
+    advice: `${gone.length ? `Start ${names(gone)} again with ${verb(gone.length, 'its', 'their')} data. ` : ''}quoit status says more.` };
 }
 
 /** What to do about the silent voters while all shards work. A newer node at the same address may be a replacement. */
@@ -157,6 +168,8 @@ function truth(f) {
         + (f.all || !cut.some((s) => s.gone.length) ? '' : ' If a shard has lost its majority for good, see quoit rescue --help.'),
     };
   }
+  const blocked = electing.filter((s) => s.blocked);
+  if (blocked.length) return { level: 'bad', say: `${some(blocked.length, f, 'has', 'have')} no leader.`, ...aboutDamage(blocked) };
   if (electing.length) {
     return { level: 'warn', say: `${some(electing.length, f, 'is', 'are')} electing a leader.`,
       rest: `${away}Commands for ${verb(electing.length, 'its', 'their')} keys wait.`, advice: 'This usually takes a second or two. Otherwise, quoit status says more.' };
@@ -182,7 +195,8 @@ function truth(f) {
       advice: 'The others take it back when they reach it. If they do not, check its peer port and the network.' };
   }
   const safe = voters.filter((n) => n.may_stop);
-  const live = away || (up.length === 1 ? `${me} is the only node. ` : `${up.length} of ${up.length} nodes are live. `);
+  const damaged = up.filter((n) => n.damaged), hurt = damaged.length ? `${names(damaged)} ${verb(damaged.length, 'has', 'have')} damaged replicas. ` : '';
+  const live = away + hurt || (up.length === 1 ? `${me} is the only node. ` : `${up.length} of ${up.length} nodes are live. `);
   const single = f.shards.every((s) => s.needs === s.voters.length);
   const may = safe.length === voters.length ? `You can lose any ${away ? 'one other' : 'one of them'}.`
     : safe.length ? `You can still lose ${names(safe, 'or')}.`
@@ -193,8 +207,8 @@ function truth(f) {
   const risk = safe.length < voters.length && !single, late = f.shards.some((s) => s.voters.some((m) => m.behind));
   const removed = f.shards.some((s) => s.gone.some(isRemoved)) ? ' Replicas of a removed node have not been replaced yet.' : '';
   return {
-    level: away || risk || tight || removed || !f.record ? 'warn' : 'ok', say,
-    brief: away.trim() || record.trim() || tight.trim() || removed.trim() || (late ? 'A replica is catching up.' : may),
+    level: away || hurt || risk || tight || removed || !f.record ? 'warn' : 'ok', say,
+    brief: away.trim() || hurt.trim() || record.trim() || tight.trim() || removed.trim() || (late ? 'A replica is catching up.' : may),
     rest: live + may + record + tight + removed + (f.hot ? ` Shard ${f.hot.id} does far more work than the others.` : ''),
     advice: risk && f.silent.some((n) => !n.observer) ? aboutSilent(f, safe.length ? '' : ' before you stop another node')
       : tight ? `Free some disk space on ${names(full)}.` : removed || risk && !late ? 'quoit status says more.' : risk ? 'Wait until all replicas have caught up.'
