@@ -432,3 +432,32 @@ def test_a_damaged_replica_ignores_entries_that_differ_from_its_committed_ones(p
     cluster.run(8 * T)
     assert not cluster.core(3).damaged
     assert leader.applied_index == cluster.last_committed
+
+
+@pytest.mark.parametrize("lost", ["all", "newest"])
+def test_a_replaced_paxos_leader_does_not_learn_from_a_damaged_replica_what_is_chosen(lost):
+    """Leader 1's entry is chosen two ballots later (Raft, figure 8), and the engine of replica 3 ends there.
+    Leaders 1 and 2 have noticed nothing, and 2 still has other entries to send. No message is late."""
+    cluster = Cluster(5, protocol="paxos", lease_enabled=False)
+    first = cluster.elect(1)
+    beat(cluster, 1, 2, 3, 4, 5)
+    index, _ = cluster.propose(1, b"chosen two ballots later")
+    cluster.settle(1, 3)
+    cluster.now_us += 2 * T
+    cluster.lost = lambda message: bool(getattr(message[2], "entries", None))
+    second = cluster.elect(2, 2, 4, 5)
+    cluster.lost = lambda message: False
+    cluster.propose(2, b"never chosen")
+    cluster.settle(2)
+    cluster.elect(3, 3, 4, 5)
+    lose(cluster, 3, lost)
+    cluster.crash(3)
+    cluster.replicas[3].disk.applied = index
+    cluster.start(3)
+    first.patient_us = second.patient_us = cluster.now_us
+    beat(cluster, 1, 3)
+    beat(cluster, 2, 1)
+    assert first.leader == 2
+    cluster.run(8 * T)
+    assert not cluster.core(3).damaged
+    assert first.applied_index == cluster.last_committed

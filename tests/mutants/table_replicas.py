@@ -326,6 +326,17 @@ REPLICA_MUTANTS = [
         "test_a_replaced_leader_commits_nothing_when_a_damaged_replica_declines_its_snapshot",
     ),
     Mutant(
+        id="xV5Teaches",
+        what="a damaged replica tells a replaced Paxos leader what a later ballot has chosen",
+        module="quoit.quorum.healing",
+        function="may_teach",
+        old="not _lacks_terms(core)",
+        new="True",
+        checks="test",
+        test="tests/agreement/test_forgotten_promises.py::"
+        "test_a_replaced_paxos_leader_does_not_learn_from_a_damaged_replica_what_is_chosen",
+    ),
+    Mutant(
         id="xV5Differing",
         what="a damaged replica accepts a replaced leader's entry in place of a committed one",
         module="quoit.quorum.healing",

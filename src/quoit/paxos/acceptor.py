@@ -117,7 +117,7 @@ def on_beat(core: Core, sender: NodeId, message: Beat, now_us: int) -> None:
         healing.ask(core, sender, question)
         if core.paused and _must_apply_first(core):
             core.send(sender, question)  # Otherwise the leader would add entries in vain.
-    index = core.commit_index
+    index = core.commit_index if healing.may_teach(core) else min(core.commit_index, message.commit)
     reply = BeatReply(core.term, round_number, index, core.log.term(index) or 0, core.is_sound)
     # A slow disk must not cost the leader its lease.
     core.send_after_promise(sender, reply)

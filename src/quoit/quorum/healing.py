@@ -31,6 +31,7 @@ __all__ = [
     "heal",
     "is_from_replaced_leader",
     "knows_enough",
+    "may_teach",
     "must_ask",
     "reported_commit",
 ]
@@ -100,6 +101,15 @@ def reported_commit(core: SharedCore, offered: Index) -> Index:
     there. But a replica that has forgotten a term may have its later entries from that leader's successor,
     even if they are of an earlier term (Raft section 5.4.2, figure 8)."""
     return min(core.commit_index, offered) if _may_have_forgotten(core) else core.commit_index
+
+
+def may_teach(core: SharedCore) -> bool:
+    """Paxos: whether a leader may learn from this replica that more entries are chosen. If that happened in a
+    ballot which the replica has forgotten, the leader would go on to follow one in between that lacks them.
+
+    An incomplete replica may be asking outdated voters, so it does not wait for their terms. Its leader may
+    have to learn from it before it can send a snapshot that is new enough."""
+    return core.incomplete or not _lacks_terms(core)
 
 
 def is_from_replaced_leader(core: SharedCore, entries: list[Entry]) -> bool:
