@@ -9,6 +9,7 @@ from quoit.node.services.snapshot_sending import SnapshotChunk
 from quoit.node.services.splitting import Splitting
 from quoit.paxos.messages import Beat
 from quoit.raft.messages import Heartbeat
+from quoit.storage.memory import MemoryEngine
 from tests.known_limits import beyond
 from tests.unit.node.harness import Client, Cluster
 from tests.unit.node.letters import letters
@@ -216,7 +217,13 @@ _UNKNOWN_SPLIT = "neither the leader nor the node that needs a copy knows the sp
 @pytest.mark.slow
 @pytest.mark.only("raft")
 @pytest.mark.parametrize(
-    "former", ["intact", beyond(_UNKNOWN_SPLIT, "away"), beyond(_UNKNOWN_SPLIT, "damaged")]
+    "former",
+    [
+        "intact",
+        beyond(_UNKNOWN_SPLIT, "away"),
+        beyond(_UNKNOWN_SPLIT, "damaged"),
+        beyond(_UNKNOWN_SPLIT, "damaged and without data"),
+    ],
 )
 def test_a_leader_that_restarts_before_a_split_serves_with_a_node_that_has_missed_it(former):
     """Node 3 has the new shard only from its announcement, so its commit index lies before the split."""
@@ -240,7 +247,10 @@ def test_a_leader_that_restarts_before_a_split_serves_with_a_node_that_has_misse
     cluster.edit, cluster.still = None, set()
     cluster.start(2)
     cluster.pass_s(3)
-    if former == "damaged":
+    if former == "damaged and without data":
+        # It needs a copy, too, and declines it with its commit index.
+        cluster.engines[1] = MemoryEngine(crashable=True)
+    if former.startswith("damaged"):
         disk = cluster.disks[1]
         name = [one for one in disk.list() if one.endswith(".log")][-1]
         disk.flip_at(name, disk.open(name).pread(0, 1 << 20).index(b"newest"))
