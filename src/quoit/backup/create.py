@@ -20,8 +20,8 @@ from quoit.backup.source import NO_BACKUP, Gone, Source
 from quoit.base.checksum import crc32c
 from quoit.base.limits import SLOTS
 from quoit.data.effects import decode_effects
-from quoit.node.services.history import Head
-from quoit.quorum.agreement import EFFECTS, GIVE, Entry
+from quoit.node.services.history import Head, LogPart
+from quoit.quorum.agreement import EFFECTS, EMPTY, GIVE, Entry
 from quoit.shard.merging import Take
 from quoit.shard.replay import Position, steps
 
@@ -39,6 +39,8 @@ _BASES_MAX = 8
 """How often a run begins to copy one shard before it gives up."""
 _CATCH_UP_S = 2.0
 """While bases are copied, the logs of the finished ones are read so often, before they are compacted."""
+_WRITES_MAX = 1 << 20
+"""Hardly any entry raises the write counter by more, and nearly every start of a node does."""
 
 
 def create(
@@ -179,6 +181,18 @@ def _until_end(shard: int, entries: list[Entry]) -> list[Entry]:
         if entry.kind == GIVE and int(entry.data) != shard:
             return entries[:count]
     return entries
+
+
+def _may_follow(last: Entry, entry: Entry) -> bool:
+    """False if the entry is probably from another past than `last`, which has the index before it.
+
+    A store that was set back has restarted, so it has begun a term and skipped a random number of versions.
+    In one log, both happen only with or after the empty entry of a new leader."""
+    if entry.term != last.term:
+        return entry.term > last.term and entry.kind == EMPTY
+    if last.kind == entry.kind == EFFECTS:
+        return 0 <= decode_effects(entry.data).seq - decode_effects(last.data).seq <= _WRITES_MAX
+    return True
 
 
 class _Run:
@@ -343,8 +357,7 @@ class _Run:
                 if moment and tip.position.moment >= moment:
                     break
                 part = self.source.log(shard, tip.position.index)
-                if None not in (part.before, tip.check) and part.before != tip.check:
-                    raise Conflict(OTHER_STORE)
+                self._check_continues(tip, part)
                 new = _until_end(shard, part.entries)
                 self._advance(tip, new)
                 entries += new
@@ -369,6 +382,29 @@ class _Run:
             self._put_log(start, entries)
             raise
         self._put_log(start, entries)
+
+    def _check_continues(self, tip: Tip, part: LogPart) -> None:
+        """Raise Conflict if the store has another entry at the tip. If it cannot read that entry, raise Gone
+        if the next one does not fit. That is no proof, so the shard only gets a new base."""
+        if tip.check is None:
+            return
+        if part.before is not None:
+            if part.before != tip.check:
+                raise Conflict(OTHER_STORE)
+        elif part.entries:
+            last = self._entry_at(tip)
+            if last is not None and not _may_follow(last, part.entries[0]):
+                raise Gone(f"shard {tip.position.shard} may have been set back")
+
+    def _entry_at(self, tip: Tip) -> Entry | None:
+        """The entry at the tip, if the previous backup has copied it and its object is whole."""
+        if self.previous is not None and tip in self.previous.tips:
+            for piece in reversed(self.previous.pieces):
+                if piece.start.shard == tip.position.shard and piece.base is None:
+                    with suppress(Damaged):
+                        return self.archive.get(piece.objects[0], list[Entry])[-1]
+                    break
+        return None
 
     def _advance(self, tip: Tip, entries: list[Entry]) -> None:
         """Note what the entries after `tip` say about the slots."""

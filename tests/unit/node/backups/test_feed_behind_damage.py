@@ -27,8 +27,9 @@ def damage(cluster, number):
     """Change a bit in one of those entries, on the leader's disk."""
     cluster.pass_s(5)
     disk = cluster.disks[cluster.leader()]
-    name = [one for one in disk.list() if one.endswith(".log")][-1]
-    disk.flip_at(name, disk.open(name).pread(0, 1 << 22).index(b"<%d>" % number))
+    logs = {one: disk.open(one).pread(0, 1 << 22) for one in disk.list() if one.endswith(".log")}
+    name = [one for one in logs if b"<%d>" % number in logs[one]][-1]
+    disk.flip_at(name, logs[name].index(b"<%d>" % number))
 
 
 @pytest.mark.parametrize(
