@@ -21,6 +21,7 @@ from quoit.data.collections.buckets import Buckets
 from quoit.data.collections.consumers import Consumer, Pending, decode_consumer, decode_pending
 from quoit.data.collections.pages import INLINE_BYTES, NUMBERS, PAGE_BYTES, Collection
 from quoit.data.collections.tree import Inner, Leaf, Tree
+from quoit.data.deadline import counted, sorted_in_runs
 from quoit.data.errors import BatchFull
 from quoit.data.record import STREAM
 from quoit.data.view import View
@@ -207,14 +208,14 @@ class Stream(Collection):
 
     def groups(self) -> list["Group"]:
         """All groups, ordered by name."""
-        found = self.listed(_GROUPS)
+        found = counted(self.listed(_GROUPS), self.view.spend)
         return [Group(self, name, *_decode_group(raw)) for name, raw in found]
 
     def groups_with_consumers(self) -> list[tuple["Group", list[tuple[bytes, Consumer]]]]:
         """All groups, each with what `Group.listed` returns. That would read the names of all groups and
         consumers again for each group."""
         found: dict[bytes, list[tuple[bytes, Consumer]]] = {}
-        for name, raw in self.listed(b""):
+        for name, raw in counted(self.listed(b""), self.view.spend):
             if not name.startswith(_GROUPS):
                 found.setdefault(name[:4], []).append((name[4:], decode_consumer(raw)))
         return [(group, found.get(group.prefix, [])) for group in self.groups()]
@@ -222,12 +223,13 @@ class Stream(Collection):
     def listed(self, prefix: bytes) -> list[tuple[bytes, bytes]]:
         """The items of `names` with a prefix, ordered by name and without the prefix."""
         size = len(prefix)
-        return sorted(
+        items = (
             (name[size:], raw)
             for page in self.names.walk()
             for name, raw in page.items()
             if name.startswith(prefix)
         )
+        return sorted_in_runs(items, self.view.spend)
 
     def create_group(self, name: bytes, last: bytes, read: int) -> "Group":
         """A new group. `Group.save` stores it."""
@@ -335,7 +337,8 @@ class Group:
 
     def listed(self) -> list[tuple[bytes, Consumer]]:
         """(name, consumer) of all saved consumers, ordered by name."""
-        return [(name, decode_consumer(raw)) for name, raw in self.stream.listed(self.prefix)]
+        found = counted(self.stream.listed(self.prefix), self.stream.view.spend)
+        return [(name, decode_consumer(raw)) for name, raw in found]
 
     def remove_consumer(self, name: bytes) -> int:
         """Remove a consumer with its pending entries and return their number."""

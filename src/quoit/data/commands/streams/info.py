@@ -8,6 +8,7 @@ from quoit.data.commands.parse import integer
 from quoit.data.commands.streams.entries import NODE_ENTRIES
 from quoit.data.commands.streams.groups import subcommand, unknown_group, wrong_options
 from quoit.data.commands.streams.ids import MAX_ID, entries_reply, entry_reply, id_reply
+from quoit.data.deadline import counted
 from quoit.data.errors import NO_SUCH_KEY, CommandError
 from quoit.data.table import Context, command
 from quoit.data.view import View
@@ -62,7 +63,8 @@ def xinfo(view: View, args: list[bytes], context: Context) -> bytes:
         raise CommandError(NO_SUCH_KEY)
     proto = context.proto
     if name == b"GROUPS":
-        return resp.array([_facts(_group_facts(group, proto), proto) for group in stream.groups()])
+        each = counted(stream.groups(), view.spend)
+        return resp.array([_facts(_group_facts(group, proto), proto) for group in each])
     if name == b"CONSUMERS":
         group = stream.group(args[3])
         if group is None:
@@ -83,7 +85,7 @@ def xinfo(view: View, args: list[bytes], context: Context) -> bytes:
     entries = entries_reply(islice(stream.walk(ZERO_ID, MAX_ID), count or None))
     groups = [
         _facts(_full_group(group, listed, count or None, proto), proto)
-        for group, listed in stream.groups_with_consumers()
+        for group, listed in counted(stream.groups_with_consumers(), view.spend)
     ]
     return _facts(
         [*_stream_facts(stream), ("entries", entries), ("groups", resp.array(groups))], proto
@@ -128,7 +130,7 @@ def _group_facts(group: Group, proto: int) -> Facts:
 
 def _consumers(group: Group, now_ms: int, proto: int) -> bytes:
     replies: list[bytes] = []
-    for name, consumer in group.listed():
+    for name, consumer in counted(group.listed(), group.stream.view.spend):
         inactive = now_ms - consumer.active_ms if consumer.active_ms >= 0 else -1
         facts = [
             ("name", resp.bulk(name)),
@@ -146,7 +148,7 @@ def _full_group(
     """A group with up to `count` of its pending entries, and as many of each of its consumers."""
     consumers: list[bytes] = []
     own = group.first_of_each(listed, count)
-    for name, consumer in listed:
+    for name, consumer in counted(listed, group.stream.view.spend):
         facts = [
             ("name", resp.bulk(name)),
             ("seen-time", resp.integer(consumer.seen_ms)),
