@@ -8,6 +8,7 @@ from quoit.data.commands.parse import (
     pop_arguments,
     span,
 )
+from quoit.data.deadline import counted
 from quoit.data.errors import NO_SUCH_KEY, SYNTAX, CommandError, wrong_arity
 from quoit.data.table import Context, command, numbered_keys
 from quoit.data.view import View
@@ -18,6 +19,8 @@ __all__ = ["ENDS", "is_left", "lpush", "move", "pop_first_list", "take_values"]
 ENDS = (b"LEFT", b"RIGHT")
 _PER_VALUE = "O(N) with N the number of values"
 _TO_RANK = "O(log N) with N the length of the list"
+_PART_VALUES = 4096
+"""Formatting this many short values takes about a millisecond."""
 
 
 def is_left(end: bytes) -> bool:
@@ -25,6 +28,18 @@ def is_left(end: bytes) -> bool:
     if end.upper() not in ENDS:
         raise CommandError(SYNTAX)
     return end.upper() == b"LEFT"
+
+
+def _values_reply(view: View, values: list[bytes]) -> bytes:
+    """An array of values. Raises Overdue. It formats them in parts, because millions at once would take much
+    more time and memory than reading them has."""
+    if len(values) <= _PART_VALUES:
+        return resp.bulk_array(values)
+    parts = [b"*%d\r\n" % len(values)]
+    for first in range(0, len(values), _PART_VALUES):
+        view.spend(_PART_VALUES)
+        parts.append(resp.bulk_array(values[first : first + _PART_VALUES]).partition(b"\r\n")[2])
+    return b"".join(parts)
 
 
 # Pushing and popping
@@ -124,8 +139,10 @@ def _pop(view: View, args: list[bytes], context: Context, left: bool) -> bytes:
     if not len(values):
         return resp.null(context.proto) if len(args) == 2 else resp.null_array(context.proto)
     taken = take_values(values, count, left)
+    # The reply comes first, because an error could not undo a list that stays open.
+    reply = resp.bulk(taken[0]) if len(args) == 2 else _values_reply(view, taken)
     values.keep_open(0)
-    return resp.bulk(taken[0]) if len(args) == 2 else resp.bulk_array(taken)
+    return reply
 
 
 @command(
@@ -184,7 +201,7 @@ def pop_first_list(
         if len(values):
             taken = take_values(values, count, left)
             values.save()
-            return resp.array([resp.bulk(key), resp.bulk_array(taken)])
+            return resp.array([resp.bulk(key), _values_reply(view, taken)])
     return None
 
 
@@ -255,7 +272,7 @@ def lrange(view: View, args: list[bytes], context: Context) -> bytes:
     """LRANGE key first last: both indexes are included, and negative ones count from the end."""
     first, last = integer(args[2]), integer(args[3])
     values = List(view, context.db, args[1])
-    return resp.bulk_array(values.slice(*span(first, last, len(values))))
+    return _values_reply(view, values.slice(*span(first, last, len(values))))
 
 
 @command("LINDEX", 3, group="list", complexity=_TO_RANK, summary="Returns the value at an index.")
@@ -298,7 +315,7 @@ def lpos(view: View, args: list[bytes], context: Context) -> bytes:
     values = List(view, context.db, args[1])
     found = _ranks(values, args[2], match, abs(count), looked_at)
     if count >= 0:
-        return resp.array([resp.integer(rank) for rank in found])
+        return resp.array([resp.integer(rank) for rank in counted(found, view.spend)])
     return resp.integer(found[0]) if found else resp.null(context.proto)
 
 
