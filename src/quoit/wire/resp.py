@@ -43,6 +43,15 @@ _INTEGER_MAX = 1 << 62
 """Redis formats integral doubles up to this one like integers."""
 _HEADS = [b"\r\n$%d\r\n" % size for size in range(512)]
 """Size -> the bytes between the previous bulk string of an array and the content of the next."""
+_JOINED_MAX = 8192
+"""`bytes.join` needs 80 bytes for each part, which is far more than most parts have."""
+
+
+def _joined(parts: Sequence[bytes]) -> bytes:
+    if len(parts) <= _JOINED_MAX:
+        return b"".join(parts)
+    starts = range(0, len(parts), _JOINED_MAX)
+    return b"".join([b"".join(parts[start : start + _JOINED_MAX]) for start in starts])
 
 
 def bulk(value: bytes) -> bytes:
@@ -78,7 +87,7 @@ def integer(value: int) -> bytes:
 
 def array(parts: Sequence[bytes]) -> bytes:
     """An array of already encoded replies."""
-    return b"*%d\r\n%b" % (len(parts), b"".join(parts))
+    return b"*%d\r\n%b" % (len(parts), _joined(parts))
 
 
 def bulk_array(values: Iterable[bytes]) -> bytes:
@@ -91,7 +100,7 @@ def bulk_array(values: Iterable[bytes]) -> bytes:
     parts = [b""] * (2 * len(sizes))
     parts[::2] = [_HEADS[size] for size in sizes]
     parts[1::2] = values
-    return b"*%d%b\r\n" % (len(sizes), b"".join(parts))
+    return b"*%d%b\r\n" % (len(sizes), _joined(parts))
 
 
 def simple_array(lines: Iterable[str]) -> bytes:
@@ -101,7 +110,7 @@ def simple_array(lines: Iterable[str]) -> bytes:
 
 def mapping(pairs: Sequence[tuple[bytes, bytes]], proto: int) -> bytes:
     """A map of already encoded keys and values in RESP3, a flat array in RESP2."""
-    body = b"".join([part for pair in pairs for part in pair])
+    body = _joined([part for pair in pairs for part in pair])
     if proto == 3:
         return b"%%%d\r\n%b" % (len(pairs), body)
     return b"*%d\r\n%b" % (2 * len(pairs), body)
@@ -109,7 +118,7 @@ def mapping(pairs: Sequence[tuple[bytes, bytes]], proto: int) -> bytes:
 
 def set_(parts: Sequence[bytes], proto: int) -> bytes:
     """A set of already encoded, distinct replies in RESP3, an array in RESP2."""
-    return b"~%d\r\n%b" % (len(parts), b"".join(parts)) if proto == 3 else array(parts)
+    return b"~%d\r\n%b" % (len(parts), _joined(parts)) if proto == 3 else array(parts)
 
 
 def number(value: float) -> bytes:

@@ -43,3 +43,23 @@ def test_a_range_of_short_values_takes_little_memory_for_each(shard):
         tracemalloc.stop()
     assert reply == resp.bulk_array(values)
     assert peak < 60 * LENGTH
+
+
+@pytest.mark.parametrize(
+    ("encode", "head", "each"),
+    [
+        (resp.array, b"*", b"v"),
+        (resp.bulk_array, b"*", b"$1\r\nv\r\n"),
+        (lambda parts: resp.set_(parts, 3), b"~", b"v"),
+    ],
+)
+def test_other_long_replies_take_little_memory_for_each_part(encode, head, each):
+    parts = [b"v"] * LENGTH
+    tracemalloc.start()
+    try:
+        reply = encode(parts)
+        peak = tracemalloc.get_traced_memory()[1]
+    finally:
+        tracemalloc.stop()
+    assert reply == b"%b%d\r\n" % (head, LENGTH) + each * LENGTH
+    assert peak < 70 * LENGTH
