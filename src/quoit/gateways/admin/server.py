@@ -55,7 +55,7 @@ from quoit.gateways.logins import Logins, on_a_thread
 from quoit.runtime.audit import Audit
 from quoit.runtime.chronicler import Chronicler
 from quoit.runtime.connections import PeerConnections
-from quoit.runtime.descriptors import hung_up, others_possible
+from quoit.runtime.descriptors import hung_up, others_possible, unsent_bytes
 from quoit.runtime.encryption import Encryption
 from quoit.runtime.erasure import Erasure
 from quoit.runtime.keepalive import Keepalive
@@ -73,6 +73,8 @@ _IDLE_S = 75.0
 for each request would then use up all that are possible, and health checks would fail."""
 _BODY_S = 75.0
 """How long the body of a request may take to arrive, for the same reason."""
+_UNREAD_S = 75.0
+"""How often a connection checks that its caller has read a part of what waits for it, for the same reason."""
 
 
 class _LateBody(web.RequestPayloadError):
@@ -130,9 +132,7 @@ async def serve_admin(
     add_routes(app, audited(all_routes(host, trust, guard, connect), audit, logins))
     add_page(app)
     app.on_shutdown.append(close)
-    runner = web.AppRunner(
-        app, access_log=None, handle_signals=False, shutdown_timeout=1.0, keepalive_timeout=_IDLE_S
-    )
+    runner = web.AppRunner(app, handle_signals=False, shutdown_timeout=1.0)
     logging.getLogger("aiohttp.server").addFilter(_is_fit_for_the_log)
     await runner.setup()
     http = cast(web.Server, runner.server)
@@ -253,18 +253,51 @@ def _accept(server: web.Server, app: web.Application, /) -> asyncio.BaseProtocol
     node needs for its data."""
     # aiohttp lists a closed connection until its request has ended.
     count = len(server.connections) - app[READS].abandoned - app[WRITES].abandoned
-    if count >= others_possible():
-        return Refused()
-    connection = server()
-    connection.__class__ = _Discreet  # aiohttp has no option for the class.
-    return connection
+    return _Connection(server) if count < others_possible() else Refused()
 
 
-class _Discreet(web.RequestHandler):
-    """A connection that refuses a malformed request without quoting it. aiohttp would quote the faulty line,
-    in which a script in the browser could read the session's cookie."""
+class _Connection(web.RequestHandler):
+    """A connection that ends if its caller stops reading. aiohttp would wait for ever, even after it has
+    closed the transport.
 
-    __slots__ = ()
+    _unsent  the bytes that waited for the caller at the last check; 0 if the transport has drained since
+    _timer   runs the next check
+    """
+
+    __slots__ = ("_timer", "_unsent")
+
+    def __init__(self, server: web.Server) -> None:
+        loop = asyncio.get_running_loop()
+        super().__init__(server, loop=loop, access_log=None, keepalive_timeout=_IDLE_S)  # type: ignore[arg-type]
+        self._unsent = 0
+        self._timer: asyncio.TimerHandle | None = None
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        super().connection_made(transport)
+        self._check_later(cast(asyncio.Transport, transport))
+
+    def connection_lost(self, exc: BaseException | None) -> None:
+        if self._timer is not None:
+            self._timer.cancel()
+        super().connection_lost(exc)
+
+    def resume_writing(self) -> None:
+        self._unsent = 0
+        super().resume_writing()
+
+    def _check_later(self, transport: asyncio.Transport) -> None:
+        self._timer = asyncio.get_running_loop().call_later(_UNREAD_S, self._check, transport)
+
+    def _check(self, transport: asyncio.Transport) -> None:
+        unsent = transport.get_write_buffer_size()
+        if unsent:
+            # The kernel takes more from the transport only after the caller has read a megabyte or so.
+            unsent += unsent_bytes(transport.get_extra_info("socket").fileno())
+        if unsent and unsent == self._unsent:
+            transport.abort()
+        else:
+            self._unsent = unsent
+            self._check_later(transport)
 
     def handle_error(
         self,
@@ -273,6 +306,8 @@ class _Discreet(web.RequestHandler):
         exc: BaseException | None = None,
         message: str | None = None,
     ) -> web.StreamResponse:
+        """Refuse a malformed request without quoting it. aiohttp would quote the faulty line, in which a
+        script in the browser could read the session's cookie."""
         if isinstance(exc, LineTooLong):
             message = "The address or a header is too long. In a browser, delete the cookies of this host."
         elif message is not None:
