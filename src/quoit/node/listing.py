@@ -1,11 +1,13 @@
 """KEYS: collects the names of all keys of a database, a page at a time.
 
 A shard with a million keys needs seconds for all of them. So the client's node asks for pages, and other
-clients' commands run between two of them. All shards are asked at the same time. Like SCAN, this finds every
-key that exists all the time, and it finds no key twice. Later commands of the client wait for the reply.
+clients' commands run between two of them. Each round asks as many shards as the reply probably has room for.
+Like SCAN, this finds every key that exists all the time, and it finds no key twice. Later commands of the
+client wait for the reply.
 """
 
 from collections.abc import Callable
+from itertools import islice
 from typing import Protocol
 
 from quoit.base import limits
@@ -26,6 +28,9 @@ __all__ = ["Listing"]
 _PAGE_KEYS = b"10000"
 """SCAN looks at no more. This takes 10 to 30 ms. With smaller pages, the messages would take longer than the
 search."""
+_FIRST_SHARDS = 16
+"""How many shards the first round asks, when the size of a page is still unknown. The pages of hundreds of
+shards could take gigabytes."""
 _TOO_LARGE = resp.error(TOO_MANY_NAMES)
 
 Ask = Callable[[list[tuple[int, int, list[bytes]]], Callable[[list[bytes]], None]], None]
@@ -57,13 +62,17 @@ class Listing:
 
     item      its only command is KEYS
     shard     the shard for which the dispatcher has accepted the item
-    cursors   (shard, first slot, last slot) -> where its next page begins. Shards that are done are left out
+    cursors   (shard, first slot, last slot) -> where its next page begins. Shards that are done are left out.
+              The shard that has waited longest is first
+    unasked   how many of these have not sent a page yet
+    largest   the length of the largest page so far; 0 before the first one
     pages     the encoded names so far; `count` is their number and `size` their length
-    until_us  when to stop beginning again, because shards have split or merged; 0 while pages arrive
+    until_us  when to stop beginning again, because shards have split or merged; 0 once each has sent a page
     """
 
     __slots__ = (
-        "ask_shards", "count", "cursors", "dispatcher", "item", "pages", "shard", "size", "until_us",
+        "ask_shards", "count", "cursors", "dispatcher", "item", "largest", "pages", "shard", "size",
+        "unasked", "until_us",
     )  # fmt: skip
 
     def __init__(self, dispatcher: Dispatcher, ask: Ask, shard: int, item: Item) -> None:
@@ -74,7 +83,7 @@ class Listing:
         self.until_us = 0
 
     def begin(self) -> None:
-        """Ask all shards of the database for their first pages."""
+        """Begin with the first pages of the database's shards."""
         router, db = self.dispatcher.router, self.item.db
         shards = router.database(db)
         if self.item.origin.led_only:
@@ -89,7 +98,8 @@ class Listing:
             if place[0] in shards
         }
         self.pages: list[bytes] = []
-        self.count = self.size = 0
+        self.count = self.size = self.largest = 0
+        self.unasked = len(self.cursors)
         if self.cursors:
             self._ask()
         else:
@@ -107,9 +117,11 @@ class Listing:
         scan = COMMANDS[b"SCAN"]
         guard = within(scan).name.encode()
         options = [b"MATCH", pattern, b"COUNT", _PAGE_KEYS]
+        room = limits.KEYS_BYTES_MAX - self.size
+        at_once = room // self.largest + 1 if self.largest else _FIRST_SHARDS
         requests = [
             (shard, db, [guard, b"%d" % low, b"%d" % high, b"SCAN", cursor, *options])
-            for (shard, low, high), cursor in self.cursors.items()
+            for (shard, low, high), cursor in islice(self.cursors.items(), at_once)
         ]
         self.ask_shards(requests, self._answered)
 
@@ -122,9 +134,12 @@ class Listing:
         if errors:
             self._failed(errors)
             return
-        self.until_us = 0
+        self.unasked = max(0, self.unasked - len(replies))
+        if not self.unasked:
+            self.until_us = 0
         rights = decode_rights(self.item.args.rights) if self.item.args.rights else None
-        for place, reply in zip(list(self.cursors), replies, strict=True):
+        for place, reply in zip(list(self.cursors), replies, strict=False):
+            self.largest = max(self.largest, len(reply))
             _, _, cursor, head, names = reply.split(b"\r\n", 4)
             if rights is not None and not rights.reads_all:
                 own = OwnPage(rights, self.item.db, 0, 0)
@@ -133,9 +148,8 @@ class Listing:
             self.pages.append(names)
             self.count += int(head[1:])
             self.size += len(names)
-            if cursor == b"0" or int(cursor) >> 32 > place[2]:
-                del self.cursors[place]
-            else:
+            del self.cursors[place]
+            if cursor != b"0" and int(cursor) >> 32 <= place[2]:
                 self.cursors[place] = cursor
         if self.size > limits.KEYS_BYTES_MAX:
             self._finish(_TOO_LARGE)

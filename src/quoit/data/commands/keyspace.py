@@ -163,7 +163,8 @@ def scan(view: View, args: list[bytes], context: Context) -> bytes:
 
     The cursor is the position `slot << 32 | hash` at which the next call starts. Keys with equal positions
     always come in one reply, because a cursor cannot point between them. In a transaction, keys that the
-    user may not see do not count, so that no cursor points at one.
+    user may not see do not count, so that no cursor points at one. A call ends early once its names exceed
+    the limit of KEYS, which consists of such calls.
     """
     start = scan_start(args[1])
     glob, count, type_name = scan_options(args[2:], b"TYPE")
@@ -173,7 +174,7 @@ def scan(view: View, args: list[bytes], context: Context) -> bytes:
         # The cursor would go back to the first slot that this shard has given away.
         raise CommandError(SLOTS_MOVED)
     found: list[bytes] = []
-    seen = expired = 0
+    seen = expired = size = 0
     last = b""
     following = -1
     rights = context.rights
@@ -188,7 +189,8 @@ def scan(view: View, args: list[bytes], context: Context) -> bytes:
                 break
             continue
         head = physical[:HEAD_BYTES]
-        if ((raw and seen >= count) or seen + expired >= _SCAN_COUNT_MAX) and head != last:
+        is_full = seen + expired >= _SCAN_COUNT_MAX or size > limits.KEYS_BYTES_MAX
+        if ((raw and seen >= count) or is_full) and head != last:
             following = position_of(physical)
             break
         last = head
@@ -201,6 +203,7 @@ def scan(view: View, args: list[bytes], context: Context) -> bytes:
         key = physical[HEAD_BYTES:]
         if glob is None or glob.matches(key):
             found.append(key)
+            size += len(key)
     if following < 0:
         following = _next_shard(view, db, start)
     return scan_reply(following, found)

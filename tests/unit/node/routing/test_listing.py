@@ -127,6 +127,30 @@ def test_shards_may_change_again_later():
     assert sorted(names(client.replies[ticket])) == sorted(NAMES)
 
 
+@pytest.mark.parametrize("room", [400, limits.KEYS_BYTES_MAX])
+def test_shards_that_take_turns_list_each_key_once(monkeypatch, room):
+    monkeypatch.setattr(listing, "_FIRST_SHARDS", 1)
+    monkeypatch.setattr(limits, "KEYS_BYTES_MAX", room)
+    cluster, client = filled(4)
+    assert sorted(names(client.ask("KEYS", "*"))) == sorted(NAMES)
+    assert cluster.idle()
+
+
+def test_pages_of_the_first_shards_do_not_prolong_the_wait_for_later_ones(monkeypatch):
+    monkeypatch.setattr(listing, "_FIRST_SHARDS", 1)
+    cluster, client = filled(2)
+    client.node.commands.config = replace(client.node.commands.config, leader_wait_us=50_000)
+    answered = listing.Listing._answered
+
+    def second_has_moved(self, replies):
+        answered(self, [MOVED] if self.pages else replies)
+
+    monkeypatch.setattr(listing.Listing, "_answered", second_has_moved)
+    ticket = client.send("KEYS", "*")
+    cluster.pass_ms(200)
+    assert client.replies[ticket].startswith(b"-TRYAGAIN")
+
+
 LONG_NAMES_BYTES = 4_000_000
 
 
@@ -171,15 +195,17 @@ def test_a_script_stops_listing_at_the_limit(monkeypatch):
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    ("shards", "page_keys"),
+    ("shards", "first_shards", "page_keys"),
     [
-        (1, b"3"),
-        beyond("KEYS checks its limit only after a whole page", 1, b"100"),
-        beyond("KEYS checks its limit only after a page of each shard", 16, b"3"),
+        (1, 1, b"3"),
+        (1, 1, b"100"),
+        (32, 1, b"1"),
+        beyond("KEYS checks its limit only after a page of each of the first shards", 16, 16, b"3"),
     ],
 )
-def test_the_node_stops_listing_near_the_limit(monkeypatch, shards, page_keys):
+def test_the_node_stops_listing_near_the_limit(monkeypatch, shards, first_shards, page_keys):
     client = with_long_names(monkeypatch, shards)
+    monkeypatch.setattr(listing, "_FIRST_SHARDS", first_shards)
     monkeypatch.setattr(listing, "_PAGE_KEYS", page_keys)
     peak, reply = peak_and_reply(client.ask, "KEYS", "*")
     assert reply.startswith(b"-ERR the names of these keys are too large")
