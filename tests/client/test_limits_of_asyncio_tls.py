@@ -12,18 +12,17 @@ import redis
 import uvloop
 
 import quoit
-from tests.client.fake import STAND_STILL, FakeNode
+from tests.client.fake import FakeNode
 from tests.client.test_nodes import pair
 from tests.known_limits import beyond
 from tests.real.nodes import PATIENCE_S
 
 __all__ = ["pair"]
 
-_SENDS_ON = "TLS takes a whole command at once, and a closed stream still sends its buffer"
 _DROPS = "uvloop discards what it has not decrypted when the node hangs up"
 
 
-def _url(node, pair, has_tls):
+def url_of(node, pair, has_tls):
     options = f"protocol=2&socket_connect_timeout={PATIENCE_S}"
     if not has_tls:
         return f"redis://{node.address}?{options}"
@@ -33,31 +32,10 @@ def _url(node, pair, has_tls):
     return f"rediss://{node.address}?{options}&ssl_ca_certs={certificate}"
 
 
-async def _until(condition):
+async def until(condition):
     async with asyncio.timeout(PATIENCE_S):
         while not condition():
             await asyncio.sleep(0.01)
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize("run", [asyncio.run, uvloop.run], ids=["asyncio", "uvloop"])
-@pytest.mark.parametrize("has_tls", [False, beyond(_SENDS_ON, True)])
-def test_a_cancelled_task_does_not_send_the_rest_of_a_large_value(pair, run, has_tls):
-    async def main(node):
-        url = _url(node, pair, has_tls)
-        async with quoit.connect_async(url, single_connection_client=True) as db:
-            own = db.connection._writer.get_extra_info("socket")
-            own.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 64 * 1024)
-            write = asyncio.create_task(db.set("k", bytes(15 * 1024 * 1024)))
-            await _until(lambda: db.connection._unread)
-            write.cancel()
-            await asyncio.wait([write])
-            node.resume.set()
-            await _until(node.ended.is_set)
-
-    with closing(FakeNode(STAND_STILL)) as node:
-        run(main(node))
-    assert node.names == []
 
 
 def _message(size):
@@ -85,11 +63,11 @@ class _Leaving(FakeNode):
 )
 def test_a_slow_subscriber_gets_what_its_node_sent_before_it_hung_up(pair, run, has_tls):
     async def main(node):
-        url, count = _url(node, pair, has_tls), 0
+        url, count = url_of(node, pair, has_tls), 0
         async with quoit.connect_async(url) as db, db.pubsub() as subscriber:
             await subscriber.subscribe("news")
             connection = subscriber.connection
-            await _until(lambda: connection._reader._paused)
+            await until(lambda: connection._reader._paused)
             node.resume.set()
             assert node.ended.wait(PATIENCE_S)
             await asyncio.sleep(0.05)

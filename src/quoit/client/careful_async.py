@@ -12,7 +12,7 @@ import redis
 import redis.asyncio.retry
 
 from quoit.client.clock import real_s
-from quoit.client.duplex import send_in_parts, unread_refusal
+from quoit.client.duplex import is_large, send_in_parts, unread_refusal
 from quoit.client.frozen import Check
 from quoit.client.interrupts import is_own, raise_own
 from quoit.client.kinds import (
@@ -105,9 +105,12 @@ class AsyncCareful(Rule, AsyncConnectionBase):
     has_backlog  whether the latest read has returned a message, so that the parser may have further ones
     check     what finds out whether its subscriber's node is frozen, if that is suspected
     is_spent  whether the pool has replaced the connection, so that nobody else would close it
+    _has_tls  whether the stream is encrypted
+    _may_send_on  whether a retry policy has sent something large last, of which the stream may still have a
+              part. TLS takes it all at once, so sending ends long before the kernel has it
     """
 
-    is_spent = False
+    is_spent = _has_tls = _may_send_on = False
     messages = 0
     has_backlog = False
     check: Check | None = None
@@ -201,7 +204,7 @@ class AsyncCareful(Rule, AsyncConnectionBase):
             reader._loop.call_soon_threadsafe(_abort, writer.transport)
         return True
 
-    async def disconnect(self, *args: Any, **options: Any) -> None:
+    async def disconnect(self, nowait: bool = False, *args: Any, **options: Any) -> None:
         if self._leave_to_other_thread():
             return
         if self.check is not None:
@@ -214,8 +217,12 @@ class AsyncCareful(Rule, AsyncConnectionBase):
             # would go on waiting, and take an element for nobody. TLS sends a message when it closes.
             with contextlib.suppress(OSError):
                 writer.write_eof()
+        elif writer is not None and nowait and self._may_send_on and self._unread > 0:
+            # The task has given up. A closed stream would send the rest, which could overwrite a newer value.
+            _hang_up(writer)
+            _abort(writer.transport)
         try:
-            await super().disconnect(*args, **options)
+            await super().disconnect(nowait, *args, **options)
         except redis.TimeoutError as error:
             # TLS waits for the node's goodbye. The error would keep a subscriber from trying the next node.
             _abort(writer.transport)
@@ -370,7 +377,7 @@ class AsyncCareful(Rule, AsyncConnectionBase):
         self._begin(command, sending, replies, blocks_s)
         if sending is Sent.PIPELINE or self.numbers.skips:
             command = self._with_batch(command)
-        self._is_sending = True
+        self._is_sending, self._may_send_on = True, False
         try:
             if blocks_s:
                 self._extend(blocks_s)
@@ -393,6 +400,7 @@ class AsyncCareful(Rule, AsyncConnectionBase):
             if self._usual_s and not self.is_connected:
                 self._wait_as_usual()
         self._sent = sending
+        self._may_send_on = self._has_tls and self.numbers.busy and is_large(command)
 
     def _has_timed_out(self, end_s: float | None) -> bool:
         """Whether the latest read may have ended because its own time was over at `end_s`."""
