@@ -1500,7 +1500,7 @@ CLIENT_MUTANTS = [
         what="a value ends in encrypted bytes if another thread closes its connection",
         module="quoit.client.tls_socket",
         function="_Socket._decrypt",
-        old="self.read(size, buffer)",
+        old="self._with_descriptor(self.read, size, buffer)",
         new="SSLSocket.recv_into(self, buffer)",
         checks="test",
         test="tests/client/test_closed_while_sending.py"
@@ -1516,6 +1516,17 @@ CLIENT_MUTANTS = [
         checks="test",
         test="tests/client/test_closed_while_sending.py"
         "::test_a_socket_encrypts_for_as_long_as_it_can_send",
+    ),
+    Mutant(
+        id="xTLSFILE1",
+        what="OpenSSL writes the rest of a value into a file that has got its closed descriptor",
+        module="quoit.client.tls_socket",
+        function="_Socket._with_descriptor",
+        old='with self.makefile("rb", buffering=0):',
+        new="if True:",
+        checks="test",
+        test="tests/client/test_descriptors_of_closed_tls_sockets.py"
+        "::test_no_file_gets_the_descriptor_that_openssl_still_uses",
     ),
     Mutant(
         id="xCLOSING5",

@@ -1,12 +1,17 @@
-"""Keeps a TLS socket from bypassing its encryption while another thread closes it.
+"""Keeps a TLS socket from bypassing its encryption, or using another file, while it is being closed.
 
 Python's `SSLSocket.shutdown` turns encryption off first, and lets other threads run before the system has
 shut the socket down. Whatever they send meanwhile, such as a value or a password, goes out as it is. And
 until the socket is closed, they receive encrypted bytes, which a parser takes for the rest of a value.
+
+OpenSSL has its own copy of the descriptor's number, and uses it again after each wait. If another thread or a
+signal handler has closed the socket by then, the number may belong to a file of the program. OpenSSL would
+write the rest of a value into that file, or read from it.
 """
 
 import errno
 import os
+from collections.abc import Callable
 from ssl import SSLSocket
 from typing import Any
 
@@ -22,6 +27,9 @@ class _Socket(SSLSocket):
         super(SSLSocket, self).shutdown(how)
         super().shutdown(how)
 
+    def send(self, data: Any, flags: int = 0) -> Any:
+        return self._with_descriptor(super().send, data, flags)
+
     def recv(self, buflen: int = 1024, flags: int = 0) -> Any:
         return super().recv(buflen, flags) if flags else self._decrypt(buflen, None)
 
@@ -33,11 +41,20 @@ class _Socket(SSLSocket):
     def _decrypt(self, size: int, buffer: Any) -> Any:
         """Like `read`, but after a shutdown this fails as a closed socket does."""
         try:
-            return self.read(size, buffer)
+            return self._with_descriptor(self.read, size, buffer)
         except ValueError as error:
             if self._sslobj is not None:  # type: ignore[attr-defined]
                 raise
             raise OSError(errno.EBADF, os.strerror(errno.EBADF)) from error
+
+    def _with_descriptor(self, call: Callable[..., Any], *args: Any) -> Any:
+        """The result of `call`, during which the descriptor stays open. Python frees it only when the
+        socket's files are closed, too."""
+        with self.makefile("rb", buffering=0):
+            if self._closed:  # type: ignore[attr-defined]
+                # `close` may have looked for files before this one existed.
+                raise OSError(errno.EBADF, os.strerror(errno.EBADF))
+            return call(*args)
 
 
 def keep_encrypted(sock: object) -> None:
