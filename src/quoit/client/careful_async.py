@@ -59,6 +59,16 @@ def _abort(transport: Any) -> bool:
     return has_rest
 
 
+def _may_have_rest(writer: object) -> bool:
+    """Whether this is a real stream that may have unsent data. TLS, which has no `write_eof`, does not count
+    what it has encrypted and passed on."""
+    if not isinstance(writer, asyncio.StreamWriter):
+        return False
+    if not writer.can_write_eof():
+        return True
+    return not writer.is_closing() and writer.transport.get_write_buffer_size() > 0
+
+
 def _hang_up(writer: Any) -> None:
     """Tell the node at once that nothing more comes, even if a forked child has the socket as well. TLS has
     no `write_eof`, and `abort` would cancel that of uvloop."""
@@ -105,12 +115,12 @@ class AsyncCareful(Rule, AsyncConnectionBase):
     has_backlog  whether the latest read has returned a message, so that the parser may have further ones
     check     what finds out whether its subscriber's node is frozen, if that is suspected
     is_spent  whether the pool has replaced the connection, so that nobody else would close it
-    _has_tls  whether the stream is encrypted
     _may_send_on  whether a retry policy has sent something large last, of which the stream may still have a
-              part. TLS takes it all at once, so sending ends long before the kernel has it
+              part. With TLS, and in early releases of Python 3.12 and 3.13, sending ends long before the
+              kernel has it all
     """
 
-    is_spent = _has_tls = _may_send_on = False
+    is_spent = _may_send_on = False
     messages = 0
     has_backlog = False
     check: Check | None = None
@@ -212,15 +222,15 @@ class AsyncCareful(Rule, AsyncConnectionBase):
         if self._is_foreign():
             self._start_anew()
         writer: Any = self._writer
-        if writer is not None and writer.can_write_eof() and not writer.is_closing():
+        if nowait and self._may_send_on and self._unread > 0 and _may_have_rest(writer):
+            # The task has given up. A closed stream would send the rest, which could overwrite a newer value.
+            _hang_up(writer)
+            _abort(writer.transport)
+        elif writer is not None and writer.can_write_eof() and not writer.is_closing():
             # Closing tells the node nothing while a forked child has the socket as well. A blocking command
             # would go on waiting, and take an element for nobody. TLS sends a message when it closes.
             with contextlib.suppress(OSError):
                 writer.write_eof()
-        elif writer is not None and nowait and self._may_send_on and self._unread > 0:
-            # The task has given up. A closed stream would send the rest, which could overwrite a newer value.
-            _hang_up(writer)
-            _abort(writer.transport)
         try:
             await super().disconnect(nowait, *args, **options)
         except redis.TimeoutError as error:
@@ -400,7 +410,7 @@ class AsyncCareful(Rule, AsyncConnectionBase):
             if self._usual_s and not self.is_connected:
                 self._wait_as_usual()
         self._sent = sending
-        self._may_send_on = self._has_tls and self.numbers.busy and is_large(command)
+        self._may_send_on = self.numbers.busy and is_large(command)
 
     def _has_timed_out(self, end_s: float | None) -> bool:
         """Whether the latest read may have ended because its own time was over at `end_s`."""

@@ -520,7 +520,6 @@ class AsyncTlsNodeConnection(TlsFiles, AsyncNodeConnection, AsyncSSLConnection):
     _loaded  the inode, size and time of each certificate file when it was read; None before that
     """
 
-    _has_tls = True
     _loaded: list[tuple[int, int, int]] | None = None
 
     def __init__(self, hosts: Hosts, max_age: float | None = None, **options: Any) -> None:

@@ -72,6 +72,24 @@ def test_a_cancelled_task_does_not_send_the_rest_of_a_large_value(pair, run, wri
     assert [len(command[2]) for command in node.asked if command[0] == b"SET"] == [len("newer")]
 
 
+def test_the_rest_is_dropped_even_if_a_plain_stream_takes_everything_at_once(pair, run):
+    """Early releases of Python 3.12 and 3.13 do that in `writelines`."""
+
+    async def main(node):
+        async with quoit.connect_async(url_of(node, pair, has_tls=False)) as db:
+            connection = await _connection_of(db)
+            connection._writer.transport.set_write_buffer_limits(2 * len(_LARGE))
+            task = asyncio.create_task(_set(db))
+            await until(lambda: connection._unread)
+            await _cancel(task)
+            node.resume.set()
+            await until(node.ended.is_set)
+
+    with closing(FakeNode(STAND_STILL)) as node:
+        run(main(node))
+    assert node.names == []
+
+
 def test_a_write_that_has_timed_out_does_not_send_the_rest_of_a_large_value(pair, run):
     async def main(node):
         async with quoit.connect_async(url_of(node, pair, has_tls=True)) as db:
