@@ -88,3 +88,25 @@ def test_a_child_frees_the_descriptor_on_which_a_thread_of_its_parent_waits(node
     connection.pid, connection._descriptors.reader = os.getppid(), threading.get_ident() + 1
     db.close()
     assert own.fileno() == -1
+
+
+@_PARSERS
+def test_closing_keeps_the_descriptor_of_a_thread_that_waits_for_a_message(node, options):
+    """`get_message` waits in `can_read`."""
+    node.answers.append(b"+PONG\r\n")
+    db = quoit.connect(f"redis://{node.address}", **options)
+    db.ping()
+    connection = db.connection_pool.get_connection()
+    own, parser, descriptors = connection._sock, connection._parser, []
+
+    def wait(timeout):
+        with ThreadPoolExecutor(1) as thread:
+            thread.submit(db.close).result(PATIENCE_S)
+        descriptors.append(own.fileno())
+        raise redis.ConnectionError("closed")
+
+    parser.can_read = wait
+    with pytest.raises(redis.ConnectionError):
+        connection.can_read(timeout=PATIENCE_S)
+    assert descriptors != [-1], "the thread could sleep on another socket until its time-out"
+    assert own.fileno() == -1

@@ -237,7 +237,10 @@ class Careful(Rule, NewsReader):
             # threads could log in at once, or a transaction would go on without its WATCH.
             self.forget_cached()
             return False
+        descriptors, waits = self._descriptors, timeout != 0
         try:
+            if waits:
+                descriptors.reader = get_ident()
             # The owner may send a pipeline meanwhile, for which it does not take the cache's lock.
             if self._unread <= 0 and not timeout and self.is_cached_socket():
                 return self.has_input() and self._unread <= 0
@@ -247,6 +250,10 @@ class Careful(Rule, NewsReader):
             if self.is_connected:
                 raise
             raise redis.ConnectionError("the connection was closed") from None
+        finally:
+            if waits:
+                descriptors.reader = 0
+                descriptors.release()
 
     def _was_hung_up(self) -> bool:
         if super()._was_hung_up():

@@ -17,7 +17,7 @@ __all__ = ["Descriptors"]
 class Descriptors:
     """The descriptors of one connection's sockets.
 
-    reader  the thread that is reading a reply, or 0. It calls `release` afterwards if `kept` is not empty
+    reader  the thread that waits for a reply or a message, or 0. It calls `release` afterwards
     kept    a file for each closed socket that the reader may still wait on. Python frees the descriptor of
             a socket only when its files are closed, too
     """
