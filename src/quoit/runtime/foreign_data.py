@@ -64,9 +64,9 @@ def _has_run(directory: Path) -> bool:
 
 def _is_at_risk(directory: Path) -> bool:
     """Whether an engine would take files in `data` for its own. RocksDB deletes each file `*.trash` when it
-    opens a folder."""
-    has_trash = any(not path.is_dir() for path in matching(directory / "data", "*.trash"))
-    return has_trash or _has(directory, _LIKE_AN_ENGINE)
+    opens a folder, and counts one such as `LOGO.png` among its old messages, which it deletes, too."""
+    found = matching(directory / "data", "*.trash") + matching(directory / "data", "LOG*")
+    return any(not path.is_dir() for path in found) or _has(directory, _LIKE_AN_ENGINE)
 
 
 def _has_lost_current(directory: Path) -> bool:
