@@ -29,7 +29,7 @@ __all__ = ["delete_engine", "keep_foreign_data"]
 _LIKE_AN_ENGINE = (
     "data/[0-9]*.log", "data/*.sst", "data/[0-9]*.blob", "data/[0-9]*.dbtmp", "data/OPTIONS-*", "data/LOG",
     "data/LOG.old*", "data/spare", "data/MANIFEST-*", "data/IDENTITY", "data/rocksdict-config.json",
-    "data/[0-9]*.ldb", "data/METADB-[0-9]*",
+    "data/[0-9]*.ldb", "data/METADB-[0-9]*", "data/archive?[0-9]*.log",
 )  # fmt: skip
 _MANIFEST = re.compile(r"MANIFEST-\d{6,}")
 _OF_A_NODE = ("node.json", "node.json.copy", "nodes.json", "nodes.json.copy")

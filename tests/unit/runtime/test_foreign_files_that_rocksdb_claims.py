@@ -30,3 +30,11 @@ def test_a_folder_whose_name_begins_with_log_is_safe_where_it_is(tmp_path):
     create(tmp_path / "data", ["LOGOS/1.png"])
     start_twice(tmp_path)
     assert files(tmp_path / "data" / "LOGOS") == ["1.png"]
+
+
+@pytest.mark.parametrize("name", ["archive-20240101.log", "archive_5.log"])
+def test_an_archived_log_does_not_make_a_new_engine_look_damaged(tmp_path, name):
+    """RocksDB reads such a name as `archive/5.log`, and creates no database beside it."""
+    create(tmp_path / "data", [name])
+    start_twice(tmp_path)
+    assert files(tmp_path / "data.before-quoit-1") == [name]
