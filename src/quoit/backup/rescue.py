@@ -21,6 +21,7 @@ from quoit.node.rollback_guard import HAD_REACHED, set_back_to
 from quoit.runtime.descriptors import raise_limit
 from quoit.runtime.directory import DirectoryLock
 from quoit.runtime.disk import PatientDisk, RealDisk
+from quoit.runtime.linked_engine import linked_engine
 from quoit.runtime.manifest import check_manifest
 from quoit.runtime.newest_tables import before_torn_record
 from quoit.runtime.nodes_file import ClusterView, config_of, read_view, view_file
@@ -161,8 +162,11 @@ def _open(path: Path, view: ClusterView, opened: ExitStack) -> Survivor:
     data, log = path / "data", PatientDisk(str(path / "log"))
     engine = opened.enter_context(before_torn_record(data, lambda: read_log(log)))
     if engine is None:
-        check_manifest(data)
-        engine = opened.enter_context(closing(RocksEngine(str(data), read_only=True)))
+        try:
+            engine = opened.enter_context(linked_engine(data))
+        except OSError:  # There may be no temporary directory.
+            check_manifest(data)
+            engine = opened.enter_context(closing(RocksEngine(str(data), read_only=True)))
     first = first_places(config_of(view, view.nodes[0]))
     return Survivor(str(path), engine, log, first)
 

@@ -10,9 +10,7 @@ Another program's RocksDB database is refused instead, because that program may 
 import os
 import re
 import shutil
-import tempfile
 from collections.abc import Callable
-from contextlib import closing
 from pathlib import Path
 
 import msgspec
@@ -20,9 +18,8 @@ import msgspec
 from quoit.base.errors import BadRequest, WorldFault
 from quoit.node.inventory import stored_states
 from quoit.runtime.former_peers import has_log
-from quoit.runtime.manifest import check_manifest
+from quoit.runtime.linked_engine import linked_engine
 from quoit.runtime.paths import matching, unused_path
-from quoit.storage.engine import RocksEngine
 
 __all__ = ["delete_engine", "keep_foreign_data"]
 
@@ -77,18 +74,12 @@ def _has_lost_current(directory: Path) -> bool:
 
 
 def _has_shards(folder: Path) -> bool:
-    """Whether the database can be read and has the state of a shard. It is opened through links, because
-    rocksdict writes its settings even into a folder that it only reads."""
-    with tempfile.TemporaryDirectory() as links:
-        for pattern in ("CURRENT", "MANIFEST-*", "*.sst"):
-            for path in matching(folder, pattern):
-                Path(links, path.name).symlink_to(path.absolute())
-        try:
-            check_manifest(Path(links))
-            with closing(RocksEngine(links, read_only=True)) as engine:
-                return bool(stored_states(engine))
-        except (WorldFault, msgspec.DecodeError):
-            return False
+    """Whether the database can be read and has the state of a shard."""
+    try:
+        with linked_engine(folder) as engine:
+            return bool(stored_states(engine))
+    except (WorldFault, msgspec.DecodeError):
+        return False
 
 
 def delete_engine(folder: Path, *, ignore_errors: bool = False) -> None:

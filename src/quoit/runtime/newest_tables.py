@@ -25,6 +25,7 @@ from quoit.runtime.damaged_engine import (
 )
 from quoit.runtime.disk import RealDisk, fault, is_io_error, survived
 from quoit.runtime.gaps import END, can_get
+from quoit.runtime.linked_engine import named_after
 from quoit.runtime.manifest import cut_torn_tail, has_torn_tail
 from quoit.runtime.old_states import has_ended
 from quoit.runtime.own_records import (
@@ -136,13 +137,9 @@ def before_torn_record(
                 engine = one if _lacks_nothing(one, tables, read_log()) else None
         except (EngineDamaged, OSError):
             pass  # The caller opens `data` itself, and gets an error that names it.
-        try:
-            yield engine
-        except (EngineDamaged, DiskFault) as error:
-            if engine is not None:
-                # RocksDB names the link, which does not show whose table is damaged.
-                error.args = (str(error).replace(str(older), str(data)),)
-            raise
+        if engine is not None:
+            opened.enter_context(named_after(data, older))
+        yield engine
 
 
 def _lacks_nothing(engine: RocksEngine, tables: list[str], recovery: Recovery) -> bool:

@@ -9,7 +9,7 @@ import pytest
 from rocksdict import Options, Rdict
 
 from quoit.base.errors import BadRequest, EngineDamaged
-from quoit.runtime import foreign_data
+from quoit.runtime import linked_engine
 from quoit.runtime.damaged_engine import open_damaged
 from quoit.runtime.foreign_data import delete_engine, keep_foreign_data
 from quoit.runtime.lost import note_loss
@@ -188,7 +188,7 @@ def test_a_database_in_which_rocksdb_would_hang_is_refused_unopened(tmp_path, mo
     RocksEngine(str(tmp_path / "data")).close()
     (manifest,) = tmp_path.glob("data/MANIFEST-*")
     manifest.write_bytes(manifest.read_bytes() + b"\5" * 50)  # 5 is a type of recycled logs.
-    monkeypatch.setattr(foreign_data, "RocksEngine", lambda *_, **__: pytest.fail("it would hang"))
+    monkeypatch.setattr(linked_engine, "RocksEngine", lambda *_, **__: pytest.fail("it would hang"))
     with pytest.raises(BadRequest, match="another program, or a damaged one"):
         keep_foreign_data(tmp_path, pytest.fail)
 
