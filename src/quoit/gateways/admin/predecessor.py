@@ -5,6 +5,7 @@ checks are those of `quoit node remove`, and `quoit node recommission` undoes it
 old number, so that a copy of it that arrives late cannot remove the node that has joined with it.
 """
 
+from contextlib import suppress
 from functools import partial
 
 import msgspec
@@ -20,6 +21,10 @@ from quoit.gateways.admin.leaving import check_remove, shards_on
 from quoit.gateways.admin.proposing import agreed
 
 __all__ = ["check_namesake", "remove_predecessor"]
+
+
+class _Moved(Exception):
+    """A newer copy of the record has the old node at another address, so it has not lost its disk."""
 
 
 def check_namesake(member: Member, new: NodeRecord) -> None:
@@ -44,10 +49,14 @@ async def remove_predecessor(member: Member, number: int, new: NodeRecord) -> No
     old = member.cluster.state.node(number)
     if old is None or unfit_node(new):
         return  # The cluster decides whether the new node may join.
-    same_place = (old.host, old.peer_port) == (new.host, new.peer_port)
-    if same_place and old.state not in (JOINING, REMOVED):
-        for to in (DEAD, REMOVED):
-            await agreed(member, partial(_step, member, old, to))
+    if _place(old) == _place(new) and old.state not in (JOINING, REMOVED):
+        with suppress(_Moved):
+            for to in (DEAD, REMOVED):
+                await agreed(member, partial(_step, member, old, to))
+
+
+def _place(node: NodeRecord) -> tuple[str, int]:
+    return node.host, node.peer_port
 
 
 def _step(member: Member, old: NodeRecord, to: str, state: ClusterState) -> SetState:
@@ -55,6 +64,8 @@ def _step(member: Member, old: NodeRecord, to: str, state: ClusterState) -> SetS
     if now is not None and now.state == REMOVED:
         # Another request was faster. Calling the node dead would take it back.
         return SetState(old.id, REMOVED)
+    if now is not None and _place(now) != _place(old):
+        raise _Moved
     if old.id == member.config.node_id or old.id in member.links.connected:
         text = f"{old.name} still runs at {url_host(old.host)}:{old.peer_port}; nothing was changed"
         raise Wrong(error(503, "NOT_YET", text))
