@@ -103,7 +103,7 @@ const ofIts = (n, total, word) => (total === 1 ? `its only ${word}` : `${whole(n
 
 /** What becomes of the shards of a node that does not answer. */
 function without({ shards }) {
-  const cut = sum(shards, (s) => s.state === 'cut'), n = cut || sum(shards, (s) => s.stuck);
+  const cut = sum(shards, (s) => s.state === 'cut' || s.blocked), n = cut || sum(shards, (s) => s.stuck);
   const which = ofIts(n, shards.length, 'shard').replace('its only', 'Its only');
   return cut ? `${which} ${verb(n, 'has', 'have')} stopped.` : n ? `${which} ${verb(n, 'is', 'are')} electing a leader.`
     : `${verb(shards.length, `${which} goes`, 'Its shards go')} on without it.`;
@@ -112,7 +112,7 @@ function without({ shards }) {
 export function NodeView(f) {
   const n = f.nodes.find((one) => one.name === ui.id), time = recent();
   if (!n) return Head({ say: `The cluster has no node ${ui.id}.` });
-  const node = n.name, held = n.shards.length, cut = n.shards.some((s) => s.state === 'cut');
+  const node = n.name, held = n.shards.length, cut = n.shards.some((s) => s.state === 'cut' || s.blocked);
   const noVote = 'As an observer, it has no vote.', noShard = !held && 'It has no shard.';
   const head = n.state === 'joining' ? { say: `${node} is joining.`, rest: 'It has not connected yet.' }
     : n.state === 'dead' ? { say: `${node} is dead.`, rest: n.observer ? noVote : cut ? without(n)

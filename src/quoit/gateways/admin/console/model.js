@@ -101,7 +101,7 @@ const isRemoved = (n) => n.word === 'unknown';
 export function remedy(shards) {
   const gone = [...new Set(shards.flatMap((s) => s.gone))].filter((n) => !isRemoved(n)).sort((a, b) => a.id - b.id);
   if (!gone.length) return 'Start the nodes that do not answer.';
-  const enough = gone.filter((n) => shards.every((s) => s.gone.includes(n) && s.standing + 1 >= s.needs));
+  const enough = gone.filter((n) => shards.every((s) => s.gone.includes(n) && s.standing - s.damaged.length + 1 >= s.needs));
   return enough.length > 1 ? `Start ${names(enough, 'or')} again with its data: one of them is enough.`
     : `Start ${names(enough.length ? enough : gone)} again with ${verb(enough.length || gone.length, 'its', 'their')} data.`;
 }
