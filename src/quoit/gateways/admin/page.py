@@ -24,6 +24,8 @@ turn a string into markup, and cannot be shown inside another page."""
 _UNNEEDED = re.compile(rb"(?m)^ *(// .*|/\*\* [^*\n]*\*/$)?")
 _CSS_SPACE = re.compile(rb"(?<=[{};:,])\s+|\s+(?=[{}])")
 """The space around punctuation. This would also change quoted text, so a test looks at that."""
+_JS_SPACE = re.compile(rb"(?<=\n)\n| (=|===|!==|=>|&&|\|\||\?\?) ")
+"""Empty lines, and the space around operators that do not occur in any text for people."""
 _TYPES = {
     ".html": "text/html",
     ".css": "text/css",
@@ -45,7 +47,7 @@ def compressed_files() -> dict[str, bytes]:
 
 def _shortened(name: str, text: bytes) -> bytes:
     text = _UNNEEDED.sub(b"", text)
-    return _CSS_SPACE.sub(b"", text) if name.endswith(".css") else text.replace(b") => ", b")=>")
+    return _CSS_SPACE.sub(b"", text) if name.endswith(".css") else _JS_SPACE.sub(rb"\1", text)
 
 
 def add_page(app: web.Application) -> None:
