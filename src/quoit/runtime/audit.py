@@ -283,7 +283,7 @@ class Audit:
         if (self.place / self._name).stat().st_size <= self._size:
             return False
         if not self._size:
-            return True
+            return not self._has_refused_lines
         if self._last and not self._has_refused_lines:
             with contextlib.suppress(OSError):  # A bad block in old lines must not refuse new ones.
                 lines = self.read(self._name)

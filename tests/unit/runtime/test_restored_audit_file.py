@@ -31,9 +31,10 @@ def test_a_line_that_was_made_longer_does_not_cost_the_newest_one(tmp_path):
     assert problems(log.fill(1)) == ["n1: line 2 was changed"]
 
 
-@pytest.mark.parametrize("is_restored", [False, True])
-def test_a_refused_line_that_could_not_be_removed_is_replaced(tmp_path, monkeypatch, is_restored):
-    log = restored(tmp_path) if is_restored else Log(tmp_path).fill(7)
+@pytest.mark.parametrize("before", ["lines", "restored lines", "nothing"])
+def test_a_refused_line_that_could_not_be_removed_is_replaced(tmp_path, monkeypatch, before):
+    kept = 0 if before == "nothing" else 7
+    log = restored(tmp_path) if before == "restored lines" else Log(tmp_path).fill(kept)
 
     def fail(*args):
         monkeypatch.setattr(os, "ftruncate", fail)
@@ -43,7 +44,7 @@ def test_a_refused_line_that_could_not_be_removed_is_replaced(tmp_path, monkeypa
     with pytest.raises(NotAudited):
         log.fill(1, by="refused")
     monkeypatch.undo()
-    assert [event["by"] for event in log.fill(1).events()] == ["ada"] * 8
+    assert [event["by"] for event in log.fill(1).events()] == ["ada"] * (kept + 1)
     assert not problems(log)
 
 
