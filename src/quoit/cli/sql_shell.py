@@ -34,8 +34,8 @@ _BARE_ESCAPE = re.compile(r"""'[^']*'|"(?:\\.|[^"\\])*"|(\\)[nrt]|\\.""")
 """Group 1 is the backslash of a tab or a line break outside quotes."""
 _OPENING = re.compile(r"""--|/\*|['"`\[]""")
 _CLOSING = {"/*": "*/", "[": "]"}
-_MARK = re.compile("(?<![^; \t\r])\ufeff")
-"""A byte order mark where a file may begin after `cat` has joined several."""
+_MARKS = re.compile(r"(?:(?<![^; \t\r\f])|(?<=\*/))(\ufeff+)")
+"""Byte order marks where a file may begin after `cat` has joined several. An empty file may have one, too."""
 _OWN_OBJECTS = "from sqlite_master where name not like 'sqlite\\_%' escape '\\' and tbl_name like ?"
 _OF_SHADOW = (
     "tbl_name collate nocase in (select name from temp.pragma_table_list where type = 'shadow' "
@@ -323,11 +323,11 @@ def _without_marks(line: str, closing: str) -> str:
     CREATE TRIGGER behind it, and end the statement inside the body. `closing` is as in `_closing_after`."""
     if "\ufeff" not in line:
         return line
-    first, *others = _MARK.split(line)
+    first, *others = _MARKS.split(line)
     parts = [first]
-    for part in others:
+    for marks, part in zip(others[::2], others[1::2], strict=True):
         closing = _closing_after(parts[-1], closing)
-        parts += ["\ufeff" if closing else "", part]
+        parts += [marks if closing else "", part]
     return "".join(parts)
 
 

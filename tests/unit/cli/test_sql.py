@@ -993,7 +993,7 @@ def test_ctrl_c_ends_the_arguments_even_on_a_terminal(sql, capsys, monkeypatch, 
     assert (code, capsys.readouterr().out) == (130, "1\n")
 
 
-@pytest.mark.parametrize("end", [";\n", ";", "\n; ", "; -- done\n"])
+@pytest.mark.parametrize("end", [";\n", ";", "\n; ", "; -- done\n", "; /* done */", ";\n\ufeff"])
 @pytest.mark.parametrize("bail", ["on", "off"])
 def test_joined_scripts_may_each_begin_with_a_byte_order_mark(sql, capsys, monkeypatch, bail, end):
     """The shell must not end a trigger at its first semicolon, and run the rest of its body."""
@@ -1014,7 +1014,7 @@ def test_joined_scripts_may_each_begin_with_a_byte_order_mark(sql, capsys, monke
 @pytest.mark.parametrize("start", ["", ".prompt > >\n"])
 def test_a_text_in_a_script_keeps_its_byte_order_marks(sql, capsys, monkeypatch, start):
     pytest.importorskip("apsw")
-    value = "a;\ufeff\n\ufeffb;\ufeff\n\ufeff"
+    value = "a;\ufeff\n\ufeff\ufeffb;\ufeff\n*/\ufeff\n\ufeff"
     monkeypatch.setattr(sys, "stdin", io.StringIO(f"{start}select '{value}';\n"))
     assert sql("shop") == 0
     assert capsys.readouterr().out == value + "\n"
