@@ -49,6 +49,8 @@ def steady(path: Path) -> Iterator[IO[bytes]]:
                 path = _copy_with_journals(path, _temporary(stack))
                 file = stack.enter_context(path.open("rb", buffering=0))
                 source = _reading(stack, path.as_uri(), head)
+            if not _pragma(source, "page_count"):
+                raise Unsuitable("it is empty, because its first transaction has not committed")
             _check_length(source, path)
             if (
                 _pragma(source, "page_size") != PAGE_BYTES

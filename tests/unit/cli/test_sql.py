@@ -294,6 +294,22 @@ def test_the_half_transaction_of_a_crashed_program_is_not_imported(sql, tmp_path
     assert (tmp_path / "in.db-journal").exists()
 
 
+@pytest.mark.parametrize("page_size", [4096, 8192])
+def test_a_file_whose_first_commit_has_crashed_is_refused_as_empty(
+    sql, tmp_path, capsys, page_size
+):
+    with closing(sqlite3.connect(tmp_path / "in.db", isolation_level=None)) as live:
+        live.executescript(f"""
+            pragma page_size = {page_size}; pragma cache_size = 1;
+            begin; create table t(x); insert into t values (zeroblob(900000));
+        """)
+        journal = (tmp_path / "in.db-journal").read_bytes()
+        live.execute("commit")
+    (tmp_path / "in.db-journal").write_bytes(journal)
+    assert sql("import", "shop", tmp_path / "in.db", "--replace") == 2
+    assert "it is empty" in capsys.readouterr().err
+
+
 @pytest.mark.parametrize(
     "script",
     ["select 5", "select 5 -- five\n", "\ufeff.mode list\r\n\r\nselect\r\n5;\r\n", "select\n5\n\n"],
