@@ -157,7 +157,8 @@ def sentence(status: dict[str, Any]) -> tuple[bool, str]:
     elif needs_all(status):
         lose = "each write needs all replicas of its shard"
     elif headless:
-        lose = "you can lose no more nodes"  # Only a leader knows which voters have caught up.
+        # Only a leader knows which voters have caught up.
+        lose = "commands that need a missing leader wait or fail, and you can lose no more nodes"
     else:
         heard = {**status, "peers": [peer for peer in peers if peer not in silent]}
         if record and not record_lost:

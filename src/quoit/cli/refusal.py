@@ -17,7 +17,7 @@ If its real directory still exists, as on a disk that is not mounted, start it w
 If not, and a majority of the nodes have their data, replace it.
   With auto_join, just start it with an empty directory. Otherwise:
   1. Run `quoit settings rebalance off`.
-  2. Remove node_id and peers from its settings.
+  2. Remove node_id and peers from its settings; set its ports and zone there instead.
   3. Run `quoit serve --join ANY_NODE` with an empty directory.
      If ANY_NODE is on another machine, get a token there with `quoit node token`.
      If a refused start filled an empty directory, empty it again.

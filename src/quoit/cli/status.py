@@ -7,7 +7,7 @@ from typing import Annotated, Any
 
 import typer
 
-from quoit.base.words import url_host
+from quoit.base.words import count, url_host
 from quoit.cli.admin_client import AdminError, ask
 from quoit.cli.cluster_client import size
 from quoit.cli.health import (
@@ -238,7 +238,7 @@ def _fresh_nodes(admin: str) -> Any:
 
 
 def _troubles(admin: str) -> list[str]:
-    """Lines about what only the overview knows: pauses, disks, links, clocks and drained nodes."""
+    """Lines about what only the overview knows: damage, pauses, disks, links, clocks and drained nodes."""
     try:
         nodes = _fresh_nodes(admin)
     except (OSError, ValueError, AdminError):
@@ -255,7 +255,18 @@ def _troubles(admin: str) -> list[str]:
         for node in nodes
         if node["free"] is not None and node["disk"] and is_almost_full(node["free"], node["disk"])
     ]
-    return [*paused, *full, *_broken_links(nodes), *_wrong_clocks(nodes), *_drained(nodes)]
+    others = [*_broken_links(nodes), *_wrong_clocks(nodes), *_drained(nodes)]
+    return [*_damaged(nodes), *paused, *full, *others]
+
+
+def _damaged(nodes: list[dict[str, Any]]) -> list[str]:
+    """A line for each node with damaged replicas. The table shows only whether a node answers."""
+    return [
+        f"{node['name']} has {count(len(node['damaged']), 'damaged replica')}, which cannot vote until "
+        "healed. Keep its directory, and check its disk."
+        for node in nodes
+        if node.get("damaged")
+    ]
 
 
 def _drained(nodes: list[dict[str, Any]]) -> list[str]:

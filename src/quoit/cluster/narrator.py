@@ -78,6 +78,7 @@ class Narrator:
     _names     node -> its name, also after it was removed
     _full      the nodes whose disks were last said to be almost full
     _paused    the nodes whose clients were last said to be paused
+    _damaged   the nodes that were last said to have damaged replicas
     """
 
     def __init__(self) -> None:
@@ -91,6 +92,7 @@ class Narrator:
         self._names: dict[int, str] = {}
         self._full: set[int] = set()
         self._paused: set[int] = set()
+        self._damaged: set[int] = set()
         self._differed = 0
         self._t = 0.0
 
@@ -104,6 +106,7 @@ class Narrator:
             self._thawed = frame.t
         self._names.update((node.id, node.name) for node in frame.nodes)
         events = [*self._nodes(last, frame), *self._disks(frame), *self._pauses(frame)]
+        events += self._damage(frame)
         if all(shard.id >= 0 for shard in frame.shards):
             events += self._slots(self._mapped or frame, frame)
             self._mapped = frame
@@ -185,6 +188,16 @@ class Narrator:
             elif node.id in self._paused and not node.paused_s and node.clients is not None:
                 self._paused.remove(node.id)
                 yield self._event("note", "good", f"the pause on {node.name} is over", node=node.id)
+
+    def _damage(self, frame: Frame) -> Iterator[Event]:
+        for node in frame.nodes:
+            if node.damaged and node.id not in self._damaged:
+                self._damaged.add(node.id)
+                yield self._event("note", "bad", f"{node.name} has damaged replicas", node=node.id)
+            elif node.id in self._damaged and not node.damaged and node.clients is not None:
+                self._damaged.remove(node.id)
+                text = f"{node.name} reports no more damaged replicas"
+                yield self._event("note", "good", text, node=node.id)
 
     # Shards
 

@@ -35,7 +35,7 @@ def _status(leaders: list[int], up: list[int]) -> dict[str, Any]:
         ([1], [1, 2, 3], True, "The only shard has a leader; 3 of 3 nodes live"),
         ([0], [1], False, "The only shard has no leader; 1 of 3 nodes live"),
         ([1, 0], [1, 2, 3], False, "1 of 2 shards has no leader"),
-        ([0], [1, 2, 3], False, "no leader; 3 of 3 nodes live; you can lose no more nodes."),
+        ([0], [1, 2, 3], False, "no leader; 3 of 3 nodes live; commands that need a missing"),
         ([0, 0], [1], False, "some shards have no quorum and accept no writes or reads."),
         ([1], [1], False, "some shards have no quorum and accept no writes."),
     ],

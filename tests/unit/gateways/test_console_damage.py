@@ -1,7 +1,11 @@
-"""What the console advises while a damaged replica cannot vote."""
+"""What the console and `quoit status` say while a damaged replica cannot vote."""
 
+import msgspec
 import pytest
 
+from quoit.cli import status
+from quoit.cluster.narrator import Narrator
+from quoit.cluster.state import ClusterState
 from tests.unit.cluster.large import large_frame
 from tests.unit.gateways.test_console_scripts import tab
 
@@ -34,3 +38,30 @@ def test_the_page_of_the_missing_voter_does_not_advise_to_replace_it(tab):
     (page,) = tab(script, frame)
     assert "Its only shard has stopped." in page
     assert "keep the directories of the others" in page and "empty directory" not in page
+
+
+def test_the_page_of_the_damaged_voter_does_not_offer_to_take_it_out(tab):
+    script = """
+    await connect();
+    Object.assign(ui, { live: prepare(given), id: 'n2' });
+    await draw(NodeView);
+    """
+    (page,) = tab(script, frame_with_damage(down=(1,)))
+    assert "n2 has damaged replicas." in page and "out of service" not in page
+
+
+def test_status_names_the_damaged_node(monkeypatch):
+    frame = msgspec.to_builtins(frame_with_damage(down=(1,)))
+    monkeypatch.setattr(status, "ask", lambda *_: frame)
+    assert status._troubles("n3:7400")[0].startswith("n2 has 1 damaged replica, which cannot vote")
+
+
+def test_the_events_tell_once_of_damage_and_of_its_end():
+    narrator, texts = Narrator(), []
+    for damaged, down in ((True, ()), (True, ()), (False, (2,)), (True, ()), (False, ())):
+        frame = frame_with_damage(down) if damaged else large_frame(4, 1, down=down)
+        texts += [event.text for event in narrator.tell(frame, ClusterState())]
+    assert [text for text in texts if "damaged" in text] == [
+        "n2 has damaged replicas",
+        "n2 reports no more damaged replicas",
+    ]

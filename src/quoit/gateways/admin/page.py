@@ -24,7 +24,7 @@ turn a string into markup, and cannot be shown inside another page."""
 _UNNEEDED = re.compile(rb"(?m)^ *(// .*|/\*\* [^*\n]*\*/$)?")
 _CSS_SPACE = re.compile(rb"(?<=[{};:,])\s+|\s+(?=[{}])")
 """The space around punctuation. This would also change quoted text, so a test looks at that."""
-_JS_SPACE = re.compile(rb"(?<=\n)\n| (=|===|!==|=>|&&|\|\||\?\?) ")
+_JS_SPACE = re.compile(rb"(?<=\n)\n| (=|===|!==|=>|&&|\|\||\?\?|\?) ")
 """Empty lines, and the space around operators that do not occur in any text for people."""
 _TYPES = {
     ".html": "text/html",

@@ -119,6 +119,7 @@ export function NodeView(f) {
       : held ? `${count(held, 'replica')} of it ${verb(held, 'has', 'have')} not been rebuilt elsewhere.` : 'Other nodes have its data.' }
       : !n.up ? { level: 'warn', say: n.since ? `${node} has been silent for ${span(f.t - n.since)}.` : noAnswer([n]),
         rest: noShard || without(n) }
+        : n.damaged ? { level: 'warn', say: `${node} has damaged replicas.`, rest: 'They cannot vote.', advice: 'Keep its directory, start the nodes that do not answer, and check its disk.' }
         : n.may_stop ? { say: `${node} is ${n.word} and may be stopped.`, rest: n.observer ? noVote
           : noShard || `It ${held > 1 || n.leads ? 'leads' : 'does not lead'} ${ofIts(n.leads, held, 'shard')}.` }
           : n.observer ? { say: `${node} is ${n.word}.`, rest: noVote }
@@ -141,7 +142,7 @@ export function NodeView(f) {
       'With auto_join, start it with an empty directory. Otherwise turn rebalance off, join a new node (quoit node token), decommission this one, and turn rebalance on again.', 'decommission',
       Act('Decommission', { action: 'decommission', node }, `Decommission ${node}`)),
     n.state === 'dead' && !cut && Task('To forget it', 'Do this only if it will not return.', 'remove'),
-    n.up && f.here.length > 1 && Task('To take it out of service',
+    n.up && !(n.damaged && cut) && f.here.length > 1 && Task('To take it out of service',
       n.observer ? 'Decommission it, and then delete its directory. It needs no drain.' : 'Draining lets other nodes lead its shards. Decommissioning also moves its data away.',
       n.state === 'live' && !n.observer ? 'drain' : 'decommission',
       n.state === 'live' && Act('Drain', { action: 'drain', node }, `Drain ${node}`), Act('Decommission', { action: 'decommission', node }, `Decommission ${node}`)),
