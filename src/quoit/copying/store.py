@@ -241,16 +241,21 @@ class Store:
 
     def info(self, *sections: str) -> dict[str, str]:
         """The facts of INFO."""
-        lines = self.call(0, "INFO", *sections).decode(errors="replace").splitlines()
-        return dict(line.split(":", 1) for line in lines if ":" in line)
+        return _info_facts(self.call(0, "INFO", *sections))
 
     def sizes(self) -> dict[int, int]:
-        """The number of keys of each database that has any."""
+        """The number of keys of each database that has any. Raises Unreachable while Redis loads them."""
         if self.is_quoit:
             return {db: size for db in range(_QUOIT_DATABASES) if (size := self.call(db, "DBSIZE"))}
+        # Redis 6 shows only one section at a time. In one pipeline, both describe the same state.
+        state, keyspace = self.run(0, [("INFO", "persistence"), ("INFO", "keyspace")])
+        if isinstance(keyspace, Exception):
+            raise Refused(self.says(keyspace))
+        if isinstance(state, bytes) and _info_facts(state).get("loading") == "1":
+            raise Unreachable(self.says("it is loading its data"))
         return {
             int(name[2:]): int(text.partition(",")[0].removeprefix("keys="))
-            for name, text in self.info("keyspace").items()
+            for name, text in _info_facts(keyspace).items()
             if re.fullmatch(r"db\d+", name)
         }
 
@@ -404,6 +409,11 @@ class Store:
                 raise TooLarge(self.says(f"it is {_TOO_LARGE}; {advice}")) from None
             is_final = isinstance(error, redis.ResponseError) and not _is_passing(error)
             raise (Refused if is_final else Unreachable)(self.says(error)) from None
+
+
+def _info_facts(reply: bytes) -> dict[str, str]:
+    lines = reply.decode(errors="replace").splitlines()
+    return dict(line.split(":", 1) for line in lines if ":" in line)
 
 
 def _run_id(info: dict[str, str]) -> str:
