@@ -431,12 +431,12 @@ def _has_contracts(library: Value | None) -> bool:
 
 
 def _libraries_of(store: Store) -> dict[bytes, Value]:
-    try:
-        reply = store.call(0, "FUNCTION", "LIST", "WITHCODE")
-    except Refused as error:
-        if "unknown command" in str(error):
+    (reply,) = store.run(0, [("FUNCTION", "LIST", "WITHCODE")])
+    if isinstance(reply, Exception):
+        # `says` hides the password, which may be a part of these words.
+        if "unknown command" in str(reply):
             return {}
-        raise
+        raise Refused(store.says(reply))
     return {
         one[b"library_name"]: Value(b"string", one[b"library_code"]) for one in map(facts, reply)
     }
