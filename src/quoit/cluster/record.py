@@ -277,7 +277,7 @@ class ClusterRecord(Service):
         has_leader = self.leads or self.commands.leader_of(META_SHARD) in self.links.connected
         if self.state.nodes and not (has_leader and self.is_current(self.clock.now_us())):
             for peer in self.links.connected:
-                # A peer would take its own version for an announcement of the leader.
+                # A peer of an older release would take its own version for the leader's announcement.
                 self.links.send(peer, self.number, VersionMessage(0))
 
     # The copy
@@ -376,7 +376,8 @@ class ClusterRecord(Service):
             if peer == self.commands.leader_of(META_SHARD):
                 self.awaited = (message.version, now_us)
             self.links.send(peer, self.number, VersionMessage(self.state.version))
-        else:
+        elif peer == self.commands.leader_of(META_SHARD):
+            # Any other peer is asking for a newer copy, because it still takes this node for the leader.
             self.confirmed_us = now_us
 
     def _follow(self, before: ClusterState, after: ClusterState) -> None:

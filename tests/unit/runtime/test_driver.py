@@ -478,7 +478,7 @@ def test_a_removed_node_names_its_directory_apart_from_the_command_that_it_advis
     run(main)
 
 
-def test_a_node_whose_record_may_be_old_stops_no_other_node_for_good(tmp_path):
+def test_a_node_whose_record_may_be_old_stops_no_other_node_for_good(tmp_path, monkeypatch):
     """The cluster may have taken node 2 back while this node was away."""
 
     async def main():
@@ -491,8 +491,10 @@ def test_a_node_whose_record_may_be_old_stops_no_other_node_for_good(tmp_path):
         with pytest.raises(PeerFault, match="may be old"):
             driver.connections.peer_refusal(2, (1, 1, 1))
         record = driver.member.cluster
-        for message in RecordMessage(encode_cluster(state)), VersionMessage(7):
-            record.received(3, msgspec.msgpack.encode(message), driver.clock.now_us())
+        with monkeypatch.context() as patched:
+            patched.setattr(record.commands, "leader_of", lambda shard: 3)
+            for message in RecordMessage(encode_cluster(state)), VersionMessage(7):
+                record.received(3, msgspec.msgpack.encode(message), driver.clock.now_us())
         assert "was removed from the cluster" in driver.connections.peer_refusal(2, (1, 1, 1))
         await driver.stop(grace_s=0)
 
