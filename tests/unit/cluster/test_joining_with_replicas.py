@@ -93,10 +93,10 @@ def join(monkeypatch):
     monkeypatch.setattr(harness, "PeerAddress", partial(harness.PeerAddress, peer_port=PORT))
     monkeypatch.setattr(nodes, "proven_join", lambda request, _: nodes.asked(request, nodes.Joins))
 
-    def ask(site, nonce):
+    def ask(site, nonce, at=0):
         ports = {"peer_port": PORT, "resp_port": 0, "admin_port": 0}
         body = {"name": "n4", "host": site.state.node(1).host, "nonce": nonce, **ports}
-        return site._ask(nodes.NodeRoutes, "join", 0, Request(body))["id"]
+        return site._ask(nodes.NodeRoutes, "join", at, Request(body))["id"]
 
     return ask
 
@@ -113,6 +113,41 @@ def test_a_new_node_with_its_name_and_address_does_not_remove_the_only_copy(join
         join(site, "second")
     assert join(site, "first") == NEW
     site.cluster.start(NEW)
+    site.check_whole()
+
+
+def test_the_only_copy_stays_if_the_asked_node_has_missed_the_first_join(join, monkeypatch):
+    def arrive(request, trust):
+        cluster.release()
+        return nodes.asked(request, nodes.Joins)
+
+    site = Site(4, shards=3, replication_factor=1)
+    cluster = site.cluster
+    site.settings(rebalance=False, split=False)
+    site.wait(2)
+    leader = cluster.leader(META_SHARD)
+    source, asked = cluster.followers(META_SHARD)
+    shard = next(one for one in range(3) if cluster.leader(one) == source)
+    cluster.slow.add((leader, asked))
+    member = cluster.members[leader]
+    version = member.config.version
+    new = NodeRecord(id=NEW, name="n4", version=version, peer_port=PORT, request="first")
+    member.cluster.propose(Join(new), lambda outcome: None)
+    site.until(lambda: site.state.node(NEW))
+    cluster.start(NEW)
+    cluster.disconnect(NEW, leader)
+    cluster.disconnect(NEW, asked)
+    site.wait(1)
+    site.operate("move", shard, NEW, source)
+    site.wait(1)
+    cluster.stop(NEW)
+    assert site.state.node(NEW).state == JOINING
+    assert cluster.members[asked].cluster.state.node(NEW) is None
+
+    monkeypatch.setattr(nodes, "proven_join", arrive)
+    with pytest.raises(Refused, match="still needed"):
+        join(site, "second", asked)
+    cluster.start(NEW)
     site.check_whole()
 
 

@@ -38,7 +38,7 @@ from quoit.gateways.admin.access import is_loopback
 from quoit.gateways.admin.answers import Wrong, as_json, asked, error
 from quoit.gateways.admin.leaving import check_decommission, check_drain, check_remove
 from quoit.gateways.admin.predecessor import check_namesake, remove_predecessor
-from quoit.gateways.admin.proposing import agreed, no_record, proposed
+from quoit.gateways.admin.proposing import agreed, catch_up, no_record, proposed
 from quoit.gateways.admin.routes import Route, errors
 from quoit.gateways.admin.trust import Trust
 from quoit.runtime.options import NodeOptions
@@ -264,6 +264,9 @@ class NodeRoutes:
                 return error(409, "REFUSED", problem)
             if body.replaces and self.trust.is_node(request):
                 await remove_predecessor(self.host.member, body.replaces, record)
+            # An old copy may lack the namesake. `agreed` cannot be used, because the record's leader reports
+            # no number for a guarded join.
+            await catch_up(self.host.member)
             check_namesake(self.host.member, record)
             digest = hashlib.sha256(body.token.encode()).hexdigest() if body.token else ""
             # A token with a fingerprint is worth as much as the secret.

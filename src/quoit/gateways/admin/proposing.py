@@ -5,14 +5,14 @@ from collections.abc import Callable
 
 from aiohttp import web
 
-from quoit.cluster.changes import STALE, Change, Guarded, NotYet, Plain, encode_change
+from quoit.cluster.changes import STALE, Change, Guarded, NotYet, Plain, Raise, encode_change
 from quoit.cluster.member import Member
 from quoit.cluster.record import UNKNOWN, Proposal
 from quoit.cluster.rules import require_readable
 from quoit.cluster.state import ClusterState
 from quoit.gateways.admin.answers import Wrong, error
 
-__all__ = ["agreed", "no_record", "proposed"]
+__all__ = ["agreed", "catch_up", "no_record", "proposed"]
 
 _PATIENCE_S = 5.0
 _LOOK_AGAIN_S = 0.05
@@ -52,6 +52,22 @@ async def agreed(member: Member, judge: Callable[[ClusterState], Plain]) -> Prop
             raise Wrong(
                 error(503, "NOT_YET", "others keep changing the cluster's record; nothing was done")
             )
+
+
+async def catch_up(member: Member) -> None:
+    """Bring this node's copy of the record up to date, by a change without effect. Raises Wrong with the
+    status 503 if that fails."""
+    try:
+        proposal = await proposed(member, Raise(0))
+        if member.cluster.state.version >= proposal.version:
+            return
+    except Wrong as wrong:
+        if wrong.answer.status == 409:
+            return  # The record's leader has a release without levels, and cannot read this change.
+        if wrong.answer.status == 503:
+            raise
+    text = "this node could not get the cluster's newest record; nothing was changed, try again"
+    raise Wrong(error(503, "NOT_YET", text))
 
 
 async def _once(member: Member, change: Change) -> tuple[Proposal, bool]:
