@@ -66,8 +66,8 @@ class Snapshots(Service):
     """The transfers that this node sends.
 
     sending    (shard, peer) -> the transfer
-    queue      (shard, peer) -> when the snapshot was requested; it waits until another transfer has ended,
-               and while the peer's disk is full
+    queue      (shard, peer) -> the term in which the snapshot was requested; it waits until another transfer
+               has ended, and while the peer's disk is full
     refused    (shard, peer) -> until when no other snapshot begins, because the follower refused the first
                chunk of the last one. Another shard there may still have the slots
     behind     (shard, peer) -> until when the log is kept for a follower that has its snapshot and needs the
@@ -144,7 +144,7 @@ class Snapshots(Service):
                 return  # The running transfer is new enough, even if this node was elected again meanwhile.
             del self.sending[key]
             self._release_log(replica, peer)
-        self.queue[key] = now_us
+        self.queue[key] = replica.core.term
         self._begin_next(now_us)
 
     def _begin_next(self, now_us: int) -> None:
@@ -161,9 +161,11 @@ class Snapshots(Service):
             if peer in self.room.full or now_us < self.refused.get((shard, peer), 0):
                 continue
             self.refused.pop((shard, peer), None)
-            del self.queue[shard, peer]
+            term = self.queue.pop((shard, peer))
             replica = self.shards.replicas.get(shard)
-            if replica is None or not replica.core.is_leader:
+            # The follower must have stored the term before its engine gets the data (SharedCore.may_apply).
+            # Only its reply proves that, so a later leadership has to ask for the snapshot again.
+            if replica is None or not replica.core.is_leader or replica.core.term != term:
                 continue
             if peer in self.links.connected:
                 self._begin(replica, peer, now_us)
