@@ -20,11 +20,11 @@ __all__ = ["linked_engine", "named_after"]
 @contextmanager
 def linked_engine(data: Path) -> Iterator[RocksEngine]:
     """The engine in `data`, for reading. Raises OSError if the links cannot be made."""
+    check_manifest(data)  # This needs the spare copies, which get no links.
     with TemporaryDirectory(prefix="quoit-") as name, named_after(data, links := Path(name)):
         for pattern in ("CURRENT", "MANIFEST-*", "*.sst"):
             for path in matching(data, pattern):
                 (links / path.name).symlink_to(path.absolute())
-        check_manifest(links)
         with closing(RocksEngine(name, read_only=True)) as engine:
             yield engine
 
