@@ -1518,14 +1518,14 @@ DISK_MUTANTS = [
     ),
     Mutant(
         id="xOp4",
-        what="one failed read lets CURRENT name an unfinished manifest",
+        what="a new CURRENT names an unfinished manifest",
         module="quoit.runtime.spares",
         function="_name_manifest",
-        old="patiently((data / _CURRENT).read_bytes)",
-        new="(data / _CURRENT).read_bytes()",
+        old=" if is_finished(data / name)",
+        new="",
         checks="test",
-        test="tests/unit/runtime/test_each_failed_operation.py::"
-        "test_no_failed_operation_passes_for_damage_or_absence[power_cut-_name_manifest]",
+        test="tests/unit/runtime/test_unfinished_manifests.py::"
+        "test_a_salvage_passes_over_a_manifest_that_was_never_finished[missing-nothing]",
     ),
     Mutant(
         id="xOp5",

@@ -12,7 +12,7 @@ import structlog
 
 from quoit.base.errors import DiskFault, DiskFull, EngineDamaged
 from quoit.runtime.disk import fault, is_io_error, patiently
-from quoit.runtime.manifest import check_manifest, cut_torn_tail, without_tables
+from quoit.runtime.manifest import check_manifest, cut_torn_tail, is_finished, without_tables
 from quoit.runtime.spares import forget_options, mend
 from quoit.runtime.table_end import find_sessions, renew_ends
 from quoit.storage.api import LOSSES
@@ -81,7 +81,7 @@ def open_damaged(data: Path) -> RocksEngine:
     try:
         forget_options(data)
         sessions = find_sessions(data)
-        mended = mend(data)
+        mended = mend(data, is_finished)
         cut_torn_tail(data)
         check_manifest(data)
         mended += renew_ends(data, sessions)

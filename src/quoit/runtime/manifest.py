@@ -34,7 +34,14 @@ from quoit.runtime.disk import is_io_error, patiently
 from quoit.runtime.paths import exists, matching
 from quoit.runtime.spares import has_all_tables, read_copy
 
-__all__ = ["check_manifest", "cut_torn_tail", "has_torn_tail", "identity_of", "without_tables"]
+__all__ = [
+    "check_manifest",
+    "cut_torn_tail",
+    "has_torn_tail",
+    "identity_of",
+    "is_finished",
+    "without_tables",
+]
 
 _BLOCK_BYTES = 32 * 1024
 _FULL, _FIRST, _MIDDLE, _LAST = 1, 2, 3, 4
@@ -106,6 +113,13 @@ def _is_replaced(path: Path, records: list[_Record]) -> bool:
     number = path.name.removeprefix("MANIFEST-")
     last = next((one.next_file for one in reversed(records) if one.kind in (_FULL, _LAST)), 0)
     return number.isdecimal() and 0 < last <= int(number)
+
+
+def is_finished(path: Path) -> bool:
+    """Whether RocksDB has written enough of this manifest for CURRENT to name it. Raises OSError."""
+    number = int(path.name.removeprefix("MANIFEST-"))
+    records = _records(patiently(path.read_bytes))
+    return any(one.kind in (_FULL, _LAST) and one.next_file > number for one in records)
 
 
 def _has_current(directory: Path) -> bool:

@@ -327,9 +327,10 @@ def read_own(data: Path) -> dict[bytes, bytes]:
     return {} if found is None else msgspec.msgpack.decode(found[1], type=dict[bytes, bytes])
 
 
-def mend(data: Path) -> list[str]:
+def mend(data: Path, is_finished: Callable[[Path], bool] = lambda _: True) -> list[str]:
     """Replace what differs from its copy in the engine's files, and return the names of the files that were
-    repaired. The engine must be closed. Raises OSError."""
+    repaired. The engine must be closed. `is_finished` says whether CURRENT can have named a manifest.
+    Raises OSError."""
     mended = []
     for path in sorted(path for path in data.iterdir() if _is_vital(path.name)):
         # A disk may try for seconds to read a bad sector, and gaps.py reads around it again and again.
@@ -360,7 +361,7 @@ def mend(data: Path) -> list[str]:
         content[start : start + len(copy)] = copy
         replace_whole(original, bytes(content))
         mended.append(path.name)
-    if _name_manifest(data):
+    if _name_manifest(data, is_finished):
         mended.append(_CURRENT)
     if _set_identity_aside(data):
         mended.append(_IDENTITY)
@@ -379,14 +380,16 @@ def _set_identity_aside(data: Path) -> bool:
     return False
 
 
-def _name_manifest(data: Path) -> bool:
+def _name_manifest(data: Path, is_finished: Callable[[Path], bool]) -> bool:
     """Write CURRENT again if it does not name a manifest. Returns whether that was necessary."""
     manifests = _manifests(data)
     with contextlib.suppress(OSError):
         if patiently((data / _CURRENT).read_bytes) in [f"{name}\n".encode() for name in manifests]:
             return False
     if manifests:
-        replace_whole(data / _CURRENT, f"{manifests[-1]}\n".encode())
+        # After a crash, the newest one may be only a beginning.
+        finished = (name for name in reversed(manifests) if is_finished(data / name))
+        replace_whole(data / _CURRENT, f"{next(finished, manifests[-1])}\n".encode())
     return bool(manifests)
 
 
