@@ -425,7 +425,7 @@ class _Any(_FanOut):
 
 class _Scan(_FanOut):
     """Runs SCAN on one shard after the other until it has COUNT keys. As in Redis, one reply is then enough
-    for a database with fewer keys.
+    for a database with fewer keys. It asks no further shard once their names exceed the limit of KEYS.
 
     cursor  where the next shard begins
     count   the COUNT of the client's command
@@ -476,7 +476,7 @@ class _Scan(_FanOut):
             self.found += keys
             self.keys += int(head[1:])
             is_next = self.cursor != b"0" and self._shard_at(self.cursor) != self.shard
-            if is_next and self.keys < self.count:
+            if is_next and self.keys < self.count and len(self.found) <= limits.KEYS_BYTES_MAX:
                 return None
         elif self.cursor == self.args[1]:
             return reply
