@@ -410,12 +410,16 @@ def _guard(guard: Guard, stalls: Stalls | None) -> Any:
 
 @contextlib.contextmanager
 def _limited_wait_for_body(request: web.Request) -> Iterator[None]:
-    """Reading the body raises _LateBody if it is incomplete after _BODY_S. aiohttp would wait for ever."""
+    """Reading the body raises _LateBody if it is incomplete after _BODY_S. aiohttp would wait for ever.
+    It raises ConnectionResetError if the caller has gone before the body was complete."""
 
     def give_up() -> None:
         if not request.content.is_eof():
             request.content.set_exception(_LateBody())
 
+    if request.transport is None and not request.content.is_eof():
+        # aiohttp does this only if the request has begun. Its RuntimeError would be logged like a bug.
+        request.content.set_exception(ConnectionResetError("Connection lost"))
     timer = asyncio.get_running_loop().call_later(_BODY_S, give_up)
     try:
         yield
