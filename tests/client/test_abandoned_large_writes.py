@@ -90,6 +90,26 @@ def test_the_rest_is_dropped_even_if_a_plain_stream_takes_everything_at_once(pai
     assert node.names == []
 
 
+@pytest.mark.parametrize("has_tls", [False, True])
+def test_the_rest_is_dropped_if_the_task_is_cancelled_while_its_client_closes(pair, run, has_tls):
+    async def main(node):
+        db = quoit.connect_async(url_of(node, pair, has_tls))
+        connection = await _connection_of(db)
+        task = asyncio.create_task(_set(db))
+        await until(lambda: connection._unread)
+        closes = asyncio.create_task(db.aclose())
+        while connection.is_connected:
+            await asyncio.sleep(0)
+        await _cancel(task)
+        node.resume.set()
+        await closes
+        await until(node.ended.is_set)
+
+    with closing(FakeNode(STAND_STILL)) as node:
+        run(main(node))
+    assert node.names == []
+
+
 def test_a_write_that_has_timed_out_does_not_send_the_rest_of_a_large_value(pair, run):
     async def main(node):
         async with quoit.connect_async(url_of(node, pair, has_tls=True)) as db:

@@ -222,8 +222,10 @@ class AsyncCareful(Rule, AsyncConnectionBase):
         if self._is_foreign():
             self._start_anew()
         writer: Any = self._writer
-        if nowait and self._may_send_on and self._unread > 0 and _may_have_rest(writer):
-            # The task has given up. A closed stream would send the rest, which could overwrite a newer value.
+        may_give_up = nowait or self.numbers.busy
+        if may_give_up and self._may_send_on and self._unread > 0 and _may_have_rest(writer):
+            # A closed stream would send the rest, which could overwrite a newer value. A task that does not
+            # give up sends its command again.
             _hang_up(writer)
             _abort(writer.transport)
         elif writer is not None and writer.can_write_eof() and not writer.is_closing():
