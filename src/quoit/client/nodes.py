@@ -11,6 +11,7 @@ import re
 import socket
 from contextlib import suppress
 from copy import copy
+from functools import partial
 from stat import S_ISREG
 from typing import Any
 
@@ -31,7 +32,7 @@ from quoit.client.max_age import WITHOUT_DATA, Answers, milliseconds
 from quoit.client.numbers import Numbers
 from quoit.client.patience import TIMEOUT_S
 from quoit.client.place import Place
-from quoit.client.tls_socket import keep_encrypted
+from quoit.client.tls_socket import keep_encrypted, wrap_safely
 
 __all__ = ["Hosts", "TlsFiles", "arguments", "async_arguments"]
 
@@ -427,8 +428,8 @@ class TlsNodeConnection(TlsFiles, NodeConnection, SSLConnection):
     def _wrap_socket_with_ssl(self, sock: socket.socket) -> Any:
         context = tls_contexts.for_threads(self, self.hosts, self._new_context)
         if context is None:
-            return super()._wrap_socket_with_ssl(sock)
-        return context.wrap_socket(sock, server_hostname=self.host)
+            return wrap_safely(super()._wrap_socket_with_ssl, sock)
+        return wrap_safely(partial(context.wrap_socket, server_hostname=self.host), sock)
 
     def _new_context(self) -> Any:
         if self.ca_path and hasattr(self, "_build_ssl_context"):
@@ -437,7 +438,7 @@ class TlsNodeConnection(TlsFiles, NodeConnection, SSLConnection):
             return self._build_ssl_context()
         # redis-py up to 8.1 builds a context only to wrap a socket. An unconnected one has no handshake, so
         # other threads do not wait for this one's node.
-        with socket.socket() as plain, super()._wrap_socket_with_ssl(plain) as wrapped:
+        with socket.socket() as plain, wrap_safely(super()._wrap_socket_with_ssl, plain) as wrapped:
             return wrapped.context
 
 

@@ -7,15 +7,20 @@ until the socket is closed, they receive encrypted bytes, which a parser takes f
 OpenSSL has its own copy of the descriptor's number, and uses it again after each wait. If another thread or a
 signal handler has closed the socket by then, the number may belong to a file of the program. OpenSSL would
 write the rest of a value into that file, or read from it.
+
+While Python wraps a socket, two objects own its descriptor for a moment. After an exception of a signal
+handler, both would close it, and the second one could close a file of the program.
 """
 
 import errno
 import os
 from collections.abc import Callable
+from socket import socket
 from ssl import SSLSocket
+from traceback import walk_tb
 from typing import Any
 
-__all__ = ["keep_encrypted"]
+__all__ = ["keep_encrypted", "wrap_safely"]
 
 _METHODS = ("shutdown", "recv", "recv_into")
 
@@ -68,3 +73,15 @@ def keep_encrypted(sock: object) -> None:
     elif all(getattr(kind, name) is getattr(SSLSocket, name) for name in _METHODS):
         # truststore has a subclass for each context.
         sock.__class__ = type(kind.__name__, (_Socket, kind), {})
+
+
+def wrap_safely(wrap: Callable[[socket], Any], plain: socket) -> Any:
+    """The TLS socket that `wrap` makes of `plain`. After an exception, only one has the descriptor."""
+    try:
+        return wrap(plain)
+    except BaseException as error:
+        for frame, _ in walk_tb(error.__traceback__):
+            made = frame.f_locals.get("self") if frame.f_globals.get("__name__") == "ssl" else None
+            if isinstance(made, SSLSocket) and made.fileno() == plain.fileno() >= 0:
+                made.detach()
+        raise
