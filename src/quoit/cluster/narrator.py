@@ -196,8 +196,9 @@ class Narrator:
                 yield self._event("note", "bad", f"{node.name} has damaged replicas", node=node.id)
             elif node.id in self._damaged and not node.damaged and node.clients is not None:
                 self._damaged.remove(node.id)
+                # That need not be good news, because an older release reports none at all.
                 text = f"{node.name} reports no more damaged replicas"
-                yield self._event("note", "good", text, node=node.id)
+                yield self._event("note", "info", text, node=node.id)
 
     # Shards
 

@@ -66,7 +66,7 @@ async def catch_up(member: Member) -> None:
             return  # The record's leader has a release without levels, and cannot read this change.
         if wrong.answer.status == 503:
             raise
-    text = "this node could not get the cluster's newest record; nothing was changed, try again"
+    text = "this node could not get the cluster's newest record; try again"
     raise Wrong(error(503, "NOT_YET", text))
 
 
