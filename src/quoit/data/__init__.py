@@ -29,7 +29,8 @@ Where it deviates from Redis 7.2, on purpose:
   - RANDOMKEY favours the keys of small shards, and keys that share their `{tag}` with few others.
   - With write-all, or in scripts and transactions over several shards, two nodes can draw the same random
     members within one millisecond.
-  - SCAN looks at no more than 10,000 keys per call, whatever COUNT says, and refuses a negative cursor.
+  - SCAN looks at no more than 10,000 keys per call and shard, whatever COUNT says. It refuses a negative
+    cursor.
   - The cursors of SCAN and its relatives take only digits, and stream IDs take no spaces. Redis also accepts
     the cursor `+1`, and spaces before an ID.
   - Sets have no order, and a hash keeps the order of insertion only until it exceeds about 1 KiB. Redis

@@ -991,7 +991,10 @@ def store_of(client: Client) -> Mock:
         reader.feed(client.ask(*words))
         return reader.gets()
 
-    return Mock(db=None, is_quoit=True, call=call, now_ms=lambda: 0)
+    def run(db: int, commands: list[tuple[str, ...]]) -> list[object]:
+        return [call(db, *words) for words in commands]
+
+    return Mock(db=None, is_quoit=True, call=call, run=run, now_ms=lambda: 0)
 
 
 @pytest.mark.parametrize("names", ["ab", "abcdefghij"])
