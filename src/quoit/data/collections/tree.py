@@ -37,6 +37,9 @@ _INCOMPLETE = (
     "LOST a part of this value was in a damaged part of a disk; delete the key to use it again"
 )
 """After an operator has accepted a loss, pages can be missing that the counts still include."""
+_DEPTH_MAX = 500
+"""Each level doubles the entries that a tree must have had, so only a cycle is deeper. A run that has lost
+its lock can meet one (node/search.py), and its path would take a gigabyte before its time is over."""
 
 _encode = msgspec.msgpack.Encoder().encode
 
@@ -165,6 +168,8 @@ class Tree:
         while isinstance(page, Inner):
             at = max(bisect_right(page.separators, entry) - 1, 0)
             path.append((page, at))
+            if len(path) > _DEPTH_MAX:
+                raise CommandError(_INCOMPLETE)
             page = self._load(page.numbers[at])
         return path, page
 
@@ -270,6 +275,8 @@ class Tree:
         while isinstance(page, Inner):
             child, rank = _place(page.counts, rank, inserting=inserting)
             path.append((page, child))
+            if len(path) > _DEPTH_MAX:
+                raise CommandError(_INCOMPLETE)
             page = self._load(page.numbers[child])
         return path, page, rank
 
