@@ -254,6 +254,12 @@ def _manifests(data: Path) -> list[str]:
     return sorted(names, key=len)
 
 
+def _later_manifests(manifest: Path) -> list[Path]:
+    """The manifests that RocksDB has begun after this one."""
+    data, place = manifest.parent, (len(manifest.name), manifest.name)
+    return [data / name for name in _manifests(data) if (len(name), name) > place]
+
+
 def _start_of_end(table: Path, size: int) -> int | None:
     """Where the records of a table end, or None if the table is not complete yet."""
     with open(table, "rb") as file:
@@ -337,13 +343,15 @@ def mend(data: Path, is_finished: Callable[[Path], bool] = lambda _: True) -> li
         if not _is_readable(path):
             replace_whole(path, bytes(read_around(path)))
             mended.append(path.name)
-    for path in matching(data / _DIRECTORY, "*"):
+    # The newest manifest comes first, because only its repair may show that it is finished.
+    for path in reversed(matching(data / _DIRECTORY, "*")):
         found = _read_spare(path) if _is_vital(path.name) else None
         original = data / path.name
         if found is None:
             continue
-        if path.name.startswith(_MANIFEST) and not exists(original) and _manifests(data):
-            continue  # RocksDB has begun a new one since.
+        is_missing_manifest = path.name.startswith(_MANIFEST) and not exists(original)
+        if is_missing_manifest and any(map(is_finished, _later_manifests(original))):
+            continue  # RocksDB has gone on to a new one since.
         start, copy = found
         if _is_same(original, start, copy) or _is_of_another(original, copy):
             continue
