@@ -12,7 +12,7 @@ from quoit.backup.create import Progress
 from quoit.backup.errors import BackupError, Conflict, Incomplete, NoStore
 from quoit.backup.new_store import build_store
 from quoit.backup.survivors import Remains, Survivor, newest_record
-from quoit.base.errors import BadRequest
+from quoit.base.errors import BadRequest, EngineDamaged
 from quoit.base.slots import META_SHARD
 from quoit.base.words import count
 from quoit.cluster.state import ClusterState
@@ -25,11 +25,12 @@ from quoit.runtime.linked_engine import linked_engine
 from quoit.runtime.manifest import check_manifest
 from quoit.runtime.newest_tables import before_torn_record
 from quoit.runtime.nodes_file import ClusterView, config_of, read_view, view_file
-from quoit.runtime.own_records import read_log
+from quoit.runtime.own_records import is_behind, read_log
 from quoit.runtime.paths import matching, may_exist
 from quoit.runtime.quarantine import lacks_salvaged_data
 from quoit.runtime.record_file import read_record
 from quoit.runtime.sealed_directory import is_encrypted, is_sealed
+from quoit.runtime.spares import read_own
 from quoit.storage.engine import RocksEngine
 from quoit.storage.identity import IDENTITY_FILE
 from quoit.storage.peer_marks import PeerMarks, read_peer_marks
@@ -162,6 +163,7 @@ def _open(path: Path, view: ClusterView, opened: ExitStack) -> Survivor:
     data, log = path / "data", PatientDisk(str(path / "log"))
     engine = opened.enter_context(before_torn_record(data, lambda: read_log(log)))
     if engine is None:
+        _check_newest(data, log)
         try:
             engine = opened.enter_context(linked_engine(data))
         except OSError:  # There may be no temporary directory.
@@ -169,6 +171,16 @@ def _open(path: Path, view: ClusterView, opened: ExitStack) -> Survivor:
             engine = opened.enter_context(closing(RocksEngine(str(data), read_only=True)))
     first = first_places(config_of(view, view.nodes[0]))
     return Survivor(str(path), engine, log, first)
+
+
+def _check_newest(data: Path, log: PatientDisk) -> None:
+    """Raise EngineDamaged if an earlier manifest has taken the place of the newest one, and the log is too
+    old to repeat the flushes that it lacks."""
+    try:
+        check_manifest(data, must_be_newest=True)
+    except EngineDamaged:
+        if is_behind(read_log(log), read_own(data)):
+            raise
 
 
 def _witnesses(survivors: list[Survivor]) -> dict[Survivor, list[Survivor]]:

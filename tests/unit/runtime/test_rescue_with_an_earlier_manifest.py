@@ -1,0 +1,39 @@
+"""`quoit rescue` meets a manifest that has the content of an earlier one."""
+
+import shutil
+
+import pytest
+
+from quoit.backup.rescue import rescue
+from quoit.base.errors import EngineDamaged
+from tests.unit.runtime.test_damage_alone import KEYS, fill, long
+from tests.unit.runtime.test_driver import run
+from tests.unit.runtime.test_outdated_spares import overwrite
+
+pytestmark = pytest.mark.slow
+
+
+def put_back_manifest(tmp_path):
+    """Delete a key, and give the newest manifest the content of the one before. Returns an older log."""
+    run(fill, long(tmp_path))
+    older = shutil.copytree(tmp_path / "n1" / "log", tmp_path / "older log")
+    earlier = next(tmp_path.glob("n1/data/MANIFEST-*")).read_bytes()
+    overwrite(long(tmp_path))
+    (manifest,) = tmp_path.glob("n1/data/MANIFEST-*")
+    manifest.write_bytes(earlier)
+    return older
+
+
+def test_a_rescue_does_not_bring_back_a_key_that_only_the_newest_manifest_deletes(tmp_path):
+    """The log is an older copy, so it can neither repeat the last flush nor show that it is missing."""
+    older = put_back_manifest(tmp_path)
+    shutil.rmtree(tmp_path / "n1" / "log")
+    older.rename(tmp_path / "n1" / "log")
+    with pytest.raises(EngineDamaged, match="earlier manifest"):
+        rescue([tmp_path / "n1"], tmp_path / "new")
+
+
+def test_a_rescue_takes_from_the_log_what_an_earlier_manifest_lacks(tmp_path):
+    put_back_manifest(tmp_path)
+    # `fill` has also written a list.
+    assert rescue([tmp_path / "n1"], tmp_path / "new").keys == KEYS
