@@ -6,6 +6,7 @@ from contextlib import closing
 import pytest
 
 from quoit.runtime.spares import SparedEngine
+from tests.known_limits import limit
 from tests.unit.runtime.test_damage_alone import short
 from tests.unit.runtime.test_driver import run
 from tests.unit.runtime.test_manifest import records
@@ -43,3 +44,14 @@ def test_a_deleted_manifest_returns_beside_an_earlier_one(tmp_path, data, left):
     values, status = read(tmp_path)
     assert values == ["new", "$-1", *VALUES[2:]]
     assert not status.lost
+
+
+@limit("the salvage believes a CURRENT that names a manifest which still exists")
+def test_an_outdated_current_does_not_hide_the_newest_manifest(tmp_path, data):
+    (earlier,) = data.glob("MANIFEST-*")
+    content = earlier.read_bytes()
+    overwrite(short(tmp_path), shortens_log=True)
+    earlier.write_bytes(content)
+    (data / "CURRENT").write_text(f"{earlier.name}\n")
+    run(salvage, tmp_path)
+    assert read(tmp_path)[0] == ["new", "$-1", *VALUES[2:]]
