@@ -288,16 +288,19 @@ class NodeRoutes:
             if action not in _ACTIONS:
                 text = f"there is no action {action!r}; there are: {', '.join(_ACTIONS)}"
                 return error(404, "NO_SUCH_ACTION", text)
-            name = request.match_info["node"]
-            record = find_record(member, member.cluster.state, name)
+            name, number = request.match_info["node"], 0
 
             def judge(state: ClusterState) -> Plain:
-                return change_for(member, state, state.node(record.id) or record, action, body)
+                # In a newer copy of the record, the name may belong to another node.
+                nonlocal number
+                record = find_record(member, state, name)
+                number = record.id
+                return change_for(member, state, record, action, body)
 
             await agreed(member, judge)
         except Wrong as wrong:
             return wrong.answer
-        return as_json(member.cluster.state.node(record.id))
+        return as_json(member.cluster.state.node(number))
 
     async def token(self, request: web.Request) -> web.Response:
         # The cluster's record holds only a digest of the token.
