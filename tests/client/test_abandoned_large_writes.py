@@ -97,8 +97,8 @@ def test_the_rest_is_dropped_if_the_task_is_cancelled_while_its_client_closes(pa
         connection = await _connection_of(db)
         task = asyncio.create_task(_set(db))
         await until(lambda: connection._unread)
-        closes = asyncio.create_task(db.aclose())
-        while connection.is_connected:
+        stream, closes = connection._writer, asyncio.create_task(db.aclose())
+        while not stream.is_closing():
             await asyncio.sleep(0)
         await _cancel(task)
         node.resume.set()
