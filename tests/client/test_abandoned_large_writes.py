@@ -110,6 +110,32 @@ def test_the_rest_is_dropped_if_the_task_is_cancelled_while_its_client_closes(pa
     assert node.names == []
 
 
+@pytest.mark.parametrize("has_tls", [False, True])
+def test_the_rest_is_dropped_if_the_client_closes_while_a_long_pipeline_is_sent(pair, run, has_tls):
+    """Up to 8.1, redis-py closes the stream once more for the cancelled task. With TLS, asyncio cannot abort
+    it after that."""
+
+    async def main(node):
+        db = quoit.connect_async(url_of(node, pair, has_tls))
+        connection = await _connection_of(db)
+        stream, pipeline = connection._writer, db.pipeline(transaction=False).set("k", _LARGE)
+        for _ in range(12):
+            pipeline.set("k", bytes(1024 * 1024))
+        task = asyncio.create_task(pipeline.execute())
+        await until(lambda: stream._protocol._drain_waiters)
+        closes = asyncio.create_task(db.aclose())
+        while not stream.is_closing():
+            await asyncio.sleep(0)
+        await _cancel(task)
+        node.resume.set()
+        await closes
+        await until(node.ended.is_set)
+
+    with closing(FakeNode(STAND_STILL)) as node:
+        run(main(node))
+    assert node.names == []
+
+
 def test_a_write_that_has_timed_out_does_not_send_the_rest_of_a_large_value(pair, run):
     async def main(node):
         async with quoit.connect_async(url_of(node, pair, has_tls=True)) as db:

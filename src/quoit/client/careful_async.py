@@ -223,7 +223,10 @@ class AsyncCareful(Rule, AsyncConnectionBase):
             self._start_anew()
         writer: Any = self._writer
         may_give_up = nowait or self.numbers.busy
-        if may_give_up and self._may_send_on and self._unread > 0 and _may_have_rest(writer):
+        # The sender itself does not wait here. It aborts the stream afterwards, to learn what was left.
+        interrupts_sender = self._is_sending and not nowait
+        is_unfinished = (self._may_send_on or interrupts_sender) and self._unread > 0
+        if may_give_up and is_unfinished and _may_have_rest(writer):
             # A closed stream would send the rest, which could overwrite a newer value. A task that does not
             # give up sends its command again.
             _hang_up(writer)
