@@ -9,6 +9,7 @@ import socket
 import threading
 
 import pytest
+import redis
 
 import quoit
 from tests.client.test_closed_while_sending import node, pair, tls_url
@@ -29,6 +30,8 @@ def time_limit():
 @pytest.mark.slow
 @pytest.mark.parametrize("is_connected", [False, True], ids=["for_the_context", "for_the_node"])
 def test_a_time_limit_closes_no_file_of_the_program(tls_url, time_limit, monkeypatch, is_connected):
+    if not (is_connected or hasattr(redis.SSLConnection, "_wrap_socket_with_ssl")):
+        pytest.skip("this redis-py wraps no socket just for the context")
     detach, numbers = socket.socket.detach, []
 
     def interrupt(sock):
