@@ -335,8 +335,10 @@ class Careful(Rule, NewsReader):
         self._begin(command, sending, replies, blocks_s)
         if sending is Sent.PIPELINE or self.numbers.skips:
             command = self._with_batch(command)
+        descriptors = self._descriptors
         self._is_sending = True
         try:
+            descriptors.sender = get_ident()
             if self._sock is not sock:
                 # A command of a signal handler has opened another connection, which does not count this one.
                 self.disconnect()
@@ -356,6 +358,9 @@ class Careful(Rule, NewsReader):
             raise self._unsent(sending, redis.ConnectionError(CLOSED)) from None
         finally:
             self._is_sending = False
+            descriptors.sender = 0
+            if descriptors.kept:
+                descriptors.release()
             if self._usual_s and not self.is_connected:
                 self._wait_as_usual()
         self._sent = sending

@@ -18,17 +18,18 @@ class Descriptors:
     """The descriptors of one connection's sockets.
 
     reader  the thread that waits for a reply or a message, or 0. It calls `release` afterwards
-    kept    a file for each closed socket that the reader may still wait on. Python frees the descriptor of
+    sender  the same for the thread that sends, which may wait for room in the socket's buffer
+    kept    a file for each closed socket that these may still wait on. Python frees the descriptor of
             a socket only when its files are closed, too
     """
 
     def __init__(self) -> None:
-        self.reader = 0
+        self.reader = self.sender = 0
         self.kept: list[Any] = []
 
     def close(self, sock: Any, disconnect: Callable[[], object]) -> None:
-        """Call `disconnect`, which shuts `sock` down and closes it. If another thread is reading, leave the
-        descriptor to that thread."""
+        """Call `disconnect`, which shuts `sock` down and closes it. If another thread is reading or sending,
+        leave the descriptor to that thread."""
         # gevent and Eventlet wake their readers themselves, and a simulated cluster has no real sockets.
         # A test suite may have replaced `socket.socket` with something that is no class.
         is_standard = getattr(socket.socket, "__module__", None) == "socket"
@@ -42,12 +43,12 @@ class Descriptors:
             disconnect()
         finally:
             self.kept.append(file)
-            if self.reader in (0, get_ident()):
-                self.release()
+            self.release()
 
     def release(self) -> None:
-        """Free the descriptors that were kept. Several threads may call this at once."""
-        while self.kept:
+        """Free the descriptors that were kept, unless another thread may wait on one. Several threads may
+        call this at once."""
+        while self.kept and {self.reader, self.sender} <= {0, get_ident()}:
             try:
                 self.kept.pop().close()
             except (IndexError, OSError) as error:
