@@ -4,6 +4,7 @@ The view and the collections report how much they read and change, and the clock
 work. So short commands never ask it, and a simulation asks it at the same points each time.
 """
 
+from bisect import bisect_right
 from collections.abc import Callable, Iterable, Iterator
 from itertools import islice
 from typing import Any, TypeVar
@@ -19,6 +20,8 @@ WALK_WORK = 64
 """What an iteration over a collection counts, even over an empty one."""
 _RUN = 16_384
 """Sorting this many items takes a few milliseconds."""
+_SAMPLES_PER_RUN = 64
+_SAMPLES_PER_PART = 2 * _SAMPLES_PER_RUN
 
 _Item = TypeVar("_Item")
 
@@ -81,13 +84,41 @@ def sorted_in_runs(
     reverse: bool = False,
 ) -> list[_Item]:
     """Like `sorted`, but reports its work to `spend`, which may raise Overdue. Nothing can interrupt Python's
-    sort, so this sorts short runs first. Merging them in the end is much quicker than sorting all items."""
-    found: list[Any] = []
-    left = iter(items)
+    sort, so this sorts short runs, and then merges them part by part."""
+    runs: list[list[Any]] = []
+    left: Iterator[Any] = iter(items)
     while run := list(islice(left, _RUN)):
         spend(len(run))
-        run.sort(key=key, reverse=reverse)
-        found += run
-    if len(found) > _RUN:
-        found.sort(key=key, reverse=reverse)
+        if reverse:
+            # Reversing both the items and the result keeps equal items in their order.
+            run.reverse()
+        run.sort(key=key)
+        runs.append(run)
+    found = runs[0] if len(runs) == 1 else _merged(runs[::-1] if reverse else runs, spend, key)
+    if reverse:
+        found.reverse()
+    return found
+
+
+def _merged(
+    runs: list[list[Any]], spend: Callable[[int], None], key: Callable[[Any], Any] | None
+) -> list[Any]:
+    """The items of sorted runs, in order. Equal ones keep the order of their runs. Samples of all runs divide
+    them into parts of about the same size (Shi and Schaeffer, "Parallel sorting by regular sampling", 1992).
+    A part is much larger only if most of its items are equal, and those are quick to sort."""
+    samples = [item for run in runs for item in run[:: _RUN // _SAMPLES_PER_RUN]]
+    bounds = sorted(samples if key is None else map(key, samples))
+    found: list[Any] = []
+    starts = [0] * len(runs)
+    for place in range(_SAMPLES_PER_PART, len(bounds) + _SAMPLES_PER_PART, _SAMPLES_PER_PART):
+        part: list[Any] = []
+        for number, run in enumerate(runs):
+            start, end = starts[number], len(run)
+            if place < len(bounds):
+                end = bisect_right(run, bounds[place], start, key=key)
+            part += run[start:end]
+            starts[number] = end
+        spend(len(runs) + len(part))
+        part.sort(key=key)
+        found += part
     return found
