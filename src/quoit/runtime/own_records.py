@@ -31,6 +31,7 @@ from quoit.storage.recovery import look_at
 __all__ = [
     "drop_copies",
     "is_behind",
+    "keep_incomplete",
     "keep_new_history",
     "log_has_all",
     "may_lack_sole_replica",
@@ -100,6 +101,19 @@ def keep_new_history(target: Engine, newest: dict[bytes, bytes]) -> None:
             if not later.origin:
                 # Otherwise the log has later moments, and its replay finds the new origin among them.
                 state.moment = later.moment
+            target.write([([], {key: encode_state(state)})])
+
+
+def keep_incomplete(
+    target: Engine, newest: dict[bytes, bytes], node: int, recovery: Recovery | None
+) -> None:
+    """Mark the replicas as incomplete that are so in the `newest` records of the node, if they have other
+    voters. A digest marks wrong data in this way, and no entry of the log repeats that."""
+    for key, state in _states(target.scan(*OWN_RANGES[0])).items():
+        later = decode_state(newest.get(key))
+        is_marked = later.incomplete and later.applied_index >= state.applied_index
+        if is_marked and _voters(key, state, recovery) not in (None, (node,)):
+            state.incomplete = True
             target.write([([], {key: encode_state(state)})])
 
 

@@ -36,7 +36,13 @@ from quoit.runtime.disk import RealDisk, fault, patiently
 from quoit.runtime.gaps import Gap, common, is_in, overlap, readable_pairs
 from quoit.runtime.logged_records import logged_records
 from quoit.runtime.old_states import advance_states
-from quoit.runtime.own_records import drop_copies, keep_new_history, report_outcomes, restore_own
+from quoit.runtime.own_records import (
+    drop_copies,
+    keep_incomplete,
+    keep_new_history,
+    report_outcomes,
+    restore_own,
+)
 from quoit.runtime.spares import OWN_RANGES
 from quoit.runtime.table_end import keys_behind_damage
 from quoit.storage.api import Engine, Recovery
@@ -98,6 +104,7 @@ def salvage(
             gaps = [gap for gap in common(gaps, USER_RANGES) if overlap([gap], used)]
         if newest:
             keep_new_history(target, newest)
+            keep_incomplete(target, newest, node, recovery)
         states = {marks + key: state for key, state in target.scan(*OWN_RANGES[0])}
         # With a key behind all others, the last table overlaps all earlier ones. So none of these still
         # counts as new after RocksDB has merged the last one.
