@@ -276,7 +276,7 @@ SALVAGE_MUTANTS = [
     ),
     _mutant(
         113, "a rescue ignores a flush that marks a replica", "runtime.newest_tables:before_torn_record",
-        " and not _has_marked_replica(data)", "",
+        " and not has_marked_replica(data)", "",
         _TORN, "test_a_rescue_does_not_ignore_a_flush_that_has_marked_a_replica",
     ),
     _mutant(

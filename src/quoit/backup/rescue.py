@@ -23,7 +23,7 @@ from quoit.runtime.directory import DirectoryLock
 from quoit.runtime.disk import PatientDisk, RealDisk
 from quoit.runtime.linked_engine import linked_engine
 from quoit.runtime.manifest import check_manifest
-from quoit.runtime.newest_tables import before_torn_record
+from quoit.runtime.newest_tables import before_torn_record, has_marked_replica
 from quoit.runtime.nodes_file import ClusterView, config_of, read_view, view_file
 from quoit.runtime.own_records import is_behind, read_log
 from quoit.runtime.paths import matching, may_exist
@@ -174,12 +174,12 @@ def _open(path: Path, view: ClusterView, opened: ExitStack) -> Survivor:
 
 
 def _check_newest(data: Path, log: PatientDisk) -> None:
-    """Raise EngineDamaged if an earlier manifest has taken the place of the newest one, and the log is too
-    old to repeat the flushes that it lacks."""
+    """Raise EngineDamaged if an earlier manifest has taken the place of the newest one, and the log cannot
+    repeat the flushes that it lacks."""
     try:
         check_manifest(data, must_be_newest=True)
     except EngineDamaged:
-        if is_behind(read_log(log), read_own(data)):
+        if has_marked_replica(data) or is_behind(read_log(log), read_own(data)):
             raise
 
 

@@ -38,7 +38,7 @@ from quoit.shard.state import ShardState, decode_state, encode_state, state_key
 from quoit.storage.api import Recovery
 from quoit.storage.engine import RocksEngine
 
-__all__ = ["before_torn_record", "leave_out_newest", "leave_out_torn_record"]
+__all__ = ["before_torn_record", "has_marked_replica", "leave_out_newest", "leave_out_torn_record"]
 
 
 logger = structlog.get_logger("quoit")
@@ -94,7 +94,7 @@ def leave_out_torn_record(data: Path, read_log: Callable[[], Recovery]) -> bool:
     """Cut off a torn end of the manifest if that costs no data, and return whether it was cut off."""
     older = data / "older"
     try:
-        if not has_torn_tail(data) or _has_marked_replica(data):
+        if not has_torn_tail(data) or has_marked_replica(data):
             return False
         shutil.rmtree(older, ignore_errors=True)
         older.mkdir()
@@ -125,7 +125,7 @@ def before_torn_record(
     with contextlib.ExitStack() as opened:
         engine = None
         try:
-            if has_torn_tail(data) and not _has_marked_replica(data):
+            if has_torn_tail(data) and not has_marked_replica(data):
                 older = Path(opened.enter_context(TemporaryDirectory(prefix="quoit-")))
                 tables = [table.name for table in matching(data, "*.sst")]
                 for name in tables:
@@ -162,7 +162,7 @@ def _ignore_old_damage(recovery: Recovery, own: dict[bytes, bytes]) -> None:
             log.damaged = False
 
 
-def _has_marked_replica(data: Path) -> bool:
+def has_marked_replica(data: Path) -> bool:
     """Whether a replica was incomplete at the last flush, according to the spare copy. A digest marks wrong
     data in this way, and no entry of the log repeats that."""
     low, high = OWN_RANGES[0]

@@ -1,11 +1,14 @@
 """`quoit rescue` meets a manifest that has the content of an earlier one."""
 
 import shutil
+from contextlib import closing
 
 import pytest
 
 from quoit.backup.rescue import rescue
 from quoit.base.errors import EngineDamaged
+from quoit.runtime.spares import SparedEngine
+from quoit.shard.state import decode_state, encode_state, state_key
 from tests.unit.runtime.test_damage_alone import KEYS, fill, long
 from tests.unit.runtime.test_driver import run
 from tests.unit.runtime.test_outdated_spares import overwrite
@@ -37,3 +40,19 @@ def test_a_rescue_takes_from_the_log_what_an_earlier_manifest_lacks(tmp_path):
     put_back_manifest(tmp_path)
     # `fill` has also written a list.
     assert rescue([tmp_path / "n1"], tmp_path / "new").keys == KEYS
+
+
+def test_a_rescue_does_not_use_data_that_only_the_newest_manifest_marks_as_wrong(tmp_path):
+    """No entry of the log repeats the mark of a digest."""
+    run(fill, long(tmp_path))
+    data = tmp_path / "n1" / "data"
+    earlier = next(data.glob("MANIFEST-*")).read_bytes()
+    with closing(SparedEngine(str(data))) as engine:
+        state = decode_state(engine.get(state_key(0)))
+        state.incomplete = True
+        engine.write([([], {state_key(0): encode_state(state)})])
+        engine.flush()
+    (manifest,) = data.glob("MANIFEST-*")
+    manifest.write_bytes(earlier)
+    with pytest.raises(EngineDamaged, match="earlier manifest"):
+        rescue([tmp_path / "n1"], tmp_path / "new")
