@@ -22,7 +22,7 @@ from quoit.runtime.descriptors import raise_limit
 from quoit.runtime.directory import DirectoryLock
 from quoit.runtime.disk import PatientDisk, RealDisk
 from quoit.runtime.linked_engine import linked_engine
-from quoit.runtime.manifest import check_manifest
+from quoit.runtime.manifest import check_current, check_manifest
 from quoit.runtime.newest_tables import before_torn_record, has_marked_replica
 from quoit.runtime.nodes_file import ClusterView, config_of, read_view, view_file
 from quoit.runtime.own_records import is_behind, read_log
@@ -178,6 +178,7 @@ def _check_newest(data: Path, log: PatientDisk) -> None:
     repeat the flushes that it lacks."""
     try:
         check_manifest(data, must_be_newest=True)
+        check_current(data)
     except EngineDamaged:
         if has_marked_replica(data) or is_behind(read_log(log), read_own(data)):
             raise

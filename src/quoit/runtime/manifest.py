@@ -25,6 +25,7 @@ import os
 import re
 import struct
 from collections.abc import Iterator
+from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
@@ -32,9 +33,10 @@ from quoit.base.checksum import crc32c
 from quoit.base.errors import EngineDamaged
 from quoit.runtime.disk import is_io_error, patiently
 from quoit.runtime.paths import exists, matching
-from quoit.runtime.spares import has_all_tables, read_copy
+from quoit.runtime.spares import has_all_tables, has_later_copy, read_copy
 
 __all__ = [
+    "check_current",
     "check_manifest",
     "cut_torn_tail",
     "has_torn_tail",
@@ -98,6 +100,16 @@ def check_manifest(directory: Path, *, must_be_newest: bool = False) -> None:
         raise EngineDamaged(
             f"the data in {directory} cannot be opened: {path.name} has the content of an earlier manifest"
         )
+
+
+def check_current(directory: Path) -> None:
+    """Raise EngineDamaged if the spare copies show that CURRENT was set back."""
+    with suppress(OSError):
+        path, content = _read(directory)
+        if content and has_later_copy(path):
+            raise EngineDamaged(
+                f"the data in {directory} cannot be opened: CURRENT names an earlier manifest"
+            )
 
 
 def _meets_recycled_type(data: bytes, at: int) -> bool:

@@ -49,6 +49,7 @@ __all__ = [
     "forget_options",
     "has_all_tables",
     "has_copy",
+    "has_later_copy",
     "mend",
     "read_around",
     "read_copy",
@@ -300,6 +301,11 @@ def _read_spare(path: Path) -> tuple[int, bytes] | None:
 def has_copy(data: Path, name: str) -> bool:
     """Whether there is an intact copy of this file."""
     return _read_spare(data / _DIRECTORY / name) is not None
+
+
+def has_later_copy(manifest: Path) -> bool:
+    """Whether there is a copy of a manifest that RocksDB has begun after this one. Raises OSError."""
+    return bool(_later_manifests(manifest.parent / _DIRECTORY / manifest.name))
 
 
 def has_all_tables(data: Path) -> bool:

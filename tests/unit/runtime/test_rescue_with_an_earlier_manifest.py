@@ -56,3 +56,21 @@ def test_a_rescue_does_not_use_data_that_only_the_newest_manifest_marks_as_wrong
     manifest.write_bytes(earlier)
     with pytest.raises(EngineDamaged, match="earlier manifest"):
         rescue([tmp_path / "n1"], tmp_path / "new")
+
+
+@pytest.mark.parametrize("is_log_older", [False, True])
+def test_a_rescue_does_not_bring_back_a_key_because_current_was_set_back(tmp_path, is_log_older):
+    """RocksDB deletes the earlier manifest in the background, so a crash can leave it."""
+    run(fill, long(tmp_path))
+    node = tmp_path / "n1"
+    older = shutil.copytree(node, tmp_path / "older")
+    overwrite(long(tmp_path))
+    for path in (older / "data" / "CURRENT", *older.glob("data/MANIFEST-*")):
+        shutil.copy(path, node / "data")
+    if is_log_older:
+        shutil.rmtree(node / "log")
+        (older / "log").rename(node / "log")
+        with pytest.raises(EngineDamaged, match="earlier manifest"):
+            rescue([node], tmp_path / "new")
+    else:
+        assert rescue([node], tmp_path / "new").keys == KEYS
