@@ -312,6 +312,10 @@ class _Recovery:
             promised = max(self.promised.get(shard, 0), scan.hard_state.term)
             if not has_forgotten or promised > scan.hard_state.term:
                 scan.must_term = max(scan.must_term, promised)
+            if promised > scan.hard_state.term:
+                # The record of this term is lost, and with write-all no other replica need know of it. Their
+                # leader reaches it only if this replica refuses lower ones.
+                scan.hard_state = HardState(promised, 0)
 
 
 def segment_limits(disk: Disk, numbers: list[int]) -> dict[int, int]:
