@@ -74,8 +74,7 @@ def test_a_client_that_the_program_has_built_gets_its_job(quoit_memory: MemorySt
 
 
 def test_waiting_threads_keep_the_connection_and_then_return_it(quoit_memory: MemoryStore) -> None:
-    # Before redis-py 5.3, the client has no lock, so only one thread may use it.
-    jobs = [b"a", b"b", b"c"] if redis.VERSION >= (5, 3) else [b"a"]
+    jobs = [b"a", b"b", b"c"]
     with quoit_memory.client(max_connections=2) as db, ThreadPoolExecutor(3) as threads:
         for _ in range(5):
             single: Any = db.client()

@@ -7,6 +7,8 @@ that wait for the client's lock.
 """
 
 import asyncio
+import os
+import threading
 from typing import Any
 
 import redis
@@ -15,6 +17,7 @@ from redis.utils import str_if_bytes
 
 from quoit.client.locks import reentrant_lock
 from quoit.client.loop_locks import replace_locks
+from quoit.client.versions import LOCKS_SINGLE_CLIENTS
 
 __all__ = ["AsyncSingleClient", "SingleClient"]
 
@@ -57,12 +60,15 @@ class SingleClient(redis.Redis):
                 if an exception comes before the token was added
     _guard      keeps commands from beginning while the client gives up its connection
     _is_closed  whether `close` was called. As in redis-py, later commands take connections from the pool
+    _turns      process -> the lock for its commands, if redis-py has none. A forked child must not wait for a
+                thread of its parent
     """
 
     def __init__(self, *args: Any, **options: Any) -> None:
         self._calls: set[object] = set()
         self._guard = reentrant_lock()
         self._is_closed = False
+        self._turns: dict[int, threading.RLock] = {}
         self._watch = _Watch()
         super().__init__(*args, **options)
 
@@ -72,7 +78,10 @@ class SingleClient(redis.Redis):
             with self._guard:
                 self._calls.add(call)
                 self._watch.sends(args)
-            return super().execute_command(*args, **options)
+            if LOCKS_SINGLE_CLIENTS or self.connection is None:
+                return super().execute_command(*args, **options)
+            with self._turns.setdefault(os.getpid(), reentrant_lock()):
+                return super().execute_command(*args, **options)
         finally:
             self._calls.discard(call)
             if self._is_closed and (connection := self._give_up_connection()) is not None:

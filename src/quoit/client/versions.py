@@ -37,6 +37,7 @@ else:
 
 __all__ = [
     "ASYNC_OPTIONS",
+    "LOCKS_SINGLE_CLIENTS",
     "NAMELESS",
     "NOT_ENOUGH_DATA",
     "OPENS_UNDER_LOCK",
@@ -552,6 +553,8 @@ _COMMAND_NAME = (
 OPENS_UNDER_LOCK = redis.VERSION < (7, 2)
 """Whether a pool for asyncio may hold its lock during a login. Without the lock, a burst of commands would
 need more connections, and could fail at `max_connections`."""
+LOCKS_SINGLE_CLIENTS = redis.VERSION >= (5, 3)
+"""Whether threads take turns on a synchronous client with a single connection."""
 
 
 _SECRETS = ("password", "username", "ssl_password", "credential_provider")
