@@ -149,6 +149,27 @@ def test_closing_ends_a_pop_that_waits_in_memory_in_another_thread(
 
 
 @pytest.mark.parametrize("single", [False, True])
+def test_closing_succeeds_if_the_pop_in_memory_that_it_wakes_is_faster(
+    start: _Start, quoit_memory: MemoryStore, single: bool
+) -> None:
+    db = quoit_memory.async_client(single_connection_client=single)
+    asyncio.run(db.ping())
+    pop = start(db.blpop("q", 0))
+    start(asyncio.sleep(0)).result(PATIENCE_S)
+    (connection,) = db.connection_pool._in_use_connections
+    channel = connection._channel
+
+    def close() -> None:
+        del channel.close
+        channel.close()
+        pop.exception(PATIENCE_S)
+
+    channel.close = close
+    asyncio.run(db.aclose())
+    assert type(pop.exception(PATIENCE_S)) is redis.ConnectionError
+
+
+@pytest.mark.parametrize("single", [False, True])
 def test_a_pop_in_memory_takes_nothing_after_the_closing_although_its_loop_is_busy(
     start: _Start, quoit_memory: MemoryStore, single: bool
 ) -> None:

@@ -83,7 +83,14 @@ class AsyncMemoryConnection(Common, AsyncConnectionBase, AsyncAbstractConnection
             return
         if self._writer is not None:
             self._keep_state(self._channel)
-        await super().disconnect(*args, **options)
+        try:
+            await super().disconnect(*args, **options)
+        except AttributeError as error:
+            raise_own(error)
+            # Closing has woken a command in another thread, which has disconnected as well. Before 8.2,
+            # redis-py then uses the writer that is gone.
+            if error.obj is not None or error.name not in ("close", "wait_closed"):
+                raise
 
     def _hang_up(self) -> None:
         """Disconnect without the event loop."""
