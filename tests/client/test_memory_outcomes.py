@@ -387,6 +387,12 @@ def test_a_write_whose_client_is_closed_during_the_login_is_known_not_to_have_ru
     assert db.incr("n") == 1
 
 
+with_handlers = pytest.mark.skipif(
+    redis.VERSION < (5, 1), reason="redis-py 5.1 has introduced handlers for invalidations"
+)
+
+
+@with_handlers
 def test_a_write_whose_client_is_closed_during_an_invalidation_has_an_unknown_outcome(
     name: str,
 ) -> None:
@@ -408,6 +414,7 @@ def test_a_write_whose_client_is_closed_during_an_invalidation_has_an_unknown_ou
     asyncio.run(main())
 
 
+@with_handlers
 @pytest.mark.parametrize(
     ("handler_waits", "awaits_task"),
     [(False, False), (True, True), beyond("the handler has to end first", True, False)],
