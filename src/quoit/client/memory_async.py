@@ -188,8 +188,14 @@ class AsyncMemoryConnection(Common, AsyncConnectionBase, AsyncAbstractConnection
                 return reply if handle is None else await handle(reply)
             # redis-py has no cache for asyncio, but the program may have one.
             handle = getattr(self._parser, "invalidation_push_handler_func", None)
-            if handle is not None:
-                await handle(reply)
+            try:
+                if handle is not None:
+                    await handle(reply)
+            except asyncio.CancelledError:
+                # Otherwise a pop would go on waiting, and take an element for nobody.
+                if disconnect_on_error:
+                    await self.disconnect(nowait=True)
+                raise
             if wants_message:
                 return None
 
