@@ -1,6 +1,8 @@
 """A node's directory has moved to another machine. The old machine starts with an empty one and `auto_join`,
 so it asks to replace the node that had its address."""
 
+from unittest.mock import AsyncMock
+
 import pytest
 
 from quoit.base.slots import META_SHARD
@@ -33,6 +35,8 @@ def test_a_node_is_replaced_only_if_the_newest_record_has_it_at_that_address(
 
     monkeypatch.setattr(harness, "PeerAddress", address)
     monkeypatch.setattr(nodes, "proven_join", arrive)
+    # The copy stays old, as if the node had moved only after it was brought up to date.
+    monkeypatch.setattr(nodes, "catch_up", AsyncMock())
     monkeypatch.setattr(Trust, "is_node", lambda self, request: True)
     site = Site(3)
     cluster = site.cluster

@@ -262,11 +262,11 @@ class NodeRoutes:
             # The record's leader checks this too, but one of an older release accepts more hosts.
             if problem := unfit_node(record):
                 return error(409, "REFUSED", problem)
+            # An old copy may lack the namesake, or the predecessor's address. `agreed` cannot be used,
+            # because the record's leader reports no number for a guarded join.
+            await catch_up(self.host.member)
             if body.replaces and self.trust.is_node(request):
                 await remove_predecessor(self.host.member, body.replaces, record)
-            # An old copy may lack the namesake. `agreed` cannot be used, because the record's leader reports
-            # no number for a guarded join.
-            await catch_up(self.host.member)
             check_namesake(self.host.member, record)
             digest = hashlib.sha256(body.token.encode()).hexdigest() if body.token else ""
             # A token with a fingerprint is worth as much as the secret.
