@@ -463,7 +463,10 @@ class _Run:
             if base is None or base.base is None or base.base.origin != head.origin:
                 return None
             is_used = any(piece.start.shard == shard for piece in self.pieces)
-            fits = base.moment > self.after and base.start.index < head.position.index
+            # A restore takes a shard's pieces in their order, so none may go back behind the ones before it.
+            tips = self.previous.tips if self.previous else []
+            copied = next((tip.position.index for tip in tips if tip.position.shard == shard), 0)
+            fits = base.moment > self.after and copied <= base.start.index < head.position.index
             if fits and not is_used and self._has_been_at(base.base):
                 for stored in base.objects:
                     self.archive.get(stored, msgspec.Raw)
