@@ -10,7 +10,8 @@ from quoit.data.commands.parse import (
     long_double,
     negatable,
 )
-from quoit.data.commands.values import values_reply
+from quoit.data.commands.values import array_in_parts, values_reply
+from quoit.data.deadline import counted
 from quoit.data.errors import NOT_A_FLOAT, OVERFLOW, SYNTAX, CommandError, wrong_arity
 from quoit.data.longdouble import format_number, total
 from quoit.data.table import Context, command
@@ -303,10 +304,10 @@ def hrandfield(view: View, args: list[bytes], context: Context) -> bytes:
     fields = _open(view, args, context)
     drawn = fields.sample(count, with_values=with_values) if len(fields) else []
     if not with_values:
-        return resp.bulk_array([name for name, _ in drawn])
+        return array_in_parts(view, [name for name, _ in drawn])
     if context.proto == 2:
-        return resp.bulk_array([part for pair in drawn for part in pair])
-    return resp.array([resp.bulk_array(pair) for pair in drawn])
+        return array_in_parts(view, [part for pair in drawn for part in pair])
+    return resp.array([resp.bulk_array(pair) for pair in counted(drawn, view.spend)])
 
 
 @command(

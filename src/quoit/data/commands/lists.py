@@ -8,6 +8,7 @@ from quoit.data.commands.parse import (
     pop_arguments,
     span,
 )
+from quoit.data.commands.values import array_in_parts
 from quoit.data.deadline import counted
 from quoit.data.errors import NO_SUCH_KEY, SYNTAX, CommandError, wrong_arity
 from quoit.data.table import Context, command, numbered_keys
@@ -19,8 +20,6 @@ __all__ = ["ENDS", "is_left", "lpush", "move", "pop_first_list", "take_values"]
 ENDS = (b"LEFT", b"RIGHT")
 _PER_VALUE = "O(N) with N the number of values"
 _TO_RANK = "O(log N) with N the length of the list"
-_PART_VALUES = 4096
-"""Formatting this many short values takes about a millisecond."""
 
 
 def is_left(end: bytes) -> bool:
@@ -28,18 +27,6 @@ def is_left(end: bytes) -> bool:
     if end.upper() not in ENDS:
         raise CommandError(SYNTAX)
     return end.upper() == b"LEFT"
-
-
-def _values_reply(view: View, values: list[bytes]) -> bytes:
-    """An array of values. Raises Overdue. It formats them in parts, because millions at once would take much
-    more time and memory than reading them has."""
-    if len(values) <= _PART_VALUES:
-        return resp.bulk_array(values)
-    parts = [b"*%d\r\n" % len(values)]
-    for first in range(0, len(values), _PART_VALUES):
-        view.spend(_PART_VALUES)
-        parts.append(resp.bulk_array(values[first : first + _PART_VALUES]).partition(b"\r\n")[2])
-    return b"".join(parts)
 
 
 # Pushing and popping
@@ -140,7 +127,7 @@ def _pop(view: View, args: list[bytes], context: Context, left: bool) -> bytes:
         return resp.null(context.proto) if len(args) == 2 else resp.null_array(context.proto)
     taken = take_values(values, count, left)
     # The reply comes first, because an error could not undo a list that stays open.
-    reply = resp.bulk(taken[0]) if len(args) == 2 else _values_reply(view, taken)
+    reply = resp.bulk(taken[0]) if len(args) == 2 else array_in_parts(view, taken)
     values.keep_open(0)
     return reply
 
@@ -201,7 +188,7 @@ def pop_first_list(
         if len(values):
             taken = take_values(values, count, left)
             values.save()
-            return resp.array([resp.bulk(key), _values_reply(view, taken)])
+            return resp.array([resp.bulk(key), array_in_parts(view, taken)])
     return None
 
 
@@ -272,7 +259,7 @@ def lrange(view: View, args: list[bytes], context: Context) -> bytes:
     """LRANGE key first last: both indexes are included, and negative ones count from the end."""
     first, last = integer(args[2]), integer(args[3])
     values = List(view, context.db, args[1])
-    return _values_reply(view, values.slice(*span(first, last, len(values))))
+    return array_in_parts(view, values.slice(*span(first, last, len(values))))
 
 
 @command("LINDEX", 3, group="list", complexity=_TO_RANK, summary="Returns the value at an index.")

@@ -5,6 +5,8 @@ from collections.abc import Callable
 from quoit.data.collections import Map
 from quoit.data.commands.keyspace import scan_filter, scan_options, scan_reply, scan_start
 from quoit.data.commands.parse import at_least, negatable
+from quoit.data.commands.values import array_in_parts
+from quoit.data.deadline import counted
 from quoit.data.errors import SYNTAX, BatchFull, CommandError
 from quoit.data.record import SET
 from quoit.data.table import Context, Handler, command, numbered_keys
@@ -24,6 +26,11 @@ _NAMES_PER_GET = 8
 def _open(view: View, args: list[bytes], context: Context) -> Map:
     """The set args[1]."""
     return Map(view, context.db, args[1], SET)
+
+
+def _set_reply(view: View, names: list[bytes], proto: int) -> bytes:
+    """A set of members. Raises Overdue, because formatting them takes as long as reading them."""
+    return resp.set_([resp.bulk(name) for name in counted(names, view.spend)], proto)
 
 
 # One set
@@ -114,7 +121,7 @@ def spop(view: View, args: list[bytes], context: Context) -> bytes:
         members.discard(drawn)
         members.save()
     if len(args) == 3:
-        return resp.set_([resp.bulk(name) for name in drawn], context.proto)
+        return _set_reply(view, drawn, context.proto)
     return resp.bulk(drawn[0]) if drawn else resp.null(context.proto)
 
 
@@ -133,7 +140,7 @@ def srandmember(view: View, args: list[bytes], context: Context) -> bytes:
     members = _open(view, args, context)
     drawn = [name for name, _ in members.sample(count)] if len(members) else []
     if len(args) == 3:
-        return resp.bulk_array(drawn)
+        return array_in_parts(view, drawn)
     return resp.bulk(drawn[0]) if drawn else resp.null(context.proto)
 
 
@@ -263,7 +270,7 @@ def _reader(combine: _Combine) -> Handler:
     def read(view: View, args: list[bytes], context: Context) -> bytes:
         """SINTER key [key ...]: the members. The same for SUNION and SDIFF."""
         found = combine(_sets(view, args[1:], context))
-        return resp.set_([resp.bulk(name) for name in found], context.proto)
+        return _set_reply(view, found, context.proto)
 
     return read
 

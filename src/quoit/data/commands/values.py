@@ -1,16 +1,20 @@
-"""The values that a command names one by one, as MGET does.
+"""Replies with many values.
 
-A short command can name one large value thousands of times, so their sum has a limit: that of the replies of
-a whole transaction.
+A short command such as MGET can name one large value thousands of times, so their sum has a limit: that of
+the replies of a whole transaction.
 """
 
 from collections.abc import Iterable
 
 from quoit.base import limits
 from quoit.data.errors import CommandError
+from quoit.data.view import View
 from quoit.wire import resp
 
-__all__ = ["Room", "bounded", "too_large", "values_reply"]
+__all__ = ["Room", "array_in_parts", "bounded", "too_large", "values_reply"]
+
+_PART_VALUES = 4096
+"""Formatting this many short values takes about a millisecond."""
 
 
 def too_large() -> CommandError:
@@ -54,3 +58,15 @@ def values_reply(values: Iterable[bytes | None], proto: int) -> bytes:
     """An array with null for missing values. Raises CommandError if the values exceed the limit."""
     null = resp.null(proto)
     return resp.array([null if value is None else resp.bulk(value) for value in bounded(values)])
+
+
+def array_in_parts(view: View, values: list[bytes]) -> bytes:
+    """An array of values. Raises Overdue. It formats them in parts, because millions at once would take much
+    more time and memory than reading them has."""
+    if len(values) <= _PART_VALUES:
+        return resp.bulk_array(values)
+    parts = [b"*%d\r\n" % len(values)]
+    for first in range(0, len(values), _PART_VALUES):
+        view.spend(_PART_VALUES)
+        parts.append(resp.bulk_array(values[first : first + _PART_VALUES]).partition(b"\r\n")[2])
+    return b"".join(parts)

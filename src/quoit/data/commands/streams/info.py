@@ -147,14 +147,15 @@ def _full_group(
 ) -> Facts:
     """A group with up to `count` of its pending entries, and as many of each of its consumers."""
     consumers: list[bytes] = []
+    spend = group.stream.view.spend
     own = group.first_of_each(listed, count)
-    for name, consumer in counted(listed, group.stream.view.spend):
+    for name, consumer in counted(listed, spend):
         facts = [
             ("name", resp.bulk(name)),
             ("seen-time", resp.integer(consumer.seen_ms)),
             ("active-time", resp.integer(consumer.active_ms)),
             ("pel-count", resp.integer(consumer.pending)),
-            ("pending", resp.array([_delivery(pair) for pair in own[name]])),
+            ("pending", resp.array([_delivery(pair) for pair in counted(own[name], spend)])),
         ]
         consumers.append(_facts(facts, proto))
     pending = [
