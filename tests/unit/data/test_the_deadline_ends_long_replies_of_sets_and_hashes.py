@@ -11,26 +11,26 @@ LENGTH = 5_000
 
 
 @pytest.mark.parametrize(
-    ("command", "proto", "name"),
+    ("command", "proto"),
     [
-        (f"HRANDFIELD k {LENGTH} WITHVALUES", 3, "bulk_array"),
-        (f"HRANDFIELD k {LENGTH} WITHVALUES", 2, "bulk_array"),
-        (f"HRANDFIELD k {LENGTH}", 2, "bulk_array"),
-        (f"SRANDMEMBER k {LENGTH}", 2, "bulk_array"),
-        (f"SPOP k {LENGTH}", 2, "bulk"),
-        ("SUNION k", 2, "bulk"),
-        ("SINTER k", 3, "bulk"),
-        ("SDIFF k", 2, "bulk"),
+        (f"HRANDFIELD k {LENGTH} WITHVALUES", 3),
+        (f"HRANDFIELD k {LENGTH} WITHVALUES", 2),
+        (f"HRANDFIELD k {LENGTH}", 2),
+        (f"SRANDMEMBER k {LENGTH}", 2),
+        (f"SPOP k {LENGTH}", 2),
+        ("SUNION k", 2),
+        ("SINTER k", 3),
+        ("SDIFF k", 2),
     ],
 )
-def test_the_deadline_ends_a_reply_of_many_members(shard, monkeypatch, command, proto, name):
+def test_the_deadline_ends_a_reply_of_many_members(shard, monkeypatch, command, proto):
     if command.startswith("H"):
         shard.run("HSET", "k", *range(2 * LENGTH))
     else:
         shard.run("SADD", "k", *range(LENGTH))
     shard.proto = proto
     shard.view.begin_batch(shard.now_ms, shard.seq, shard.counts)
-    calls = pass_deadline_in(shard, monkeypatch, resp, name)
+    calls = pass_deadline_in(shard, monkeypatch, resp, "bulk_array")
     assert shard.handle(command.encode().split()).startswith(OVERDUE)
     assert len(calls) < 600
     assert shard.view.finish() is None

@@ -6,7 +6,6 @@ from quoit.data.collections import Map
 from quoit.data.commands.keyspace import scan_filter, scan_options, scan_reply, scan_start
 from quoit.data.commands.parse import at_least, negatable
 from quoit.data.commands.values import array_in_parts
-from quoit.data.deadline import counted
 from quoit.data.errors import SYNTAX, BatchFull, CommandError
 from quoit.data.record import SET
 from quoit.data.table import Context, Handler, command, numbered_keys
@@ -30,7 +29,8 @@ def _open(view: View, args: list[bytes], context: Context) -> Map:
 
 def _set_reply(view: View, names: list[bytes], proto: int) -> bytes:
     """A set of members. Raises Overdue, because formatting them takes as long as reading them."""
-    return resp.set_([resp.bulk(name) for name in counted(names, view.spend)], proto)
+    array = array_in_parts(view, names)
+    return b"~" + array[1:] if proto == 3 else array
 
 
 # One set
