@@ -138,6 +138,9 @@ class ShardScan:
 
     def finish(self) -> None:
         """Drop compacted entries. If entries are missing that were not compacted, the shard is damaged."""
+        if self.must_term > self.hard_state.term:
+            # Earlier builds have recorded such a term without adopting it (recovery._mark_damaged).
+            self.hard_state = HardState(self.must_term, 0)
         self._note_past()
         index, _ = self.compacted
         if index >= self.base:
