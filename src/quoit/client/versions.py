@@ -28,6 +28,7 @@ from redis.connection import AbstractConnection, ConnectionPool
 from redis.exceptions import ClusterDownError
 
 from quoit.client.interrupts import raise_own
+from quoit.client.locks import reentrant_lock
 
 if TYPE_CHECKING:
     _Async = AsyncAbstractConnection
@@ -290,6 +291,11 @@ _RENEWALS_RAISE = redis.VERSION < (8, 2)
 connection. So the connection closes instead, and asks its provider at the next login."""
 
 
+_SUBSCRIBERS_WAIT_FOR_THEMSELVES = (5, 3) <= redis.VERSION < (6, 4)
+"""Whether a synchronous PubSub sends under a lock that is not reentrant. If it has to connect again for that,
+it needs the same lock to renew its subscriptions."""
+
+
 def _check_alive(cause: BaseException | None) -> None:
     """Raise ConnectionError if the `cause` of a time-out is that TCP has given the connection up."""
     if cause is not None and cause.args == ("Timeout reading from socket",):
@@ -373,6 +379,15 @@ class ConnectionBase(_Rules, _Sync):
             (usual or super()._deregister_connect_callback)(callback)
 
         _deregister_connect_callback = deregister_connect_callback
+
+    if not TYPE_CHECKING and _SUBSCRIBERS_WAIT_FOR_THEMSELVES:
+
+        def register_connect_callback(self, callback: Any) -> None:
+            # A PubSub calls this before it first takes its lock.
+            owner = subscriber_behind(callback)
+            if owner is not None and not hasattr(owner._lock, "_is_owned"):
+                owner._lock = reentrant_lock()
+            super().register_connect_callback(callback)
 
     if not TYPE_CHECKING and (_LISTENERS_TIME_OUT or _MISSES_DEATHS):
 
