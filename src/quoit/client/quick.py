@@ -54,16 +54,17 @@ class QuickPool(PoolBase):
     def __init__(self, *args: Any, **options: Any) -> None:
         super().__init__(*args, **options)
         self.quick = self.cache is None and hasattr(self.connection_class, "is_ready")
-        if NEEDS_GUARD:
-            self._guard_locks(options)
+        self._replace_locks(options)
 
-    def _guard_locks(self, options: dict[str, Any]) -> None:
+    def _replace_locks(self, options: dict[str, Any]) -> None:
         """Replace the locks of what the pool has created. What the program has passed may be in use."""
         if options.get("event_dispatcher") is None:
+            # In redis-py 7, this lock is not reentrant, and a signal handler or a finalizer can release a
+            # connection while its thread releases another one.
             events: Any = self._event_dispatcher
             events._lock = reentrant_lock()
         is_own = options.get("cache") is None and options.get("cache_factory") is None
-        if is_own and (entries := locking_entries(self.cache)) is not None:
+        if NEEDS_GUARD and is_own and (entries := locking_entries(self.cache)) is not None:
             entries._lock = reentrant_lock()
 
     def reset(self) -> None:
