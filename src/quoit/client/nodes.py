@@ -321,9 +321,12 @@ class NodeConnection(_Node, Careful, Connection):
     _stalls  the number of its node's stalls when the connection was opened
     _cached_failures  the number of its node's failures when the connection was opened, or last emptied the
              cache because of one
+    _logins  how many logins are under way. Each thread of a subscriber connects if it finds no connection
+    _patience  the `socket_timeout` from before these logins
     """
 
-    _stalls = _cached_failures = 0
+    _stalls = _cached_failures = _logins = 0
+    _patience: float | None = None
 
     def __init__(self, hosts: Hosts, max_age: float | None = None, **options: Any) -> None:
         self.hosts = hosts
@@ -380,11 +383,13 @@ class NodeConnection(_Node, Careful, Connection):
         if self._usual_s:
             # The program has ended a blocking command with `disconnect`.
             self._wait_as_usual()
-        # A node that hangs still accepts connections, so the login needs a short time-out as well.
-        patience = self.socket_timeout
+        present = self.socket_timeout
+        patience = self._patience = self._patience if self._logins else present
+        self._logins += 1
         try:
-            self.socket_timeout = self.socket_connect_timeout
             for host in self._addresses():
+                # A node that hangs still accepts connections, so the login needs a short time-out as well.
+                self.socket_timeout = self.socket_connect_timeout
                 self.host, self.port = host
                 self._failures = self._cached_failures = self.hosts.failures[host]
                 self._stalls = self.hosts.stalls[host]
@@ -415,6 +420,8 @@ class NodeConnection(_Node, Careful, Connection):
             self.disconnect()
             self.socket_timeout = patience
             raise
+        finally:
+            self._logins -= 1
 
 
 class TlsNodeConnection(TlsFiles, NodeConnection, SSLConnection):

@@ -448,20 +448,22 @@ class ConnectionBase(_Rules, _Sync):
             )
 
     if not TYPE_CHECKING and not _can_connect_once(AbstractConnection):  # since 6.3
+        # What a login has replaced. Another thread of a subscriber may begin a second one meanwhile.
+        _replaced = None
 
         def connect_check_health(
             self, check_health: bool = True, retry_socket_connect: bool = True
         ) -> None:
-            # A PING would come before the login.
-            interval, self.health_check_interval = self.health_check_interval, 0
-            policy = self._retry
-            if not retry_socket_connect:
-                self._retry = type(policy)(redis.backoff.NoBackoff(), 0)
+            once = None if retry_socket_connect else type(self._retry)(redis.backoff.NoBackoff(), 0)
+            usual = self._replaced or (self._retry, self.health_check_interval)
             try:
+                self._replaced = usual
+                self.health_check_interval = 0  # A PING would come before the login.
+                self._retry = once or self._retry
                 getattr(super(), "connect_check_health", super().connect)()  # since 6.0
             finally:
-                self._retry = policy
-                self.health_check_interval = interval
+                self._retry, self.health_check_interval = usual
+                self._replaced = None
 
 
 class AsyncConnectionBase(_Rules, _Async):
