@@ -194,7 +194,8 @@ def during(action: Callable[[], None], moment: int, do: Callable[[], None]) -> N
     def step() -> None:
         nonlocal left
         left -= 1
-        if left < 0:
+        # If `do` has run in a finalizer, Python may still report the call that started the collector.
+        if left == -1:
             sys.setprofile(None)
             do()
 
