@@ -220,8 +220,14 @@ class MemoryConnection(Common, NewsReader, AbstractConnection):
                 handle = getattr(self._parser, "pubsub_push_handler_func", None)
                 return reply if handle is None else handle(reply)
             forget = getattr(self._parser, "invalidation_push_handler_func", None)
-            if forget is not None:  # redis-py's cache is on.
-                forget(reply)
+            try:
+                if forget is not None:  # redis-py's cache is on, or the program has one.
+                    forget(reply)
+            except BaseException:
+                # Before redis-py 7, nobody else would do this for a client with a single connection.
+                if disconnect_on_error and (channel := self._sock) is not None:
+                    channel.end_left_pop()
+                raise
             if options.get("push_request"):
                 return None
 

@@ -196,6 +196,10 @@ class AsyncMemoryConnection(Common, AsyncConnectionBase, AsyncAbstractConnection
                 if disconnect_on_error:
                     await self.disconnect(nowait=True)
                 raise
+            except BaseException:
+                if disconnect_on_error and self._writer is not None:
+                    self._channel.end_left_pop()
+                raise
             if wants_message:
                 return None
 
