@@ -388,7 +388,7 @@ def test_a_write_whose_client_is_closed_during_the_login_is_known_not_to_have_ru
 
 
 with_handlers = pytest.mark.skipif(
-    redis.VERSION < (5, 1), reason="redis-py 5.1 has introduced handlers for invalidations"
+    redis.VERSION < (6, 2), reason="with hiredis, this release has no handlers for invalidations"
 )
 
 
