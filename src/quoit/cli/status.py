@@ -92,7 +92,7 @@ def status(
         copies = _missing_copies(admin, found)
         if good and not copies:  # Otherwise the advice says when to switch `rebalance` on.
             copies = _rebalancing_off(admin, found)
-        warnings = [*_silent_nodes(found), *copies, *_troubles(admin)]
+        warnings = [*_silent_nodes(found), *copies, *_troubles(admin, _reported_damage(found))]
         _show(found, text, [*warnings, *security_lines(admin, found)])
     if check and not good:
         raise typer.Exit(UNHEALTHY)
@@ -237,8 +237,15 @@ def _fresh_nodes(admin: str) -> Any:
     return frame["nodes"]
 
 
-def _troubles(admin: str) -> list[str]:
-    """Lines about what only the overview knows: damage, pauses, disks, links, clocks and drained nodes."""
+def _reported_damage(status: dict[str, Any]) -> int | None:
+    """The node that answered, if the summary says that it is damaged."""
+    is_damaged = any(shard.get("role") == "damaged" for shard in every_shard(status))
+    return status.get("node_id") if is_damaged else None
+
+
+def _troubles(admin: str, reported: int | None = None) -> list[str]:
+    """Lines about what only the overview knows: damage, pauses, disks, links, clocks and drained nodes. They
+    leave out the damage of the node `reported`."""
     try:
         nodes = _fresh_nodes(admin)
     except (OSError, ValueError, AdminError):
@@ -256,16 +263,16 @@ def _troubles(admin: str) -> list[str]:
         if node["free"] is not None and node["disk"] and is_almost_full(node["free"], node["disk"])
     ]
     others = [*_broken_links(nodes), *_wrong_clocks(nodes), *_drained(nodes)]
-    return [*_damaged(nodes), *paused, *full, *others]
+    return [*_damaged(nodes, reported), *paused, *full, *others]
 
 
-def _damaged(nodes: list[dict[str, Any]]) -> list[str]:
-    """A line for each node with damaged replicas. The table shows only whether a node answers."""
+def _damaged(nodes: list[dict[str, Any]], reported: int | None) -> list[str]:
+    """A line for each other node with damaged replicas. The table shows only whether a node answers."""
     return [
         f"{node['name']} has {count(len(node['damaged']), 'damaged replica')}, which cannot vote until "
         "healed. Keep its directory, and check its disk."
         for node in nodes
-        if node.get("damaged")
+        if node.get("damaged") and node["id"] != reported
     ]
 
 

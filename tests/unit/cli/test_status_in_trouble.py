@@ -247,7 +247,7 @@ def test_status_says_what_to_do_about_a_node_that_does_not_answer(
         assert status.main([]) == 0
         return "\n".join(shown)
 
-    monkeypatch.setattr(status, "_troubles", lambda _: [])
+    monkeypatch.setattr(status, "_troubles", lambda *_: [])
     monkeypatch.setattr(status, "ask", lambda *_: {"rebalance": True})
     monkeypatch.setattr(status, "security_lines", lambda *_: [])
     said = warnings(_status("live", state, "live"))

@@ -56,6 +56,14 @@ def test_status_names_the_damaged_node(monkeypatch):
     assert status._troubles("n3:7400")[0].startswith("n2 has 1 damaged replica, which cannot vote")
 
 
+def test_status_does_not_repeat_what_its_summary_says_about_damage(monkeypatch):
+    frame = msgspec.to_builtins(frame_with_damage(down=(1,)))
+    monkeypatch.setattr(status, "ask", lambda *_: frame)
+    for role, lines in (("damaged", 0), ("follower", 1)):
+        reported = status._reported_damage({"node_id": 2, "shards": [{"role": role}]})
+        assert sum("damaged" in line for line in status._troubles("n2:7400", reported)) == lines
+
+
 def test_the_events_tell_once_of_damage_and_of_its_end():
     narrator, texts = Narrator(), []
     for damaged, down in ((True, ()), (True, ()), (False, (2,)), (True, ()), (False, ())):
