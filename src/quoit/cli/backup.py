@@ -3,13 +3,13 @@
 import math
 import os
 import re
+import shlex
 import signal
 import sys
 import time
 from bisect import bisect
 from collections.abc import Iterator
 from contextlib import closing, contextmanager, suppress
-from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Annotated, Any
 
@@ -32,6 +32,7 @@ from quoit.backup.errors import (
     Unreachable,
     WrongKey,
 )
+from quoit.backup.flushes import Flush, find_flushes
 from quoit.backup.place import open_place
 from quoit.backup.prune import KEEP_MIN_S, prune
 from quoit.backup.restore import restore as restore_backup
@@ -44,6 +45,7 @@ from quoit.cli.clients import for_commands
 from quoit.cli.cluster_client import size
 from quoit.cli.credentials import certificate_advice
 from quoit.cli.interruption import interrupted_by
+from quoit.cli.moments import local_time, parse_moment
 from quoit.cli.new_store import building, print_next
 from quoit.cli.password import HOW_TO_GIVE
 from quoit.cli.progress import say, showing
@@ -72,27 +74,6 @@ KeyCommand = Annotated[
 ]
 AsJson = Annotated[bool, typer.Option("--json", help="Machine-readable output.")]
 
-_EPOCH = datetime.fromtimestamp(0, UTC)
-_MICROSECOND = timedelta(microseconds=1)
-_MOMENT_DIGITS = 16
-"""A number with fewer digits is before 2002, so the user has probably meant seconds or milliseconds."""
-_TIME_OF_DAY = re.compile(r"\d\d?:\d\d(:\d\d(\.\d+)?)? ?(Z|[+-]\d\d:\d\d)?")
-_YESTERDAY = re.compile(rf"(?i:yesterday)( (?P<clock>{_TIME_OF_DAY.pattern}))?")
-_CLEAR_TIME = re.compile(
-    r"""
-    \d{4}-?\d\d-?\d\d
-    (
-        [^+\d]
-        (?! \d\d-\d+$ | \d{4}-\d\d$ )  # These may end in minutes or seconds instead of an offset.
-        \d\d (:?\d\d (:?\d\d ([.,]\d+)? )? )?
-        ( [ ]? (Z | (\+\d\d | -0\d | -1[0-2]) (:?\d\d)? ) )?
-    )?
-    """,
-    re.VERBOSE,
-)
-"""The times that need no warning. Python accepts many more, but reads 1015-10 as 10:15 in the zone -10:00,
-10.15 as 10:00:00.15, 130Z as 13:00, and the zone of a date as a time. It takes even a digit for the
-separator, so 20261217101530Z is 01:53."""
 _ANSWER_S = 30.0
 _UNITS_S = {"s": 1, "m": 60, "h": 3600, "d": 86400}
 _KEY_VARIABLES = ("QUOIT_KEY", "QUOIT_KEY_FILE", "QUOIT_KEY_COMMAND")
@@ -209,7 +190,7 @@ def ls(
     with _errors(place, json):
         found = survey(Archive(open_place(place), key), reads_all=False)
     for backup in () if json else found.backups:
-        print(f"{_time(backup.moment)}  {_kind(backup):<11}  {size(backup.size):>9}")
+        print(f"{local_time(backup.moment)}  {_kind(backup):<11}  {size(backup.size):>9}")
     _report(found, json)
 
 
@@ -226,6 +207,47 @@ def verify(
     if not (json or found.problems):
         print(f"all objects are whole: {size(sum(one.size for one in found.backups))}")
     _report(found, json)
+
+
+@app.command()
+def flushes(
+    place: Where, key_file: KeyFile = None, key_command: KeyCommand = None, json: AsJson = False
+) -> None:
+    """List each FLUSHALL and FLUSHDB in the backups, and how to restore what it has deleted."""
+    key = _key(key_file, key_command, json)
+    with _errors(place, json), showing("reading", quiet=json) as progress:
+        archive = Archive(open_place(place), key)
+        found, problems = find_flushes(archive, progress)
+        newest = max(archive.moments(), default=0)
+    if json:
+        facts = [{**msgspec.structs.asdict(one), "time": local_time(one.moment)} for one in found]
+        print_json("Flushes", {"flushes": facts, "problems": problems})
+    else:
+        for line in [*problems, *map(_flush_text, found)]:
+            print(line)
+        if not found:
+            print(f"found no flush; the newest backup is as of {local_time(newest)}")
+        elif found[-1].before is not None:
+            print(
+                "to get the store as it was before the last one: "
+                f"quoit backup restore {shlex.quote(place)} NEW_DIRECTORY --at {found[-1].before}"
+            )
+    if problems:
+        raise typer.Exit(shared.FAILED)
+
+
+def _flush_text(flush: Flush) -> str:
+    databases = f"database{'s' * (len(flush.databases) > 1)} {', '.join(map(str, flush.databases))}"
+    text = f"{local_time(flush.moment)}  {_keys(flush.keys)} of {databases}"
+    if flush.before is None:
+        return f"{text}; no earlier time can be restored"
+    if flush.before < flush.moment - 1:
+        return f"{text}; the last earlier time is {local_time(flush.before)}: --at {flush.before}"
+    return f"{text}; just before it: --at {flush.before}"
+
+
+def _keys(number: int) -> str:
+    return "1 key" if number == 1 else f"{number:,} keys"
 
 
 @app.command()
@@ -250,7 +272,7 @@ def restore(
              f"the backups come first: quoit backup restore {directory} NEW_DIRECTORY",
              as_json=json)  # fmt: skip
     _warn_if_empty("--at", at, "the newest backup is restored")
-    moment = _moment(at, json) if at else None
+    moment = parse_moment(at, json) if at else None
     key = _key(key_file, key_command, json)
     with building(), _errors(place, json), showing("restoring", quiet=json) as progress:
         archive = Archive(open_place(place), key)
@@ -261,8 +283,7 @@ def restore(
     if json:
         print_json("Restore", msgspec.structs.asdict(restored))
         return
-    keys = "1 key" if restored.keys == 1 else f"{restored.keys:,} keys"
-    print(f"restored {keys} as of {_time(restored.moment)}")
+    print(f"restored {_keys(restored.keys)} as of {local_time(restored.moment)}")
     # A new directory inherits the encryption of its parent.
     was_encrypted = key is not None and not is_encrypted(Path(expanded(directory)))
     print_next(directory, needed_tls=restored.needed_tls, was_encrypted=was_encrypted)
@@ -274,11 +295,13 @@ def _nearest_times(archive: Archive, moment: int | None) -> str:
     if moment is None or not moments:
         return ""
     if moment > moments[-1]:
-        return f". The newest backup is as of {_time(moments[-1])}"
+        return f". The newest backup is as of {local_time(moments[-1])}"
     ranges = survey(archive, reads_all=False).restores
     place = bisect(ranges, (moment, moment))
     nearest = ranges[max(0, place - 1) : place + 1]
-    times = ", or ".join(f"from {_time(first)} to {_time(last)}" for first, last in nearest)
+    times = ", or ".join(
+        f"from {local_time(first)} to {local_time(last)}" for first, last in nearest
+    )
     return f". Nearest to it, a restore can choose any time {times}" if times else ""
 
 
@@ -408,7 +431,7 @@ def _print_backup(backup: Backup, removed: int, has_lost: bool, as_json: bool) -
     if as_json:
         print_json("Backup", {**_facts(backup), "removed": removed, "lost": has_lost})
     else:
-        print(f"backed up as of {_time(backup.moment)}: {_kind(backup)}, {size(backup.size)}")
+        print(f"backed up as of {local_time(backup.moment)}: {_kind(backup)}, {size(backup.size)}")
         if backup.previous and backup.restores != [(backup.previous + 1, backup.moment)]:
             print(
                 "the logs no longer had all changes since the last backup; of the time since then,"
@@ -442,7 +465,7 @@ def _report(found: Survey, as_json: bool) -> None:
 def _print_moments(ranges: Moments) -> None:
     print("a restore can choose any time" if ranges else "nothing can be restored")
     for first, last in ranges:
-        print(f"  from {_time(first)} to {_time(last)}")
+        print(f"  from {local_time(first)} to {local_time(last)}")
 
 
 def _kind(backup: Backup) -> str:
@@ -451,66 +474,9 @@ def _kind(backup: Backup) -> str:
 
 def _facts(backup: Backup) -> dict[str, Any]:
     return {
-        "moment": backup.moment, "time": _time(backup.moment), "full": not backup.previous,
+        "moment": backup.moment, "time": local_time(backup.moment), "full": not backup.previous,
         "bytes": backup.size, "restores": backup.restores,
     }  # fmt: skip
-
-
-def _time(moment: int) -> str:
-    """A moment as a local time, from which `--at` gets the same moment again."""
-    return (_EPOCH + moment * _MICROSECOND).astimezone().isoformat(" ", "microseconds")
-
-
-def _moment_of(given: datetime) -> int:
-    """The moment of a time, which is local unless it has an offset. Warns if the clocks repeat or skip it."""
-    meant, other = given.astimezone(), given.replace(fold=1).astimezone()
-    moment = (meant - _EPOCH) // _MICROSECOND
-    if meant != other:
-        say(
-            f"quoit: warning: the clocks change at that time, and --at takes it as {_time(moment)}; "
-            f'for the other reading, write --at "{other}"'
-        )
-    return moment
-
-
-def _recent_moment(text: str, days_ago: int) -> int:
-    """The time of day in `text`, so many days before the present day in its zone. Today's time may be still
-    to come: yesterday's would restore data that are a day too old if the user has mistaken the zone."""
-    hour, _, rest = text.partition(":")
-    clock = datetime.fromisoformat(f"1970-01-01 {hour:0>2}:{rest}")
-    days_ago -= clock.day - 1  # Since 3.14, Python reads 24:00 as the start of the next day.
-    day = datetime.fromtimestamp(time.time(), clock.tzinfo).date() - timedelta(days_ago)
-    return _moment_of(datetime.combine(day, clock.timetz()))
-
-
-def _moment(text: str, as_json: bool) -> int:
-    try:
-        if text.isdecimal() and len(text) > len("YYYYMMDD"):
-            if len(text) < _MOMENT_DIGITS:
-                say(
-                    "quoit: warning: --at takes a number as microseconds since 1970, "
-                    f"so it means {_time(int(text))}"
-                )
-            return int(text)
-        if _TIME_OF_DAY.fullmatch(text):
-            moment = _recent_moment(text, days_ago=0)
-            say(f"quoit: --at {text} has no date, so it means today: {_time(moment)}")
-            return moment
-        if found := _YESTERDAY.fullmatch(text):
-            now = time.strftime("%H:%M:%S", time.localtime(time.time()))
-            moment = _recent_moment(found["clock"] or now, days_ago=1)
-            say(f"quoit: --at {text} means {_time(moment)}")
-            return moment
-        moment = _moment_of(datetime.fromisoformat(text))
-        if not _CLEAR_TIME.fullmatch(text):
-            say(
-                f"quoit: warning: --at {text} means {_time(moment)}; "
-                'for another time, write it as in --at "2026-12-17 10:15:30"'
-            )
-        return moment
-    except (ValueError, OverflowError):
-        hint = 'write it as in --at 10:15 (today), --at "2026-12-17 10:15" or --at 2026-12-17T09:15:30Z'
-        fail(shared.USAGE, "USAGE", f"{text!r} is not a time", hint, as_json=as_json)
 
 
 def main(argv: list[str]) -> int:

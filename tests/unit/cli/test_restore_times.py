@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 from quoit.cli import backup
+from quoit.cli.moments import local_time, parse_moment
 
 
 @pytest.mark.parametrize(
@@ -28,10 +29,10 @@ def test_a_time_of_day_is_one_of_today_in_its_zone(
     monkeypatch: pytest.MonkeyPatch,
     capsys: pytest.CaptureFixture[str],
 ) -> None:
-    monkeypatch.setattr(backup.time, "time", datetime.fromisoformat(now).timestamp)
-    moment = backup._moment(meant, False)
-    assert backup._moment(at, False) == moment
-    assert f"means today: {backup._time(moment)}" in capsys.readouterr().err
+    monkeypatch.setattr(time, "time", datetime.fromisoformat(now).timestamp)
+    moment = parse_moment(meant, False)
+    assert parse_moment(at, False) == moment
+    assert f"means today: {local_time(moment)}" in capsys.readouterr().err
 
 
 @pytest.mark.parametrize(
@@ -49,10 +50,10 @@ def test_a_time_of_day_is_one_of_today_in_its_zone(
     ],
 )
 def test_yesterday_is_the_day_before_today_in_its_zone(now, at, meant, monkeypatch, capsys):
-    monkeypatch.setattr(backup.time, "time", datetime.fromisoformat(now).timestamp)
-    moment = backup._moment(meant, False)
-    assert backup._moment(at, False) == moment
-    assert f"--at {at} means {backup._time(moment)}" in capsys.readouterr().err
+    monkeypatch.setattr(time, "time", datetime.fromisoformat(now).timestamp)
+    moment = parse_moment(meant, False)
+    assert parse_moment(at, False) == moment
+    assert f"--at {at} means {local_time(moment)}" in capsys.readouterr().err
 
 
 @pytest.mark.parametrize(
@@ -90,8 +91,8 @@ def central_europe(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
 def test_a_local_time_that_the_clocks_repeat_or_skip_gets_a_warning(
     now, at, is_doubtful, monkeypatch, capsys
 ):
-    monkeypatch.setattr(backup.time, "time", datetime.fromisoformat(now).timestamp)
-    moment = backup._moment(at, False)
+    monkeypatch.setattr(time, "time", datetime.fromisoformat(now).timestamp)
+    moment = parse_moment(at, False)
     warning = capsys.readouterr().err.partition("warning")[2]
     assert bool(warning) == is_doubtful
-    assert not warning or all(one in warning for one in (backup._time(moment), "+01:00", "+02:00"))
+    assert not warning or all(one in warning for one in (local_time(moment), "+01:00", "+02:00"))

@@ -109,7 +109,6 @@ def test_zero_does_not_get_the_moment_of_the_backup_as_its_id(cluster, monkeypat
 
 
 def test_a_flush_is_found_from_a_later_time_or_from_zero_if_the_answer_is_gone(cluster):
-    """This is the advice under "Undo a FLUSHALL" in docs/how-to/back-up-and-restore.md."""
     before_restore = str(int(now(cluster)) - 600_000)
     Client(cluster, 1).ask("SET", "a", "1")
     cluster.pass_ms(100)

@@ -1,0 +1,135 @@
+"""Finds each FLUSHALL and FLUSHDB in the logs of a place's backups, and the last moment before it.
+
+A flush of several shards is a transaction (shard/intents.py). It takes effect with its decision, although
+each shard deletes its keys later, and the home may have none to delete.
+"""
+
+import heapq
+from collections import Counter, defaultdict
+from collections.abc import Iterator
+
+import msgspec
+
+from quoit.backup.archive import Archive, Piece
+from quoit.backup.coverage import Moments
+from quoit.backup.create import Progress
+from quoit.backup.errors import Damaged, NoSuchMoment
+from quoit.backup.verify import survey
+from quoit.data.effects import Effects
+from quoit.quorum.agreement import Entry
+from quoit.shard.intents import Id, decode_intent, is_intent, split_key
+from quoit.shard.replay import steps
+
+__all__ = ["Flush", "find_flushes"]
+
+
+class Flush(msgspec.Struct, frozen=True):
+    """moment     the first moment without the keys
+    before     the last earlier moment that can be restored, or None
+    databases  those that had keys
+    keys       how many keys it has deleted, less those that the same entries have added
+    """
+
+    moment: int
+    before: int | None
+    databases: list[int]
+    keys: int
+
+
+def find_flushes(
+    archive: Archive, progress: Progress = lambda part, size: None
+) -> tuple[list[Flush], list[str]]:
+    """The flushes that have deleted keys, the oldest first, and a sentence for each damaged object, which may
+    hide others. Raises NoSuchMoment if there are no backups."""
+    found = survey(archive, reads_all=False)
+    if not (found.backups or found.problems):
+        raise NoSuchMoment("this place has no backups")
+    pieces = [piece for backup in found.backups for piece in backup.pieces if piece.base is None]
+    logs = _Logs(archive, pieces, progress)
+    transactions = _Transactions()
+    deleted: dict[int, Counter[int]] = defaultdict(Counter)
+    for effects in logs.in_order():
+        moment = transactions.follow(effects)
+        if moment is not None:
+            for db in {low[1] for low, _ in effects.ranges}:
+                deleted[moment][db] -= effects.counts.get(db, 0)
+    flushes = [
+        Flush(moment, _last_before(found.restores, moment), sorted(keys), max(0, keys.total()))
+        for moment, keys in sorted(deleted.items())
+    ]
+    return flushes, [*found.problems, *logs.problems]
+
+
+def _last_before(restores: Moments, moment: int) -> int | None:
+    return max((min(last, moment - 1) for first, last in restores if first < moment), default=None)
+
+
+class _Logs:
+    """Reads pieces of logs. They may overlap, because backups can run at the same time.
+
+    problems  a sentence for each damaged object so far
+    """
+
+    def __init__(self, archive: Archive, pieces: list[Piece], progress: Progress) -> None:
+        self._archive = archive
+        self._progress = progress
+        self._pieces: dict[int, list[Piece]] = defaultdict(list)
+        for piece in sorted(pieces, key=lambda piece: piece.start.index):
+            self._pieces[piece.start.shard].append(piece)
+        self._total = sum(piece.size for piece in pieces)
+        self._size = 0
+        self.problems: list[str] = []
+
+    def in_order(self) -> Iterator[Effects]:
+        """The effects of all shards, each once."""
+        return heapq.merge(*map(self._effects, self._pieces.values()), key=lambda one: one.moment)
+
+    def _effects(self, pieces: list[Piece]) -> Iterator[Effects]:
+        last = 0
+        for piece in pieces:
+            for at, what in steps(piece.start, self._entries(piece)):
+                if at.index > last:
+                    last = at.index
+                    if isinstance(what, Effects):
+                        yield what
+
+    def _entries(self, piece: Piece) -> list[Entry]:
+        self._size += piece.size
+        self._progress(self._size / self._total, self._size)
+        try:
+            return self._archive.get(piece.objects[0], list[Entry])
+        except Damaged as error:
+            self.problems.append(str(error))
+            return []
+
+
+class _Transactions:
+    """The transactions that are under way.
+
+    _prepared  engine key of an intent -> its moment if it flushes, else None
+    _decided   the moments of the decisions
+    """
+
+    def __init__(self) -> None:
+        self._prepared: dict[bytes, int | None] = {}
+        self._decided: dict[Id, int] = {}
+
+    def follow(self, effects: Effects) -> int | None:
+        """Take in the next effects, and return the moment from which a flush in them holds. None if they
+        commit a transaction of which the backups have no earlier step."""
+        moment: int | None = effects.moment
+        for key, record in effects.transactions.items():
+            transaction = split_key(key)
+            if not is_intent(key):
+                if record is None:
+                    self._decided.pop(transaction, None)
+                else:
+                    self._decided[transaction] = effects.moment
+            elif record is not None:
+                self._prepared[key] = effects.moment if decode_intent(record).flushed else None
+            elif key not in self._prepared:
+                moment = self._decided.get(transaction)
+            elif (prepared := self._prepared.pop(key)) is not None:
+                # The decision may be in a gap. All keys were locked when the intent was written.
+                moment = self._decided.get(transaction, prepared)
+        return moment

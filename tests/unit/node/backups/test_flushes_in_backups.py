@@ -1,0 +1,151 @@
+"""`quoit backup flushes` finds the last moment at which the keys of a flush were there."""
+
+import json
+
+import pytest
+
+from quoit.backup.archive import Archive
+from quoit.backup.create import create
+from quoit.backup.flushes import find_flushes
+from quoit.backup.place import open_place
+from quoit.backup.restore import replayed
+from quoit.backup.source import Source
+from quoit.cli import backup
+from quoit.storage.memory import MemoryEngine
+from tests.unit.node.backups.test_history import Through, back_up, lose_history, values, write
+from tests.unit.node.harness import Client, Cluster
+from tests.unit.node.splits.test_splitting import merge, split
+
+
+@pytest.fixture
+def archive(tmp_path):
+    return Archive(open_place(str(tmp_path)))
+
+
+def ask(cluster, *words, db=0):
+    client = Client(cluster, 1)
+    client.session.db = db
+    reply = client.ask(*words)
+    assert not reply.startswith(b"-")
+    cluster.pass_ms(100)
+
+
+def keys_at(archive, moment):
+    engine = MemoryEngine()
+    replayed(archive, archive.chain(archive.moments()[-1]), engine, moment)
+    return len(list(engine.scan(b"m", b"n")))
+
+
+@pytest.mark.parametrize("key", ["b", "c", "a"])
+def test_the_moment_before_it_has_the_key_whichever_shard_decides(archive, key):
+    """Two of the three shards have no key, so their entries delete nothing."""
+    cluster = Cluster(3, shards=3)
+    back_up(cluster, archive)
+    ask(cluster, "SET", key, "1")
+    ask(cluster, "FLUSHALL")
+    back_up(cluster, archive)
+    [flush], problems = find_flushes(archive)
+    assert (flush.databases, flush.keys, problems) == ([0], 1, [])
+    assert (keys_at(archive, flush.before), keys_at(archive, flush.before + 1)) == (1, 0)
+
+
+@pytest.mark.parametrize("shards", [1, 3])
+def test_each_flush_is_listed_once_and_other_writes_are_not(archive, shards):
+    cluster = Cluster(1, shards=shards)
+    back_up(cluster, archive)
+    write(cluster, "first")
+    ask(cluster, "SET", "other", "1", db=5)
+    ask(cluster, "FLUSHALL")
+    ask(cluster, "FLUSHALL")
+    back_up(cluster, archive)
+    write(cluster, "second")
+    ask(cluster, "RPUSH", "list", *["x" * 1000] * 100, db=2)
+    ask(cluster, "SET", "other", "1", db=5)
+    ask(cluster, "DEL", "list", db=2)
+    ask(cluster, "FLUSHDB", db=5)
+    back_up(cluster, archive)
+    first, second = find_flushes(archive)[0]
+    assert [(one.databases, one.keys) for one in (first, second)] == [([0, 5], 13), ([5], 1)]
+    assert (values(archive, first.before), values(archive, second.before)) == (
+        {b"first"},
+        {b"second"},
+    )
+    assert keys_at(archive, second.before) == keys_at(archive, second.moment) + 1
+
+
+def test_a_split_and_a_merge_are_no_flushes(archive):
+    cluster = Cluster()
+    back_up(cluster, archive)
+    write(cluster, "v")
+    split(cluster)
+    ask(cluster, "FLUSHALL")
+    back_up(cluster, archive)
+    write(cluster, "v")
+    merge(cluster)
+    back_up(cluster, archive)
+    assert [one.keys for one in find_flushes(archive)[0]] == [12]
+
+
+def test_backups_that_overlap_do_not_count_keys_twice(archive):
+    cluster = Cluster(1)
+    back_up(cluster, archive)
+    write(cluster, "v")
+    ask(cluster, "FLUSHALL")
+    began = []
+
+    def meanwhile(*words):
+        if words[0] == "LOG" and not began:
+            began.append(True)
+            back_up(cluster, archive)
+            write(cluster, "later")
+
+    back_up(cluster, archive, before=meanwhile)
+    first, *others = map(archive.backup, archive.moments())
+    assert [one.previous for one in others] == [first.moment] * 2
+    assert [one.keys for one in find_flushes(archive)[0]] == [12]
+
+
+def test_the_command_names_a_restore_that_brings_the_keys_back(archive, tmp_path, capsys):
+    cluster = Cluster(1, shards=2)
+    back_up(cluster, archive)
+    write(cluster, "v")
+    ask(cluster, "FLUSHALL")
+    assert backup.main(["flushes", str(tmp_path)]) == 0
+    assert capsys.readouterr().out.startswith("found no flush; the newest backup is as of ")
+    back_up(cluster, archive)
+    assert backup.main(["flushes", str(tmp_path)]) == 0
+    line, advice = capsys.readouterr().out.splitlines()
+    assert "  12 keys of database 0; just before it: --at " in line
+    words = advice.partition("quoit backup ")[2].replace("NEW_DIRECTORY", str(tmp_path / "then"))
+    assert backup.main(words.split()) == 0
+    assert capsys.readouterr().out.startswith("restored 12 keys")
+
+
+def test_a_damaged_object_is_reported_and_hides_no_other_flush(archive, tmp_path, capsys):
+    cluster = Cluster(1)
+    back_up(cluster, archive)
+    write(cluster, "v")
+    ask(cluster, "FLUSHALL")
+    back_up(cluster, archive)
+    write(cluster, "v")
+    [piece] = back_up(cluster, archive).pieces
+    (tmp_path / piece.objects[0].name).write_bytes(b"spoilt")
+    assert backup.main(["flushes", str(tmp_path), "--json"]) == 1
+    found = json.loads(capsys.readouterr().out)["data"]
+    assert [one["keys"] for one in found["flushes"]] == [12]
+    assert piece.objects[0].name in found["problems"][0]
+
+
+def test_a_flush_that_no_backup_has_copied_is_not_found(archive):
+    cluster = Cluster(1)
+    write(cluster, "v")
+    back_up(cluster, archive)
+    ask(cluster, "FLUSHALL")
+    lose_history(cluster)
+    create(Source(Through(cluster, 1)), archive, full=True)
+    assert find_flushes(archive) == ([], [])
+
+
+def test_a_place_without_backups_is_an_error(tmp_path, capsys):
+    assert backup.main(["flushes", str(tmp_path)]) != 0
+    assert "no backups" in capsys.readouterr().err
