@@ -107,3 +107,30 @@ def test_a_blocked_client_can_go_on_sending_until_it_has_read_its_earlier_replie
     run()
     assert worker.lost and worker.got.endswith(b"$3\r\njob\r\n")
     assert not host.commands.pending
+
+
+@pytest.mark.parametrize("between", ["PING", "UNSUBSCRIBE"])
+@pytest.mark.parametrize("pop", ["LPOP urgent", "BLPOP urgent 0"])
+def test_a_stopping_node_sends_the_replies_behind_an_unconfirmed_subscription(pop, between):
+    """With RESP3, one connection can subscribe and take jobs. A silent peer delays the confirmation."""
+    cluster = Cluster()
+    silent = 3 if cluster.leader() == 2 else 2
+    host, gateway = Host(cluster), RespGateway(RespSettings())
+    gateway.events.later = gateway.room.later = host.later
+    host._adopt(gateway)
+    worker = Visitor(host, gateway, trusted=False)
+
+    def send(*lines, ticks=10):
+        for line in lines:
+            worker.send(line)
+        for _ in range(ticks):
+            worker.arrive()
+            host.tick()
+
+    send("RPUSH urgent job")
+    cluster.cut.add((1, silent))
+    send("SUBSCRIBE news", between, pop, "BLPOP jobs 0", ticks=20)
+    assert worker.connection.is_blocked and b"subscribe" not in worker.got
+    gateway.leave()
+    send(ticks=120)
+    assert worker.lost and worker.got.endswith(b"$3\r\njob\r\n")

@@ -2,6 +2,7 @@
 (node/services/channels.py). Clients can also subscribe to the channels of Redis Sentinel
 (sentinel_events.py)."""
 
+from functools import partial
 from typing import TYPE_CHECKING
 
 from quoit.base import limits
@@ -71,14 +72,12 @@ def subscribe(connection: "RespConnection", args: list[bytes], ticket: int) -> b
     if not names:
         return reply
     connection.holds_more()
-
-    def confirmed() -> None:
-        connection.fill(ticket, reply)
-        connection.flush()
-
     connection.kick()
     channels = connection.host.member.channels
-    return reply if channels.subscribe(found, names, confirmed) else None
+    if channels.subscribe(found, names, partial(connection.confirm, ticket)):
+        return reply
+    connection.await_confirmation(ticket, reply)
+    return None
 
 
 def unsubscribe(connection: "RespConnection", args: list[bytes], ticket: int) -> bytes:
