@@ -2,6 +2,8 @@
 
 import socket
 from collections.abc import Callable
+from functools import partial
+from types import SimpleNamespace
 
 import pytest
 
@@ -289,3 +291,32 @@ def test_a_half_closed_client_is_not_told_that_the_node_stops(place: Place, cloc
         clock.wait(2)
         assert client.taken().startswith(b"-CLUSTERDOWN the server is closing this connection;")
     assert admin.run("GET", "a") == b"$-1\r\n"
+
+
+@pytest.mark.parametrize(
+    ("lines", "left"),
+    [
+        ("PAUSE 86400000 WRITE;UNPAUSE", 0),
+        ("PAUSE 86400000 WRITE", 1),
+        ("PAUSE 9000;PAUSE 5000", 1),
+    ],
+)
+def test_repeated_pauses_leave_no_timers_behind(
+    place: Place, clock: Clock, lines: str, left: int
+) -> None:
+    """Each would keep its memory for up to a day, even after its client has gone."""
+    timers: list[Callable[[], None]] = []
+
+    def later(seconds: float, call: Callable[[], None]) -> object:
+        timers.append(call)
+        return SimpleNamespace(cancel=partial(timers.remove, call))
+
+    place.gateway.events.later = later
+    admin = place.client()
+    for line in lines.split(";") * 10:
+        assert admin.run("CLIENT", *line.split()) == b"+OK\r\n"
+        clock.wait(0.1)
+    assert len(timers) == left
+    for call in list(timers):
+        call()
+    assert admin.run("SET", "a", "1") == b"+OK\r\n"

@@ -25,24 +25,35 @@ class Pause:
     """until_s  when the pause ends (monotonic time); 0 without one
     writes   only commands that may write wait
     _is_over  whether a pause has ended, and `release` was not called since
+    _timer   ends the pause; None without one
     """
 
     def __init__(self, gateway: "RespGateway") -> None:
         self.until_s = 0.0
         self.writes = False
         self._is_over = False
+        self._timer: object = None
         self._gateway = gateway
 
     def begin(self, seconds: float, *, writes: bool) -> bool:
         """Let commands wait. A pause never becomes shorter, and never lets more commands through. Returns
         False if nobody could end it, as in a store without a server."""
         until_s = time.monotonic() + seconds
-        if self._gateway.events.later(seconds, partial(self._look, until_s)) is None:
-            return False
+        if until_s > self.until_s:
+            timer = self._gateway.events.later(seconds, partial(self._look, until_s))
+            if timer is None:
+                return False
+            self._replace_timer(timer)
         self.writes = writes and (self.writes or not self.until_s)
         self.until_s = max(self.until_s, until_s)
         self._gateway.refresh()
         return True
+
+    def _replace_timer(self, timer: object) -> None:
+        """Cancel the old timer if it allows that, because it would keep its memory for up to a day."""
+        old, self._timer = self._timer, timer
+        if hasattr(old, "cancel"):
+            old.cancel()
 
     def left_s(self) -> int:
         """In how many seconds the pause ends; 0 only if there is none."""
@@ -75,6 +86,7 @@ class Pause:
         if self.until_s:
             self.until_s = 0.0
             self._is_over = True
+            self._replace_timer(None)
             self._gateway.refresh()
 
     def release(self) -> None:
