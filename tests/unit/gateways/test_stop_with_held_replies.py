@@ -109,10 +109,15 @@ def test_a_blocked_client_can_go_on_sending_until_it_has_read_its_earlier_replie
     assert not host.commands.pending
 
 
+@pytest.mark.parametrize("first", ["SUBSCRIBE news", "SENTINEL get-master-addr-by-name quoit"])
 @pytest.mark.parametrize("between", ["PING", "UNSUBSCRIBE"])
 @pytest.mark.parametrize("pop", ["LPOP urgent", "BLPOP urgent 0"])
-def test_a_stopping_node_sends_the_replies_behind_an_unconfirmed_subscription(pop, between):
-    """With RESP3, one connection can subscribe and take jobs. A silent peer delays the confirmation."""
+def test_a_stopping_node_sends_the_replies_behind_one_that_waits_for_peers(
+    monkeypatch, first, pop, between
+):
+    """With RESP3, one connection can subscribe and take jobs. A silent peer delays the confirmation, and an
+    election delays the name of the master."""
+    monkeypatch.setattr("quoit.gateways.resp.commands.sentinel.master_of", lambda status: None)
     cluster = Cluster()
     silent = 3 if cluster.leader() == 2 else 2
     host, gateway = Host(cluster), RespGateway(RespSettings())
@@ -129,8 +134,8 @@ def test_a_stopping_node_sends_the_replies_behind_an_unconfirmed_subscription(po
 
     send("RPUSH urgent job")
     cluster.cut.add((1, silent))
-    send("SUBSCRIBE news", between, pop, "BLPOP jobs 0", ticks=20)
-    assert worker.connection.is_blocked and b"subscribe" not in worker.got
+    send(first, between, pop, "BLPOP jobs 0", ticks=20)
+    assert worker.connection.is_blocked and b"job" not in worker.got
     gateway.leave()
     send(ticks=120)
     assert worker.lost and worker.got.endswith(b"$3\r\njob\r\n")

@@ -70,11 +70,11 @@ class RespConnection(Footprint):
     _is_paused  whether the backlog waits for the end of a CLIENT PAUSE, or for the client's messages
     _gave_way  whether the backlog and `_ordered` wait for a later pass of the event loop (intake.py)
     _is_stale  whether the backlog has also waited for something else, such as a leader or a pause
-    _unconfirmed  ticket -> the reply to a SUBSCRIBE, until all peers know of the subscription
+    _delayed  ticket -> what gives its reply. It waits for other nodes, but only while this one keeps running
     """
 
     __slots__ = (
-        "_eof", "_gave_way", "_is_paused", "_is_stale", "_later", "_reading_paused", "_unconfirmed",
+        "_delayed", "_eof", "_gave_way", "_is_paused", "_is_stale", "_later", "_reading_paused",
         "_wants_turn", "client", "failed_change", "publishing", "trusted",
     )  # fmt: skip
 
@@ -87,7 +87,7 @@ class RespConnection(Footprint):
         self.failed_change = (0, 0)
         self.publishing: tuple[int, Transaction] | None = None
         self._later: list[Callable[[], None]] = []
-        self._unconfirmed: dict[int, bytes] = {}
+        self._delayed: dict[int, Callable[[], bytes]] = {}
         self._wants_turn = False
         self._eof = False
         self._is_paused = self._gave_way = self._is_stale = False
@@ -137,7 +137,7 @@ class RespConnection(Footprint):
         self._postponed = b""
         self._later.clear()
         self._after.clear()
-        self._unconfirmed.clear()
+        self._delayed.clear()
         self.multi = None
         self.unsubscribe()
         self.cache(None)
@@ -692,15 +692,15 @@ class RespConnection(Footprint):
         self._ordered.append((ticket, run))
         return None
 
-    def await_confirmation(self, ticket: int, reply: bytes) -> None:
-        """Keep the reply to a SUBSCRIBE until `confirm` is called."""
-        self._unconfirmed[ticket] = reply
+    def delay(self, ticket: int, reply: Callable[[], bytes]) -> None:
+        """Let a reply wait for `end_delay`. A stopping node may send it earlier."""
+        self._delayed[ticket] = reply
 
-    def confirm(self, ticket: int) -> None:
-        """Send the reply to this SUBSCRIBE, unless `leave` has done so already."""
-        reply = self._unconfirmed.pop(ticket, None)
+    def end_delay(self, ticket: int) -> None:
+        """Send the delayed reply, unless `leave` has done so already."""
+        reply = self._delayed.pop(ticket, None)
         if reply is not None:
-            self.fill(ticket, reply)
+            self.fill(ticket, reply())
             self.flush()
 
     @property
@@ -795,9 +795,10 @@ class RespConnection(Footprint):
             # The replies to commands that have run may wait behind them.
             self._run_before_wait()
         if is_blocked:
-            # They may also wait behind a SUBSCRIBE. Its peers do not matter, because no message will follow.
-            while self._unconfirmed:
-                self.fill(*self._unconfirmed.popitem())
+            # They may also wait behind a SUBSCRIBE or SENTINEL.
+            while self._delayed:
+                ticket, reply = self._delayed.popitem()
+                self.fill(ticket, reply())
             self._send()
         waits = waiting.leave(self.session, self._end_blocked)
         if self.trusted and self._phase < DRAINING and not waits:

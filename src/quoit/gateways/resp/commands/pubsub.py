@@ -74,9 +74,9 @@ def subscribe(connection: "RespConnection", args: list[bytes], ticket: int) -> b
     connection.holds_more()
     connection.kick()
     channels = connection.host.member.channels
-    if channels.subscribe(found, names, partial(connection.confirm, ticket)):
+    if channels.subscribe(found, names, partial(connection.end_delay, ticket)):
         return reply
-    connection.await_confirmation(ticket, reply)
+    connection.delay(ticket, lambda: reply)
     return None
 
 

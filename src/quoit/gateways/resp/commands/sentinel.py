@@ -127,6 +127,7 @@ def sentinel(connection: "RespConnection", args: list[bytes], ticket: int) -> by
         return _others(connection, status)
     # There is no ticket in a transaction, which does not wait.
     if subcommand != b"CKQUORUM" and ticket >= 0 and _waits(connection, args, ticket, _PAUSES_MAX):
+        connection.delay(ticket, lambda: _named(connection, args))
         return None
     return _named(connection, args)
 
@@ -139,8 +140,7 @@ def _waits(connection: "RespConnection", args: list[bytes], ticket: int, pauses:
 
     def look_again() -> None:
         if not connection.session.closed and not _waits(connection, args, ticket, pauses - 1):
-            connection.fill(ticket, _named(connection, args))
-            connection.flush()
+            connection.end_delay(ticket)
 
     return connection.gateway.events.later(_PAUSE_S, look_again) is not None
 
