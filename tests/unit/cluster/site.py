@@ -45,6 +45,9 @@ class Request:
     async def read(self):
         return self.body
 
+    def get(self, key):
+        return None
+
 
 class Writer:
     """Appends numbers to lists, each one once, through all nodes in turn.

@@ -36,6 +36,7 @@ from quoit.cluster.state import (
 from quoit.cluster.status import NodeStatus
 from quoit.gateways.admin.access import is_loopback
 from quoit.gateways.admin.answers import Wrong, as_json, asked, error
+from quoit.gateways.admin.audit import REFUSAL
 from quoit.gateways.admin.leaving import check_decommission, check_drain, check_remove
 from quoit.gateways.admin.predecessor import check_namesake, remove_predecessor
 from quoit.gateways.admin.proposing import agreed, catch_up, no_record, proposed
@@ -223,6 +224,14 @@ async def proven_join(request: web.Request, trust: Trust) -> Joins:
     return body
 
 
+async def _check_again(request: web.Request) -> None:
+    """Raise Wrong if a request that has waited for the cluster may not go on. This node may have stood still
+    meanwhile, and the caller may have given up and joined through another one."""
+    refusal = request.get(REFUSAL)
+    if refusal is not None and (response := await refusal(request)) is not None:
+        raise Wrong(response)
+
+
 class NodeRoutes:
     """The handlers of the routes above."""
 
@@ -265,8 +274,10 @@ class NodeRoutes:
             # An old copy may lack the namesake, or the predecessor's address. `agreed` cannot be used,
             # because the record's leader reports no number for a guarded join.
             await catch_up(self.host.member)
+            await _check_again(request)
             if body.replaces and self.trust.is_node(request):
                 await remove_predecessor(self.host.member, body.replaces, record)
+                await _check_again(request)
             check_namesake(self.host.member, record)
             digest = hashlib.sha256(body.token.encode()).hexdigest() if body.token else ""
             # A token with a fingerprint is worth as much as the secret.
