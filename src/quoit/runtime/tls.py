@@ -38,6 +38,9 @@ _FAR_AHEAD_MAX = 64
 _LAST_ALERT = re.compile(rb"(\x17\x03\x03\x00\x13.{19}|\x15\x03\x03\x00.{19,97})\Z", re.DOTALL)
 """A last record that may be an alert of TLS 1.3 or 1.2. In TLS 1.3, two bytes of data look the same."""
 _ALERT_BYTES_MAX = 101
+_ANSWERS_BYTES_MAX = 16 * 1024
+"""How much OpenSSL may answer by itself between two writes, to requests for new keys or a new handshake. That
+is over 500 answers. They wait for the next write, and the inner protocol knows nothing of them."""
 _PATIENCE_S = 10.0
 """How long a new connection may take for its first bytes and its handshake."""
 _NOBODY = asyncio.Protocol()
@@ -162,7 +165,8 @@ class Tls(asyncio.Protocol, asyncio.Transport):
         return b"".join(parts)
 
     def _decrypt(self, parts: list[bytes]) -> None:
-        """Add the content of the complete records to `parts`. A damaged one ends the connection."""
+        """Add the content of the complete records to `parts`. A damaged one ends the connection, and so do
+        too many that OpenSSL has answered by itself."""
         try:
             while self._incoming.pending:
                 part = self._tls.read(_RECORD_BYTES)
@@ -176,6 +180,8 @@ class Tls(asyncio.Protocol, asyncio.Transport):
             self._ended = True
         except ssl.SSLError as error:
             self.failure = _reason(error)
+            self._transport.abort()
+        if self._outgoing.pending > _ANSWERS_BYTES_MAX:
             self._transport.abort()
 
     def _shake(self) -> bool:
