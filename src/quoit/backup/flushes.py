@@ -16,6 +16,7 @@ from quoit.backup.create import Progress
 from quoit.backup.errors import Damaged, NoSuchMoment
 from quoit.backup.verify import survey
 from quoit.data.effects import Effects
+from quoit.data.keys import MAIN
 from quoit.quorum.agreement import Entry
 from quoit.shard.intents import Id, decode_intent, is_intent, split_key
 from quoit.shard.replay import steps
@@ -27,7 +28,7 @@ class Flush(msgspec.Struct, frozen=True):
     """moment     the first moment without the keys
     before     the last earlier moment that can be restored, or None
     databases  those that had keys
-    keys       how many keys it has deleted, less those that the same entries have added
+    keys       how many keys it has deleted
     """
 
     moment: int
@@ -52,12 +53,21 @@ def find_flushes(
         moment = transactions.follow(effects)
         if moment is not None:
             for db in {low[1] for low, _ in effects.ranges}:
-                deleted[moment][db] -= effects.counts.get(db, 0)
+                deleted[moment][db] += _count_flushed(effects, db)
     flushes = [
         Flush(moment, _last_before(found.restores, moment), sorted(keys), max(0, keys.total()))
         for moment, keys in sorted(deleted.items())
     ]
     return flushes, [*found.problems, *logs.problems]
+
+
+def _count_flushed(effects: Effects, db: int) -> int:
+    """How many keys a database had before these effects flushed it. Afterwards it has only their keys."""
+    start = MAIN + bytes([db])
+    added = sum(
+        record is not None and key.startswith(start) for key, record in effects.items.items()
+    )
+    return added - effects.counts.get(db, 0)
 
 
 def _last_before(restores: Moments, moment: int) -> int | None:

@@ -149,3 +149,15 @@ def test_a_flush_that_no_backup_has_copied_is_not_found(archive):
 def test_a_place_without_backups_is_an_error(tmp_path, capsys):
     assert backup.main(["flushes", str(tmp_path)]) != 0
     assert "no backups" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize("shards", [1, 3])
+def test_keys_that_are_written_with_a_flush_do_not_lower_its_count(archive, shards):
+    cluster = Cluster(1, shards=shards)
+    back_up(cluster, archive)
+    write(cluster, "v")
+    reload = [f"SET new{number} 1" for number in range(20)]
+    Client(cluster, 1).transact("FLUSHDB", *reload, "DEL new0", "RPUSH list" + " x" * 5000)
+    cluster.pass_ms(100)
+    back_up(cluster, archive)
+    assert [one.keys for one in find_flushes(archive)[0]] == [12]
