@@ -54,11 +54,14 @@ def find_flushes(
         if moment is not None:
             for db in {low[1] for low, _ in effects.ranges}:
                 deleted[moment][db] += _count_flushed(effects, db)
+    if logs.problems:
+        # A restore cannot get past the damage.
+        found = survey(archive, reads_all=True)
     flushes = [
         Flush(moment, _last_before(found.restores, moment), sorted(keys), max(0, keys.total()))
         for moment, keys in sorted(deleted.items())
     ]
-    return flushes, [*found.problems, *logs.problems]
+    return flushes, list(dict.fromkeys([*found.problems, *logs.problems]))
 
 
 def _count_flushed(effects: Effects, db: int) -> int:

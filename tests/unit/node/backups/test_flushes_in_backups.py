@@ -161,3 +161,17 @@ def test_keys_that_are_written_with_a_flush_do_not_lower_its_count(archive, shar
     cluster.pass_ms(100)
     back_up(cluster, archive)
     assert [one.keys for one in find_flushes(archive)[0]] == [12]
+
+
+def test_the_moment_before_a_flush_is_not_behind_damage(archive, tmp_path):
+    cluster = Cluster(1)
+    back_up(cluster, archive)
+    write(cluster, "first")
+    back_up(cluster, archive)
+    write(cluster, "second")
+    [piece] = back_up(cluster, archive).pieces
+    ask(cluster, "FLUSHALL")
+    back_up(cluster, archive)
+    (tmp_path / piece.objects[0].name).write_bytes(b"spoilt")
+    [flush], [_] = find_flushes(archive)
+    assert values(archive, flush.before) == {b"first"}
