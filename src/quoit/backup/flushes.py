@@ -29,12 +29,14 @@ class Flush(msgspec.Struct, frozen=True):
     before     the last earlier moment that can be restored, or None
     databases  those that had keys
     keys       how many keys it has deleted
+    is_exact   False if `keys` may be too low, because the backups lack the step in which a shard deletes them
     """
 
     moment: int
     before: int | None
     databases: list[int]
     keys: int
+    is_exact: bool = True
 
 
 def find_flushes(
@@ -54,11 +56,20 @@ def find_flushes(
         if moment is not None:
             for db in {low[1] for low, _ in effects.ranges}:
                 deleted[moment][db] += _count_flushed(effects, db)
+    for moment, databases in transactions.unfinished.values():
+        deleted[moment].update(dict.fromkeys(databases, 0))
+    inexact = {moment for moment, _ in transactions.unfinished.values()}
     if logs.problems:
         # A restore cannot get past the damage.
         found = survey(archive, reads_all=True)
     flushes = [
-        Flush(moment, _last_before(found.restores, moment), sorted(keys), max(0, keys.total()))
+        Flush(
+            moment,
+            _last_before(found.restores, moment),
+            sorted(keys),
+            max(0, keys.total()),
+            moment not in inexact,
+        )
         for moment, keys in sorted(deleted.items())
     ]
     return flushes, list(dict.fromkeys([*found.problems, *logs.problems]))
@@ -119,12 +130,16 @@ class _Logs:
 class _Transactions:
     """The transactions that are under way.
 
-    _prepared  engine key of an intent -> its moment if it flushes, else None
-    _decided   the moments of the decisions
+    unfinished  engine key of an intent that flushes and is decided -> the moment of that, and the databases
+    _prepared   engine key of an intent -> its moment if it flushes, else None
+    _flushing   engine key of an intent that flushes -> the databases
+    _decided    the moments of the decisions
     """
 
     def __init__(self) -> None:
+        self.unfinished: dict[bytes, tuple[int, list[int]]] = {}
         self._prepared: dict[bytes, int | None] = {}
+        self._flushing: dict[bytes, list[int]] = {}
         self._decided: dict[Id, int] = {}
 
     def follow(self, effects: Effects) -> int | None:
@@ -137,12 +152,23 @@ class _Transactions:
                 if record is None:
                     self._decided.pop(transaction, None)
                 else:
-                    self._decided[transaction] = effects.moment
+                    self._decide(transaction, effects.moment)
             elif record is not None:
-                self._prepared[key] = effects.moment if decode_intent(record).flushed else None
+                flushed = decode_intent(record).flushed
+                self._prepared[key] = effects.moment if flushed else None
+                if flushed:
+                    self._flushing[key] = flushed
             elif key not in self._prepared:
                 moment = self._decided.get(transaction)
             elif (prepared := self._prepared.pop(key)) is not None:
+                del self._flushing[key]
+                self.unfinished.pop(key, None)
                 # The decision may be in a gap. All keys were locked when the intent was written.
                 moment = self._decided.get(transaction, prepared)
         return moment
+
+    def _decide(self, transaction: Id, moment: int) -> None:
+        self._decided[transaction] = moment
+        for key, databases in self._flushing.items():
+            if split_key(key) == transaction:
+                self.unfinished[key] = moment, databases

@@ -238,7 +238,10 @@ def flushes(
 
 def _flush_text(flush: Flush) -> str:
     databases = f"database{'s' * (len(flush.databases) > 1)} {', '.join(map(str, flush.databases))}"
-    text = f"{local_time(flush.moment)}  {_keys(flush.keys)} of {databases}"
+    keys = _keys(flush.keys)
+    if not flush.is_exact:
+        keys = f"at least {keys}" if flush.keys else "an unknown number of keys"
+    text = f"{local_time(flush.moment)}  {keys} of {databases}"
     if flush.before is None:
         return f"{text}; no earlier time can be restored"
     if flush.before < flush.moment - 1:

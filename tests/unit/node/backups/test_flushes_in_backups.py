@@ -6,11 +6,12 @@ import pytest
 
 from quoit.backup.archive import Archive
 from quoit.backup.create import create
-from quoit.backup.flushes import find_flushes
+from quoit.backup.flushes import Flush, find_flushes
 from quoit.backup.place import open_place
 from quoit.backup.restore import replayed
 from quoit.backup.source import Source
 from quoit.cli import backup
+from quoit.node.services.participant import Participant
 from quoit.storage.memory import MemoryEngine
 from tests.unit.node.backups.test_history import Through, back_up, lose_history, values, write
 from tests.unit.node.harness import Client, Cluster
@@ -175,3 +176,26 @@ def test_the_moment_before_a_flush_is_not_behind_damage(archive, tmp_path):
     (tmp_path / piece.objects[0].name).write_bytes(b"spoilt")
     [flush], [_] = find_flushes(archive)
     assert values(archive, flush.before) == {b"first"}
+
+
+@pytest.mark.parametrize("key", ["a", "b"])
+def test_a_flush_is_listed_although_a_shard_has_not_yet_deleted_its_keys(
+    archive, tmp_path, capsys, monkeypatch, key
+):
+    """After a node's failure, a shard can take a while to learn of the decision."""
+    cluster = Cluster(1, shards=2)
+    back_up(cluster, archive)
+    ask(cluster, "SET", key, "1")
+    with monkeypatch.context() as patch:
+        patch.setattr(Participant, "_commit", lambda *_: None)
+        Client(cluster, 1).send("FLUSHALL")
+        cluster.pass_ms(100)
+        assert keys_at(archive, back_up(cluster, archive).moment) == 0
+    [flush], _ = find_flushes(archive)
+    assert (flush.databases, flush.is_exact, keys_at(archive, flush.before)) == ([0], False, 1)
+    assert backup.main(["flushes", str(tmp_path)]) == 0
+    count = "at least 1 key" if key == "b" else "an unknown number of keys"
+    assert f"  {count} of database 0; " in capsys.readouterr().out
+    cluster.pass_s(3)
+    back_up(cluster, archive)
+    assert find_flushes(archive)[0] == [Flush(flush.moment, flush.before, [0], 1)]
