@@ -228,8 +228,9 @@ def flushes(
         if not found:
             print(f"found no flush; the newest backup is as of {local_time(newest)}")
         elif found[-1].before is not None:
+            with_key = "" if key is None else ", with the same key"
             print(
-                "to get the store as it was before the last one: "
+                f"to get the store as it was before the last one{with_key}: "
                 f"quoit backup restore {shlex.quote(place)} NEW_DIRECTORY --at {found[-1].before}"
             )
     if problems:

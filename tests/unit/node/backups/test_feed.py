@@ -282,7 +282,7 @@ def test_zero_waits_for_a_merged_shard_that_does_not_answer():
 
 
 def test_a_flush_can_be_committed_before_its_first_entry_if_a_shard_has_no_keys(tmp_path):
-    """docs/how-to/back-up-and-restore.md advises to go back further if the restored store is empty."""
+    """That is why backup/flushes.py looks for the decision."""
     cluster, archive = Cluster(1, shards=3), Archive(open_place(str(tmp_path)))
     client = Client(cluster, 1)
     client.ask("SET", "a", "1")
