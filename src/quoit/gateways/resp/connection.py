@@ -70,7 +70,7 @@ class RespConnection(Footprint):
     _is_paused  whether the backlog waits for the end of a CLIENT PAUSE, or for the client's messages
     _gave_way  whether the backlog and `_ordered` wait for a later pass of the event loop (intake.py)
     _is_stale  whether the backlog has also waited for something else, such as a leader or a pause
-    _delayed  ticket -> what gives its reply. It waits for other nodes, but only while this one keeps running
+    _delayed  ticket -> what gives its reply. It waits for other nodes, but only while the connection goes on
     """
 
     __slots__ = (
@@ -189,7 +189,7 @@ class RespConnection(Footprint):
         has_more = len(self._slots) > 1 or self._backlog or self._reading_paused
         if has_more and waiting.has_waited(self.session):
             self._run_before_wait()
-            self._send()
+            self._send_last()
             # As in Redis, the later commands never run. Nobody would get their replies.
             waiting.dismiss(self.session)
             self.close()
@@ -693,15 +693,23 @@ class RespConnection(Footprint):
         return None
 
     def delay(self, ticket: int, reply: Callable[[], bytes]) -> None:
-        """Let a reply wait for `end_delay`. A stopping node may send it earlier."""
+        """Let a reply wait for `end_delay`. It is sent earlier if the node ends the connection."""
         self._delayed[ticket] = reply
 
     def end_delay(self, ticket: int) -> None:
-        """Send the delayed reply, unless `leave` has done so already."""
+        """Send the delayed reply, unless `_send_last` has done so already."""
         reply = self._delayed.pop(ticket, None)
         if reply is not None:
             self.fill(ticket, reply())
             self.flush()
+
+    def _send_last(self) -> None:
+        """Send what is ready, because the connection is about to end. That includes the delayed replies,
+        since a reply behind them may have the only copy of an element."""
+        while self._delayed:
+            ticket, reply = self._delayed.popitem()
+            self.fill(ticket, reply())
+        self._send()
 
     @property
     def takes_turns(self) -> bool:
@@ -795,11 +803,7 @@ class RespConnection(Footprint):
             # The replies to commands that have run may wait behind them.
             self._run_before_wait()
         if is_blocked:
-            # They may also wait behind a SUBSCRIBE or SENTINEL.
-            while self._delayed:
-                ticket, reply = self._delayed.popitem()
-                self.fill(ticket, reply())
-            self._send()
+            self._send_last()
         waits = waiting.leave(self.session, self._end_blocked)
         if self.trusted and self._phase < DRAINING and not waits:
             self._refuse_the_rest()
@@ -842,7 +846,7 @@ class RespConnection(Footprint):
         """Disconnect for CLIENT KILL. Without `abort`, a client that does not read would stay, and so would
         its replies. With `sends_replies`, a client that reads first gets those that are complete."""
         if sends_replies and not self._congested:
-            self._send()
+            self._send_last()
         # The transport may report the end much later, and a blocking command must take nothing meanwhile.
         self.host.member.waiting.dismiss(self.session)
         if self._congested:
