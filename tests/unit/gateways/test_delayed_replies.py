@@ -48,3 +48,24 @@ def test_a_client_gets_the_job_behind_a_delayed_reply_before_it_is_disconnected(
         worker.ends = True
     scene.send(ticks=120)
     assert worker.lost and worker.got.endswith(b"$3\r\njob\r\n")
+
+
+@pytest.mark.parametrize(
+    "line",
+    ["SUBSCRIBE new{}" + (" " + "x" * 1000) * 100, "SENTINEL MASTER {}" + "x" * 100_000],
+    ids=["SUBSCRIBE", "SENTINEL"],
+)
+def test_what_delayed_replies_hold_is_counted_and_limited(monkeypatch, line):
+    scene = Scene(monkeypatch)
+    worker = scene.worker
+    for number in range(40):
+        worker.send(line.format(number))
+    worker.send("ECHO last")
+    for _ in range(100):
+        worker.arrive()
+        scene.host.run_pass()
+    assert worker.unread and not worker.reading
+    assert 1_000_000 < scene.gateway.room.total < 2_000_000
+    scene.send(ticks=450)
+    assert worker.got.endswith(b"$4\r\nlast\r\n")
+    assert scene.gateway.room.total < 100_000

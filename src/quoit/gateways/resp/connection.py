@@ -692,9 +692,11 @@ class RespConnection(Footprint):
         self._ordered.append((ticket, run))
         return None
 
-    def delay(self, ticket: int, reply: Callable[[], bytes]) -> None:
-        """Let a reply wait for `end_delay`. It is sent earlier if the node ends the connection."""
+    def delay(self, ticket: int, reply: Callable[[], bytes], size: int) -> None:
+        """Let a reply wait for `end_delay`. It is sent earlier if the node ends the connection. `size` is
+        about how much memory `reply` keeps until then."""
         self._delayed[ticket] = reply
+        self._kept.add(ticket, size)
 
     def end_delay(self, ticket: int) -> None:
         """Send the delayed reply, unless `_send_last` has done so already."""

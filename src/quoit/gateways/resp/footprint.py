@@ -45,7 +45,7 @@ class Footprint(Modes):
     _ordered  (ticket, function): commands of the gateway that wait for the client's earlier ones
     _running  whether commands are running, so that not all of them have their slots
     _backlog_bytes  at index n, about how much memory the last n commands of the backlog take
-    _kept     the arguments of the gateway's commands that wait. The node's limits do not see them
+    _kept     the arguments or replies of the gateway's commands that wait. The node's limits do not see them
     _large_waits  the large commands that may block
     _counted  the bytes that this client holds, as far as the gateway knows
     _crowded  whether the client has to wait before it sends more, because all clients hold too much memory

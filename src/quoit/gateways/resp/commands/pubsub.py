@@ -76,7 +76,7 @@ def subscribe(connection: "RespConnection", args: list[bytes], ticket: int) -> b
     channels = connection.host.member.channels
     if channels.subscribe(found, names, partial(connection.end_delay, ticket)):
         return reply
-    connection.delay(ticket, lambda: reply)
+    connection.delay(ticket, lambda: reply, len(reply))
     return None
 
 

@@ -13,6 +13,7 @@ from quoit.cluster.status import NodeStatus, PeerStatus
 from quoit.gateways.resp.commands.cluster import node_name
 from quoit.gateways.resp.own import host_for, own
 from quoit.gateways.resp.sentinel_events import MASTER_NAME, master_of
+from quoit.gateways.resp.sizes import memory_of
 from quoit.gateways.resp.slot_map import named_peers
 from quoit.wire import resp
 
@@ -127,7 +128,7 @@ def sentinel(connection: "RespConnection", args: list[bytes], ticket: int) -> by
         return _others(connection, status)
     # There is no ticket in a transaction, which does not wait.
     if subcommand != b"CKQUORUM" and ticket >= 0 and _waits(connection, args, ticket, _PAUSES_MAX):
-        connection.delay(ticket, lambda: _named(connection, args))
+        connection.delay(ticket, lambda: _named(connection, args), memory_of(args))
         return None
     return _named(connection, args)
 
