@@ -367,14 +367,26 @@ class Announcements(Service):
 
     # Receiving announcements
 
+    def _is_outdated(self, leading: Leading) -> bool:
+        """Whether the known announcement is newer. With write-all, its sender may have elected itself alone
+        and then forgotten its ballot, which the leader would never reach."""
+        shard = leading.shard
+        known = self.known.get(shard)
+        if known is None or (leading.term, leading.config_index) >= (
+            known.term, known.config_index,
+        ):  # fmt: skip
+            return False
+        if self.shards.config.quorum != "all" or leading.config_index < known.config_index:
+            return True
+        if leading.config_index > known.config_index:
+            return False
+        return shard in self.shards.replicas or not self.is_silent(shard)
+
     def received(self, peer: int, payload: bytes, now_us: int) -> None:
         """`peer` leads a shard. Ignore delayed announcements of an earlier leader."""
         leading: Leading = _read(payload)
         shard = leading.shard
-        known = self.known.get(shard)
-        if known is not None and (leading.term, leading.config_index) < (
-            known.term, known.config_index,
-        ):  # fmt: skip
+        if self._is_outdated(leading):
             return
         if self.shards.router.learn(shard, leading.slot_low, leading.slot_high, leading.epoch):
             self.commands.slots_moved(None)

@@ -3,16 +3,13 @@
 import pytest
 
 from quoit.cluster.membership import Request
-from tests.known_limits import beyond
 from tests.unit.node.damage.test_forgotten_halves import HALF, OK, ruin, split
 from tests.unit.node.harness import Client, Cluster
 
 pytestmark = [pytest.mark.slow, pytest.mark.only("paxos")]
 
 
-@pytest.mark.parametrize(
-    "hears_it", [False, beyond("the node ignores all announcements with lower ballots", True)]
-)
+@pytest.mark.parametrize("hears_it", [False, True])
 def test_a_node_can_get_a_replica_although_it_has_heard_of_a_forgotten_ballot(hears_it):
     cluster = Cluster(4, quorum="all")
     split(cluster)
