@@ -103,6 +103,7 @@ def _close_chain(
     """Give the chain that ends with `last` the moments until the next one begins, unless it has them."""
     # The full backup may have a gap of its own, if it has used bases of an interrupted run.
     if last is not None and last.moment < (end := full.restores[-1][0] - 1):
+        _check_epochs(last, heads)
         closing = _Run(source, archive, last, lambda part, size: None)
         closing.follow_all(end)
         closing.finish(end, heads)
@@ -163,6 +164,17 @@ def _check_same_store(last: Backup, heads: list[Head]) -> None:
     )
     if _origin(heads) != last.origin or is_behind:
         raise Conflict(OTHER_STORE)
+    _check_epochs(last, heads)
+
+
+def _check_epochs(last: Backup, heads: list[Head]) -> None:
+    """Raise Conflict if some slots have a lower epoch than in `last`. The store was then set back to before a
+    split or a merge. Asked for the log of a shard that it has never had, it would only answer TRYAGAIN."""
+    for copied in (tip.position for tip in last.tips if tip.position.given is None):
+        for at in (head.position for head in heads):
+            overlaps = at.slot_low <= copied.slot_high and copied.slot_low <= at.slot_high
+            if overlaps and at.epoch < copied.epoch:
+                raise Conflict(OTHER_STORE)
 
 
 def _check_not_replaced(earlier: list[Head], heads: list[Head]) -> None:
