@@ -61,6 +61,8 @@ _LOST = bytes(32)
 _SESSION = re.compile(rb"DB Session ID:\s+([0-9A-Z]{20})")
 _NO_RANGE_DELETIONS = b"range-deletions\0\x08\x0f"
 """The property with the value 0, and the beginning of the next one, which shows that this 0 is not damage."""
+_RANGE_DELETIONS = b"rocksdb.range_del"
+"""The metaindex has this name only if the table deletes ranges."""
 _OWN_BYTES = 768
 """So many bytes at the end of a table include that property, but never a user's key or value."""
 _footer = struct.Struct("<BIIII24xIQ")
@@ -104,7 +106,9 @@ def _has_new_end(table: bytes) -> bool:
 
 def _has_no_range_deletions(table: bytes) -> bool:
     """Whether the damaged end of a table still says that the table deletes no ranges."""
-    return _NO_RANGE_DELETIONS in table[-_OWN_BYTES:]
+    end = table[-_OWN_BYTES:]
+    # The damage may be just the bit that has turned the number of ranges into 0.
+    return _NO_RANGE_DELETIONS in end and _RANGE_DELETIONS not in end
 
 
 def _ends_elsewhere(file: bytes, number: int, size: int) -> bool:

@@ -269,6 +269,24 @@ def test_only_its_properties_can_say_that_a_table_deletes_no_ranges(
     assert renew_ends(tmp_path, find_sessions(tmp_path)) == [newest.name] * is_known
 
 
+def test_a_changed_bit_in_the_number_of_range_deletions_revives_no_keys(tmp_path: Path) -> None:
+    """The bit turns the 1 into a 0, and leaves the next property as it is."""
+    data, fresh = tmp_path / "data", tmp_path / "fresh"
+    first, deleted, last = sorted(physical_key(0, b"%d" % number) for number in range(3))
+    with closing(RocksEngine(str(data))) as engine:
+        engine.write([([], {deleted: b"old"})])
+        engine.flush()
+        engine.write([([(deleted, last)], {first: b"new", last: b"new"})])
+        engine.flush()
+    newest = max(data.glob("*.sst"))
+    content = newest.read_bytes()
+    assert content.count(b"range-deletions\1") == 1
+    newest.write_bytes(content.replace(b"range-deletions\1", b"range-deletions\0"))
+    gaps, _ = salvage(data, fresh, 1, marks_of(1))
+    assert deleted not in read_all(fresh)
+    assert is_in(first, gaps)
+
+
 def spoiled_sessions(data: Path, size: int, count: int) -> tuple[Path, dict[bytes, bytes]]:
     """Write a table with long keys and a damaged end. Returns it and its records."""
     rng = random.Random(1)
