@@ -176,6 +176,11 @@ def rotate(directory: Path, old: bytes, new: bytes, *, keep_old: bool = False) -
         raise BadRequest(f"{directory} is not an encrypted data directory")
     with _guarded(directory):
         key, wraps = _unwrap(directory, old)
+        if any(other != key for other, _ in _data_keys(directory, old)):
+            raise BadRequest(
+                f"{' and '.join(_FILES)} in {directory} have different data keys, so one of them belongs "
+                "to another directory; nothing was changed. Move that one away, and try again"
+            )
         _write(directory, (wraps if keep_old else {}) | wrapped(key, new))
 
 
@@ -309,17 +314,26 @@ def wrapped(key: bytes, master: bytes) -> dict[str, str]:
     return {name: (nonce + AESGCM(wrapping).encrypt(nonce, key, None)).hex()}
 
 
-def _unwrap(directory: Path, master: bytes) -> tuple[bytes, dict[str, str]]:
-    """The data key, and all wraps of the file that had it."""
+def _data_keys(directory: Path, master: bytes) -> list[tuple[bytes, dict[str, str]]]:
+    """The data key and all wraps of each file that this master key opens."""
     from cryptography.exceptions import InvalidTag
     from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
     name, wrapping = wrapping_key(master)
+    found = []
     for file in _FILES:
         wraps = _read(directory / file)
         with contextlib.suppress(KeyError, TypeError, ValueError, InvalidTag):
             wrap = bytes.fromhex(wraps[name])
-            return AESGCM(wrapping).decrypt(wrap[:_NONCE_BYTES], wrap[_NONCE_BYTES:], None), wraps
+            key = AESGCM(wrapping).decrypt(wrap[:_NONCE_BYTES], wrap[_NONCE_BYTES:], None)
+            found.append((key, wraps))
+    return found
+
+
+def _unwrap(directory: Path, master: bytes) -> tuple[bytes, dict[str, str]]:
+    """The data key, and all wraps of the file that had it."""
+    if found := _data_keys(directory, master):
+        return found[0]
     for file in _FILES:
         try:
             (directory / file).read_bytes()

@@ -279,3 +279,13 @@ def test_the_encrypted_files_are_not_called_plain_if_a_key_is_given_for_them(sea
 def test_the_files_of_a_plain_copy_are_called_plain_if_a_key_is_given_for_them(plain_copy):
     with pytest.raises(BadRequest, match="not encrypted"):
         unseal(plain_copy / "sealed", KEY.encode())
+
+
+def test_a_rotation_does_not_replace_the_data_key_by_that_of_another_node(sealed, tmp_path_factory):
+    other = tmp_path_factory.mktemp("other")
+    unseal(other, KEY.encode())
+    (sealed / "key.json").write_bytes((other / "key.json").read_bytes())
+    own = (sealed / "key.json.copy").read_bytes()
+    with pytest.raises(BadRequest, match="different data keys"):
+        rotate(sealed, KEY.encode(), b"n" * 32)
+    assert (sealed / "key.json.copy").read_bytes() == own
