@@ -261,8 +261,9 @@ class AsyncCareful(Rule, AsyncConnectionBase):
             self._bound = self._multi = False
         if not self.is_connected:
             since_s = real_s()
-            self._opening = opening = _Opening(self._retry)
+            opening = _Opening(self._retry)
             try:
+                self._begin_opening(opening)
                 await super().connect()
                 if self.is_spent:
                     await self.disconnect(nowait=True)
@@ -280,10 +281,16 @@ class AsyncCareful(Rule, AsyncConnectionBase):
         opening = _Opening(self._retry)
         try:
             if has_subscriber(self):
-                self._opening = opening
+                self._begin_opening(opening)
             await self.connect_check_health(check_health=False, retry_socket_connect=False)
         finally:
             self._end_opening(opening)
+
+    def _begin_opening(self, opening: _Opening) -> None:
+        # A subscriber connects again within its own login if the connection breaks while it renews its
+        # subscriptions. The other tasks have to wait for the outer login, which may go on to the next node.
+        if self._opening is None or self._opening.task is not opening.task:
+            self._opening = opening
 
     def _end_opening(self, opening: _Opening) -> None:
         if self._opening is opening:
