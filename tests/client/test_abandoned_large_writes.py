@@ -10,6 +10,7 @@ import pytest
 import uvloop
 
 import quoit
+from quoit.client.versions import _COMMAND_NAME
 from tests.client.fake import SILENCE, STAND_STILL, FakeNode, shorten_time_out
 from tests.client.test_limits_of_asyncio_tls import until, url_of
 from tests.client.test_nodes import pair
@@ -26,7 +27,7 @@ _LARGE = bytes(15 * 1024 * 1024)
 
 async def _connection_of(db):
     """The only connection of the pool. Its kernel buffer is too small for a large value."""
-    connection = await db.connection_pool.get_connection()
+    connection = await db.connection_pool.get_connection(*_COMMAND_NAME)
     own = connection._writer.get_extra_info("socket")
     own.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 64 * 1024)
     await db.connection_pool.release(connection)

@@ -17,6 +17,7 @@ import quoit
 from quoit.client.memory_async import AsyncMemoryConnection
 from quoit.client.nodes import AsyncNodeConnection
 from quoit.client.testing import MemoryStore
+from quoit.client.versions import _COMMAND_NAME
 from tests.client.fake import HANG_UP, FakeNode
 from tests.known_limits import limit
 from tests.real.nodes import PATIENCE_S
@@ -59,7 +60,7 @@ def _close_with_pause(db: Any, line: int, pause: Callable[[], None]) -> bool:
 @limit(_NO_LOCK, RuntimeError)
 def test_closing_succeeds_whenever_another_thread_opens_a_connection(start: _Start) -> None:
     async def take(pool: Any) -> Any:
-        return await pool.get_connection()
+        return await pool.get_connection(*_COMMAND_NAME)
 
     async def use(pool: Any, connections: list[Any]) -> None:
         for connection in connections:
