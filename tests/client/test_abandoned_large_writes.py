@@ -180,3 +180,33 @@ def test_a_cancelled_pop_behind_a_large_value_ends_although_a_child_has_the_sock
 
     with closing(FakeNode(b"+OK\r\n", SILENCE)) as node:
         run(main(node))
+
+
+@pytest.mark.parametrize("has_tls", [False, True])
+@pytest.mark.parametrize("sizes", [[len(_LARGE), 1], [60_000] * 100], ids=["one", "many"])
+def test_the_rest_is_dropped_if_small_commands_have_followed_in_the_same_attempt(
+    pair, run, sizes, has_tls
+):
+    async def main(node):
+        async with quoit.connect_async(url_of(node, pair, has_tls)) as db:
+            connection = await _connection_of(db)
+            connection._writer.transport.set_write_buffer_limits(2 * len(_LARGE))
+            is_sent = asyncio.Event()
+
+            async def attempt():
+                for size in sizes:
+                    await connection.send_command("SET", "k", bytes(size))
+                is_sent.set()
+                await connection.read_response()
+
+            call = connection.retry.call_with_retry(attempt, lambda error: connection.disconnect())
+            task = asyncio.create_task(call)
+            await is_sent.wait()
+            await _cancel(task)
+            node.resume.set()
+            await until(node.ended.is_set)
+
+    with closing(FakeNode(STAND_STILL)) as node:
+        run(main(node))
+    # The kernel has taken the first few of many.
+    assert len(node.asked) < len(sizes) // 2

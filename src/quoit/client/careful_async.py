@@ -12,7 +12,7 @@ import redis
 import redis.asyncio.retry
 
 from quoit.client.clock import real_s
-from quoit.client.duplex import is_large, send_in_parts, unread_refusal
+from quoit.client.duplex import BUFFERED_BYTES, send_in_parts, size_of, unread_refusal
 from quoit.client.frozen import Check
 from quoit.client.interrupts import is_own, raise_own
 from quoit.client.kinds import (
@@ -115,13 +115,13 @@ class AsyncCareful(Rule, AsyncConnectionBase):
     has_backlog  whether the latest read has returned a message, so that the parser may have further ones
     check     what finds out whether its subscriber's node is frozen, if that is suspected
     is_spent  whether the pool has replaced the connection, so that nobody else would close it
-    _may_send_on  whether a retry policy has sent something large last, of which the stream may still have a
-              part. With TLS, and in early releases of Python 3.12 and 3.13, sending ends long before the
-              kernel has it all
+    _sent_bytes  how much a retry policy has sent since no reply was missing. If that is a lot, the stream may
+              still have a part. With TLS, and in early releases of Python 3.12 and 3.13, sending ends long
+              before the kernel has it all
     """
 
-    is_spent = _may_send_on = False
-    messages = 0
+    is_spent = False
+    messages = _sent_bytes = 0
     has_backlog = False
     check: Check | None = None
     _opening: _Opening | None = None
@@ -225,7 +225,8 @@ class AsyncCareful(Rule, AsyncConnectionBase):
         may_give_up = nowait or self.numbers.busy
         # The sender itself does not wait here. It aborts the stream afterwards, to learn what was left.
         interrupts_sender = self._is_sending and not nowait
-        is_unfinished = (self._may_send_on or interrupts_sender) and self._unread > 0
+        may_send_on = self._sent_bytes > BUFFERED_BYTES
+        is_unfinished = (may_send_on or interrupts_sender) and self._unread > 0
         if may_give_up and is_unfinished and _may_have_rest(writer):
             # A closed stream would send the rest, which could overwrite a newer value. A task that does not
             # give up sends its command again.
@@ -395,11 +396,12 @@ class AsyncCareful(Rule, AsyncConnectionBase):
         if writer is None:
             # Another task has closed the connection after the last reply of the login had arrived.
             raise redis.ConnectionError(CLOSED)
+        earlier_bytes = self._sent_bytes if self._unread > 0 else 0
         self._unread += replies
         self._begin(command, sending, replies, blocks_s)
         if sending is Sent.PIPELINE or self.numbers.skips:
             command = self._with_batch(command)
-        self._is_sending, self._may_send_on = True, False
+        self._is_sending, self._sent_bytes = True, 0
         try:
             if blocks_s:
                 self._extend(blocks_s)
@@ -422,7 +424,7 @@ class AsyncCareful(Rule, AsyncConnectionBase):
             if self._usual_s and not self.is_connected:
                 self._wait_as_usual()
         self._sent = sending
-        self._may_send_on = self.numbers.busy and is_large(command)
+        self._sent_bytes = earlier_bytes + size_of(command) if self.numbers.busy else 0
 
     def _has_timed_out(self, end_s: float | None) -> bool:
         """Whether the latest read may have ended because its own time was over at `end_s`."""

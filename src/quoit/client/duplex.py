@@ -24,11 +24,11 @@ import redis
 from quoit.client.interrupts import raise_own
 from quoit.client.packing import PackedPipeline
 
-__all__ = ["is_large", "send_in_parts", "unread_refusal", "while_reading"]
+__all__ = ["BUFFERED_BYTES", "send_in_parts", "size_of", "unread_refusal", "while_reading"]
 
 _CHUNKS = 8
 """redis-py packs commands into chunks of about 6 kB, but does not divide a large value."""
-_BUFFERED_BYTES = 64 * 1024
+BUFFERED_BYTES = 64 * 1024
 """So much fits into the kernel's buffers."""
 _READ_BYTES = 64 * 1024
 _UNLIMITED = 1 << 60
@@ -77,16 +77,16 @@ class _Received:
         return len(data)
 
 
-def is_large(chunks: object) -> bool:
-    """Whether these are packed commands that may not fit into the kernel's buffers."""
-    return isinstance(chunks, list) and sum(map(len, chunks)) > _BUFFERED_BYTES
+def size_of(chunks: object) -> int:
+    """The number of bytes in a list of packed commands, or 0 for anything else."""
+    return sum(map(len, chunks)) if isinstance(chunks, list) else 0
 
 
 def _is_long(chunks: list[bytes]) -> bool:
     """Whether the server may stop reading the chunks because its replies to the first ones are unread."""
     # A library may have joined all its commands into one chunk.
     has_several = len(chunks) > 1 or (isinstance(chunks, PackedPipeline) and len(chunks.names) > 1)
-    return has_several and is_large(chunks)
+    return has_several and size_of(chunks) > BUFFERED_BYTES
 
 
 def while_reading(connection: Any, chunks: Iterable[bytes]) -> Iterable[bytes]:
