@@ -3,9 +3,10 @@
 import pytest
 
 from quoit.base.slots import META_SHARD
+from quoit.cluster.changes import Raise
 from tests.known_limits import beyond
 from tests.unit.gateways.admin.test_used_tokens import join, post, routes_of
-from tests.upgrade.releases import cluster_of, next_release, released
+from tests.upgrade.releases import RELEASED, cluster_of, next_release, released
 
 pytestmark = pytest.mark.slow
 
@@ -21,6 +22,33 @@ def mixed(first, older, leader):
     cluster.replace(NEW, next_release(released(older).protocol))
     cluster.lead(leader, META_SHARD)
     return cluster
+
+
+def test_an_older_leader_answers_the_change_that_precedes_a_join(old_commit, monkeypatch):
+    """The first release refuses it. All others accept it, and keep their level."""
+    cluster = mixed(old_commit, old_commit, OLD)
+    token = post(cluster, routes_of(cluster, NEW).token, {}, tls=False)[1]["token"]
+    record, proposals = cluster.members[NEW].cluster, []
+    before, propose = record.state, record.propose
+
+    def noting(change, done):
+        proposal = propose(change, done)
+        if change == Raise(0):
+            proposals.append(proposal)
+        return proposal
+
+    monkeypatch.setattr(record, "propose", noting)
+    assert join(cluster, token, "db4") == 201
+    (proposal,) = proposals
+    if old_commit == RELEASED[0]:
+        assert proposal.refused
+    else:
+        assert proposal.outcome == "" and proposal.version >= before.version
+    assert cluster.leader(META_SHARD) == OLD
+    cluster.check_replicas()
+    for member in cluster.members.values():
+        assert member.cluster.state.node(4).host == "db4"
+        assert getattr(member.cluster.state, "level", before.level) == before.level
 
 
 def test_an_invalid_host_does_not_reach_an_older_leader():
