@@ -47,7 +47,7 @@ def test_a_join_does_not_go_on_after_a_stall_if_its_caller_is_gone(
             if during == "catching up":
                 stand_still()
 
-        async def remove_predecessor(member, number, new):
+        async def remove_predecessor(member, number, new, check_again):
             removed.append(number)
             if during == "the removal":
                 stand_still()

@@ -276,7 +276,9 @@ class NodeRoutes:
             await catch_up(self.host.member)
             await _check_again(request)
             if body.replaces and self.trust.is_node(request):
-                await remove_predecessor(self.host.member, body.replaces, record)
+                await remove_predecessor(
+                    self.host.member, body.replaces, record, lambda: _check_again(request)
+                )
                 await _check_again(request)
             check_namesake(self.host.member, record)
             digest = hashlib.sha256(body.token.encode()).hexdigest() if body.token else ""

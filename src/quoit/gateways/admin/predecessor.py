@@ -5,6 +5,7 @@ checks are those of `quoit node remove`, and `quoit node recommission` undoes it
 old number, so that a copy of it that arrives late cannot remove the node that has joined with it.
 """
 
+from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from functools import partial
 
@@ -43,16 +44,20 @@ def check_namesake(member: Member, new: NodeRecord) -> None:
             check_remove(member, state, dead if shards_on(member, old.id) else old)
 
 
-async def remove_predecessor(member: Member, number: int, new: NodeRecord) -> None:
+async def remove_predecessor(
+    member: Member, number: int, new: NodeRecord, check_again: Callable[[], Awaitable[None]]
+) -> None:
     """Remove the node with this number if it has the host and peer port of `new`. Raises Wrong if that node
-    still runs, or if a shard needs it."""
+    still runs, or if a shard needs it. `check_again` raises Wrong if the request may no longer go on."""
     old = member.cluster.state.node(number)
     if old is None or unfit_node(new):
         return  # The cluster decides whether the new node may join.
     if _place(old) == _place(new) and old.state not in (JOINING, REMOVED):
         with suppress(_Moved):
-            for to in (DEAD, REMOVED):
-                await agreed(member, partial(_step, member, old, to))
+            await agreed(member, partial(_step, member, old, DEAD))
+            # If this node has stood still, the old one may have returned without being connected to it yet.
+            await check_again()
+            await agreed(member, partial(_step, member, old, REMOVED))
 
 
 def _place(node: NodeRecord) -> tuple[str, int]:
