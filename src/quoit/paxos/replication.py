@@ -35,8 +35,11 @@ def replicate(core: Core, peer: NodeId, follower: Progress, now_us: int) -> None
     if now_us < follower.retry_us:
         return
     log = core.log
+    last = log.last_index
+    if core.commit_index < core.term_start and _gets_only_chosen(core, peer):
+        last = max(core.commit_index, follower.next_index - 1)
     while follower.may_send(from_disk=log.on_disk(follower.next_index)):
-        low, last = follower.next_index, log.last_index
+        low = follower.next_index
         if low > last and follower.mode is _REPLICATE:
             return
         if low <= log.compacted_index:
@@ -44,6 +47,16 @@ def replicate(core: Core, peer: NodeId, follower: Progress, now_us: int) -> None
             return
         entries = log.slice(low, last + 1, core.config.append_bytes_max)
         _send_accept(core, peer, follower, entries, now_us)
+
+
+def _gets_only_chosen(core: Core, peer: NodeId) -> bool:
+    """Whether `peer` has no vote, and must wait for the open entries until all voters know this ballot. A
+    write-all leader elects itself alone. If it then loses its log, the voters may heal it in a lower ballot,
+    and it uses this one again. `peer` could not tell the new entries from those that it had before."""
+    voters = core.members.voters
+    if core.config.quorum != "all" or peer in voters:
+        return False
+    return any(core.reached(voter) < core.term_start for voter in voters if voter != core.id)
 
 
 def _probe(core: Core, peer: NodeId, follower: Progress, now_us: int) -> None:
