@@ -7,8 +7,8 @@ data from them:
     set aside  Before it opens anything, the next start renames `data` to `data.damaged` and updates
                `damage.json`. The engine is then empty and so behind the log's compaction point. Its
                replicas do not vote, lead or count until a leader has rebuilt them.
-    released   When all replicas are whole and all shards in its log have leaders, the node deletes
-               `data.damaged`.
+    released   When all replicas are whole, and all other shards in its log have ended or have moved to other
+               nodes, the node deletes `data.damaged`.
 
 If this node is the only voter of some shard, nobody could send it the data of that shard:
 
