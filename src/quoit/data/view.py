@@ -347,11 +347,7 @@ class View(Layers):
                 old = self._unchanged(physical)
             except CommandError:
                 old = self._replaced(physical)
-            if old is None:
-                change = 1
-                if len(key) > limits.KEY_BYTES_MAX:
-                    raise CommandError(KEY_TOO_LONG)
-            elif is_lost(old):
+            if old is None or is_lost(old):
                 change = 1
             if old is not None and old[0] & INDEXED:
                 if self.left_expired and 0 < expiry_of(old) < self.now_ms:
@@ -360,6 +356,8 @@ class View(Layers):
                 self._note_expiry(physical, old)
         else:
             size -= len(before)
+        if change and len(key) > limits.KEY_BYTES_MAX:
+            raise CommandError(KEY_TOO_LONG)
         if size > self.bytes_max:
             raise BatchFull
         self._undo.append((physical, before, db, change))

@@ -2,6 +2,7 @@
 
 import pytest
 
+from quoit.base.limits import KEY_BYTES_MAX
 from quoit.data.keys import physical_key
 from quoit.runtime.lost import Loss, LossyEngine
 from tests.unit.node.harness import Client, Cluster
@@ -39,6 +40,15 @@ def test_a_write_on_several_shards_replaces_a_lost_key_only_after_its_deletion(r
     client.ask("DEL", "a")
     replace(client)
     assert client.ask("EXISTS", "a", "b") == b":2\r\n"
+
+
+def test_a_key_that_is_too_long_is_refused_even_if_it_seems_to_be_lost():
+    client = restart_with_gap(Cluster(1), b"m", b"n")
+    key = "k" * (KEY_BYTES_MAX + 1)
+    assert client.ask("SET", key, "v").startswith(b"-ERR key is too long")
+    assert b"-ERR key is too long" in client.transact(f"DEL {key}", f"SET {key} v")
+    assert client.ask("SET", key[1:], "v") == b"+OK\r\n"
+    assert client.ask("DBSIZE") == b":1\r\n"
 
 
 @pytest.mark.parametrize("command", ["COPY", "RENAME"])
