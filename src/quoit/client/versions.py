@@ -281,6 +281,12 @@ _CLOSING_ENDS_READS = redis.VERSION >= (8, 2)
 connection again, and hears of later subscriptions only if they get the same one from the pool."""
 
 
+_KEEPS_CLOSING_STREAMS = redis.VERSION < (8, 2)
+"""Whether a connection for asyncio keeps its stream while it waits for that to close. Another task would wait
+for the same future, and be cancelled with the first one. Or it would open a new stream, which the first task
+then forgets without closing it."""
+
+
 _MISSES_DEATHS = not hasattr(redis.utils, "is_os_level_timeout")  # since 8.2
 """Whether redis-py takes it for an ordinary time-out when TCP gives a connection up. A subscriber for asyncio
 would get None at once from each read, and a blocking command would seem too old to be sent again."""
@@ -527,12 +533,21 @@ class AsyncConnectionBase(_Rules, _Async):
         def should_reconnect(self) -> bool:
             return self._should_reconnect
 
-    if not TYPE_CHECKING and not hasattr(AsyncAbstractConnection, "reset_should_reconnect"):
-        # since 7.2
+    if not TYPE_CHECKING and _KEEPS_CLOSING_STREAMS:
 
-        async def disconnect(self, nowait: bool = False) -> None:
-            self._should_reconnect = False
-            await super().disconnect(nowait)
+        async def disconnect(self, nowait: bool = False, *args: Any, **options: Any) -> None:
+            self._should_reconnect = False  # redis-py does this itself since 7.2.
+            writer = self._writer
+            await super().disconnect(True, *args, **options)
+            if nowait or writer is None or asyncio.current_task() is None:
+                return
+            limit_s = self.socket_connect_timeout
+            try:
+                async with asyncio.timeout(limit_s):
+                    with suppress(OSError):
+                        await writer.wait_closed()
+            except TimeoutError:
+                raise redis.TimeoutError(f"Timed out closing connection after {limit_s}") from None
 
     if not TYPE_CHECKING and not _repeats_login(AsyncAbstractConnection):
 
