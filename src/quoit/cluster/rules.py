@@ -249,7 +249,9 @@ def _set_state(state: ClusterState, change: SetState, now_ms: int) -> ClusterSta
         taken = {one.name for one in state.nodes if one.state != REMOVED}
         node = _replace(node, name=_free_name(node, taken))
     others = [one for one in state.nodes if one.is_holder and one.id != node.id]
-    if change.state in (DECOMMISSIONING, DEAD) and not others:
+    # The cluster counts on none of these, so it loses nothing even if no node can hold replicas.
+    is_spare = node.observer or node.state in (JOINING, REMOVED)
+    if change.state in (DECOMMISSIONING, DEAD) and not (others or is_spare):
         raise Refused(f"{node.name} is the last node")
     if change.state in HOLDERS and node.state in (DEAD, JOINING):
         raise Refused(f"{node.name} is {node.state}; it becomes live when it connects")

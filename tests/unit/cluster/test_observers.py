@@ -85,6 +85,28 @@ def test_an_observer_cannot_replace_the_last_node_but_can_be_declared_dead_by_it
     assert decide(state, seen).change.change == SetState(4, "dead")
 
 
+def without_holders():
+    """Node 1 is being decommissioned, and node 5 was removed before it got the replicas."""
+    heir = NodeRecord(id=5, name="n5")
+    state = after(after(with_observer(nodes=1), Join(heir)), NodeSeen(heir))
+    return after(after(state, SetState(1, "decommissioning")), SetState(5, "removed"))
+
+
+def test_an_observer_is_declared_dead_even_if_no_node_can_hold_replicas():
+    """A refused verdict would be proposed again and again, in place of all other changes."""
+    state = without_holders()
+    seen = replace(look(record()), connected=frozenset([1]), away_us={4: 10**9}, complete=False)
+    assert after(state, decide(state, seen).change).node(4).state == "dead"
+
+
+@pytest.mark.parametrize(("node", "to"), [(4, "decommissioning"), (5, "dead"), (6, "dead")])
+def test_an_observer_or_a_removed_or_joining_node_is_never_the_last_node(node, to):
+    state = after(without_holders(), Join(NodeRecord(id=6, name="n6")))
+    assert after(state, SetState(node, to)).node(node).state == to
+    with pytest.raises(changes.Refused, match="n1 is the last node"):
+        after(state, SetState(1, "dead"))
+
+
 def test_a_leader_with_an_old_record_keeps_observers_that_it_does_not_know():
     state, members = with_observer(), Members((1, 2, 3), (), (9,))
     assert wanted_observers(state, members) == (4, 9)
