@@ -55,14 +55,7 @@ def test_a_paxos_leader_of_five_loses_no_write_while_a_candidate_counts_a_forgot
     assert cluster.core(5).is_leader
 
 
-@pytest.mark.parametrize(
-    "arrives",
-    [
-        "never",
-        beyond("a late acknowledgement hides an election", "late"),
-        beyond("an open entry from before the damage passes for a new one", "early"),
-    ],
-)
+@pytest.mark.parametrize("arrives", ["never", "late", "early"])
 def test_a_removed_write_all_leader_heals_no_replica_that_lacks_an_acknowledged_write(arrives):
     cluster = Cluster(3, protocol="paxos", quorum="all")
     removal = cluster.change(1, cluster.elect(1).members.without(1))

@@ -97,7 +97,7 @@ def _heal(core: Core, peer: NodeId, follower: Progress) -> Index:
     With write-all, each sound voter has every chosen entry. As long as a group has one, its damaged voters
     count, too, once they have those entries. They must not be left out, because one of them may have healed
     and taken over without this leader hearing of it."""
-    if follower.voting:
+    if follower.voting or _may_be_deposed_by(core, peer, follower):
         return 0
     accepted = _accepted(core)
     reached = []
@@ -112,6 +112,19 @@ def _heal(core: Core, peer: NodeId, follower: Progress) -> Index:
             reached.append(agreed_value(matches, min(sizes.write, len(others))))
     index = min(reached, default=0)
     return index if index >= core.term_start else 0
+
+
+def _may_be_deposed_by(core: Core, peer: NodeId, follower: Progress) -> bool:
+    """Whether another write-all voter may have a higher ballot that the damaged `peer` has forgotten. `peer`
+    may have elected itself alone, and have replaced entries that this leader counts as accepted. So each
+    voter has to answer a round that began after the damage."""
+    if core.config.quorum != "all":
+        return False
+    return any(
+        one.round <= follower.doubt_round
+        for other, one in core.progress.items()
+        if other != peer and core.is_voter(other)
+    )
 
 
 def maybe_choose(core: Core) -> None:

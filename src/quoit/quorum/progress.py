@@ -54,6 +54,7 @@ class Progress:
     round        the newest round that the follower has acknowledged
     voting       whether the follower counts, because it is not damaged
     damage_round the leader's newest round when it last learned that the follower is damaged
+    doubt_round  the leader's newest round when it stopped counting the follower
     heard_us     when the follower last replied as a voter; long ago if it never did
     empties      how many empty entries the leader added for it last time
     is_asking    it has asked for terms since the leader last considered adding some (see healing.py)
@@ -72,9 +73,10 @@ class Progress:
     """
 
     __slots__ = (
-        "damage_round", "empties", "heard_us", "inflight", "is_asking", "lap_index", "lap_us", "lost",
-        "match_index", "missed_us", "mode", "next_index", "paced_us", "paused", "probing", "pushed",
-        "retry_us", "round", "timed_index", "timed_us", "took_us", "voting", "window",
+        "damage_round", "doubt_round", "empties", "heard_us", "inflight", "is_asking", "lap_index",
+        "lap_us", "lost", "match_index", "missed_us", "mode", "next_index", "paced_us", "paused",
+        "probing", "pushed", "retry_us", "round", "timed_index", "timed_us", "took_us", "voting",
+        "window",
     )  # fmt: skip
 
     def __init__(self, next_index: Index, window: int) -> None:
@@ -85,7 +87,7 @@ class Progress:
         self.probing = False
         self.round = 0
         self.voting = True
-        self.damage_round = 0
+        self.damage_round = self.doubt_round = 0
         self.heard_us = _NEVER
         self.empties = self.paused = 0
         self.is_asking = self.pushed = False
@@ -231,6 +233,8 @@ class Progress:
         """The follower says that it is damaged, and `round_number` is the leader's newest round. Each such
         report counts, because the follower may have healed unnoticed and been damaged again."""
         self.damage_round = round_number
+        if self.voting:
+            self.doubt_round = round_number
 
     def may_predate_damage(self, round_number: int) -> bool:
         """Whether a reply to this round, in which the follower says that it counts, may be older than the
