@@ -380,7 +380,11 @@ class Announcements(Service):
             return True
         if leading.config_index > known.config_index:
             return False
-        return shard in self.shards.replicas or not self.is_silent(shard)
+        replica = self.shards.replicas.get(shard)
+        if replica is None:
+            return not self.is_silent(shard)
+        # The replica may have begun after the known announcement, and never have heard of its ballot.
+        return leading.term < replica.core.term
 
     def received(self, peer: int, payload: bytes, now_us: int) -> None:
         """`peer` leads a shard. Ignore delayed announcements of an earlier leader."""
