@@ -35,9 +35,7 @@ def replicate(core: Core, peer: NodeId, follower: Progress, now_us: int) -> None
     if now_us < follower.retry_us:
         return
     log = core.log
-    last = log.last_index
-    if core.commit_index < core.term_start and _gets_only_chosen(core, peer):
-        last = max(core.commit_index, follower.next_index - 1)
+    last = _last_to_send(core, peer, follower)
     while follower.may_send(from_disk=log.on_disk(follower.next_index)):
         low = follower.next_index
         if low > last and follower.mode is _REPLICATE:
@@ -47,6 +45,13 @@ def replicate(core: Core, peer: NodeId, follower: Progress, now_us: int) -> None
             return
         entries = log.slice(low, last + 1, core.config.append_bytes_max)
         _send_accept(core, peer, follower, entries, now_us)
+
+
+def _last_to_send(core: Core, peer: NodeId, follower: Progress) -> Index:
+    """The last entry that the follower may get now."""
+    if core.commit_index < core.term_start and _gets_only_chosen(core, peer):
+        return max(core.commit_index, follower.next_index - 1)
+    return core.log.last_index
 
 
 def _gets_only_chosen(core: Core, peer: NodeId) -> bool:
@@ -266,7 +271,8 @@ def on_beat_reply(core: Core, sender: NodeId, message: BeatReply, now_us: int) -
         follower.next_index = max(follower.next_index, min(message.commit, last) + 1)
     follower.unanswered(now_us)
     may_send = follower.may_send(from_disk=core.log.on_disk(follower.next_index))
-    if follower.mode is _REPLICATE and may_send and follower.next_index <= last:
+    has_more = follower.next_index <= _last_to_send(core, sender, follower)
+    if follower.mode is _REPLICATE and may_send and has_more:
         replicate(core, sender, follower, now_us)
     else:
         # If the follower rejects this, the search for the last matching entry begins. A damaged follower
