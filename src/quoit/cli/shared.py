@@ -147,8 +147,8 @@ def how_to_reach(error: Exception) -> str:
     if isinstance(error, TimeoutError):
         return f"the node may be frozen, overloaded or cut off; {other}"
     return (
-        f"{other}; if you have no cluster yet, start a node with `quoit serve`; "
-        "a `file:` store has no admin port"
+        f"the node may have ended or still be starting, which its log shows; {other}; "
+        "if you have no cluster yet, start a node with `quoit serve`; a `file:` store has no admin port"
     )
 
 
