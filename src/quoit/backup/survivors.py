@@ -29,7 +29,7 @@ from quoit.data.keys import MAIN, shard_ranges
 from quoit.data.tally import keys_of_databases
 from quoit.node.inventory import stored_states
 from quoit.placement.shard_map import ShardRange
-from quoit.quorum.agreement import Entry
+from quoit.quorum.agreement import GIVE, Entry
 from quoit.shard.intents import is_intent, transactions_range
 from quoit.shard.merging import Take
 from quoit.shard.replay import Base, Position, Replay, Step, steps
@@ -96,6 +96,18 @@ class Survivor:
         """The term and index at which the shard's log ends. The term is 0 after a replica's removal."""
         scan = self.scans.get(shard) or ShardScan()
         return scan.entries[-1].term if scan.entries else scan.compacted[1], scan.last_index
+
+    def living_shards(self) -> set[int]:
+        """The users' shards that have gone on in the log, and have neither left the node nor merged."""
+        return {
+            shard
+            for shard, scan in self.scans.items()
+            if shard != META_SHARD and self.had_entries(shard)
+            # The log of a removed replica ends without a term, but so does that of one that has begun anew.
+            if self.log_end(shard)[0] or (scan.damaged and scan.keeps_promises)
+            if not self.states.get(shard, ShardState()).removed
+            if all(entry.kind != GIVE for entry in scan.entries)
+        }
 
     def replicas(self) -> Iterator["Replica"]:
         """The replicas of users' shards whose data are whole."""
@@ -291,11 +303,14 @@ class Remains:
         used = [claim.replica for claim in self.claims]
         self.damaged = [node for node in survivors if any(map(node.has_lost_more_than, used))]
         ends = {one.shard: self._newest[one.shard].last for one in used}
+        # If nobody has the data of a split's new half, a replica that has missed the split fills its slots.
+        seems_whole = not (self.missing or any(claim.is_outdated for claim in self.claims))
         self.ahead = [
             node
             for node in survivors
             if node not in self.damaged and node not in self.forked
             if any(node.log_end(shard) > last for shard, last in ends.items())
+            or (seems_whole and node.living_shards() - self._newest.keys())
         ]
 
     def _rank(self, claim: Claim) -> tuple[int, ...]:

@@ -2,9 +2,12 @@
 
 import pytest
 
+from quoit.node.services.snapshot_receiving import IncomingSnapshots
+from tests.unit.node.damage.test_lost_engine import lose_engine
 from tests.unit.node.damage.test_rescue_after_lost_engine import losses, without_engine
-from tests.unit.node.damage.test_survivors import KEYS, flush, rescued, survivor, write
+from tests.unit.node.damage.test_survivors import KEYS, UPPER, flush, rescued, survivor, write
 from tests.unit.node.harness import Cluster
+from tests.unit.node.splits.test_splitting import merge, split
 
 LATER = "the log of {} goes further than the rescued data, but its own data cannot be used"
 
@@ -41,3 +44,52 @@ def test_a_log_without_data_is_no_loss_beside_a_node_that_kept_up(unusable):
     whole, node = survivor(cluster, cluster.leader()), unusable(cluster, second)
     assert rescued(behind, whole, node) == dict.fromkeys(KEYS, "new")
     assert not losses(behind, whole, node)
+
+
+@pytest.mark.slow
+def test_writes_to_a_half_that_is_not_rebuilt_yet_count_as_a_loss(monkeypatch):
+    """One node has missed the split. The other has got a snapshot of the lower half only."""
+    cluster = with_a_short_log()
+    first, second = cluster.followers()
+    behind = survivor(cluster, first)
+    split(cluster)
+    write(cluster, "new")
+    flush(cluster)
+    receive = IncomingSnapshots._receive
+
+    def lower_half(self, peer, chunk, now_us):
+        if chunk.shard == 0:
+            receive(self, peer, chunk, now_us)
+
+    monkeypatch.setattr(IncomingSnapshots, "_receive", lower_half)
+    lose_engine(cluster, second)
+    cluster.pass_s(2)
+    flush(cluster)
+    node = survivor(cluster, second)
+    assert rescued(behind, node) == {key: "old" if key in UPPER else "new" for key in KEYS}
+    assert losses(behind, node) == [LATER.format(node.name)]
+
+
+@pytest.mark.slow
+def test_writes_to_a_half_count_as_a_loss_if_the_log_brings_back_only_its_parent():
+    cluster = Cluster()
+    write(cluster, "old")
+    first, second = cluster.followers()
+    behind = survivor(cluster, first)
+    split(cluster)
+    write(cluster, "new")
+    node = without_engine(cluster, second)
+    assert rescued(behind, node) == {key: "old" if key in UPPER else "new" for key in KEYS}
+    assert losses(behind, node) == [LATER.format(node.name)]
+
+
+@pytest.mark.slow
+def test_the_log_of_a_half_that_has_merged_since_is_no_loss():
+    cluster = with_a_short_log()
+    split(cluster)
+    write(cluster, "new")
+    merge(cluster)
+    flush(cluster)
+    first, second = cluster.followers()
+    whole, node = survivor(cluster, first), without_engine(cluster, second)
+    assert not losses(whole, node)
