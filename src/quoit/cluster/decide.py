@@ -254,7 +254,9 @@ def _finish_move(
             continue
         voters = report.members.voters
         has_extra = node.id in voters and len(voters) > state.settings.replication_factor
-        if has_extra and seen.connected.issuperset(set(voters) - {move.source}):
+        # The source may be away, unless it leads again and has to get the request.
+        needed = (set(voters) - {move.source}) | {report.leader}
+        if has_extra and seen.connected.issuperset(needed):
             out.requests.append(msgspec.structs.replace(move, index=report.index))
             return True
     return False

@@ -6,6 +6,7 @@ from quoit.base.slots import META_SHARD
 from quoit.cluster.changes import Join
 from quoit.cluster.state import NodeRecord
 from tests.unit.cluster.site import Site
+from tests.unit.cluster.test_interruptions import move_leader
 
 pytestmark = pytest.mark.slow
 
@@ -70,3 +71,31 @@ def test_one_cut_link_does_not_kill_a_node_that_has_restarted_with_its_clock_set
     site.wait(10)
     assert cluster.leader(META_SHARD) == leader
     assert site.state.node(other).state == "live"
+
+
+def _with_one_way_link():
+    """Node 5 leads shard 3 and reports to the record's leader, which cannot connect to it."""
+    site = Site(size=5, founders=(1, 2, 3, 4, 5), shards=5)
+    cluster = site.cluster
+    site.settings(dead_after_s=8, split=False)
+    site.wait(3)
+    assert (cluster.leader(META_SHARD), cluster.leader(3)) == (1, 5)
+    cluster.cut.add((1, 5))
+    cluster.nodes[1].on_peer(5, False)
+    return site
+
+
+def test_a_move_whose_last_step_cannot_be_requested_does_not_hold_up_other_shards():
+    site = _with_one_way_link()
+    cluster = site.cluster
+    wanted = move_leader(site, 3, 2)
+    site.wait(1)
+    cluster.stop(2)  # The move's source leads again.
+    site.wait(1)
+    cluster.start(2)
+    site.until(lambda: 3 in cluster.nodes[5].serving, 10)
+    assert set(site.members_of(3)) == wanted | {5} and 4 in site.members_of(1)
+    site.insist("decommission", "n4", at=3)
+    site.until(lambda: 4 not in site.members_of(1), 30)
+    cluster.connect(1, 5)
+    site.check_whole()
