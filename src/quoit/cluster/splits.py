@@ -104,6 +104,9 @@ def _needed_merge(state: ClusterState, seen: Observed) -> BeginMerge | None:
         return None
     storing = seen.connected - seen.blocked
     for taker, shard in pairwise(state.shards):
+        report = seen.shards.get(shard.id)
+        if report is not None and report.leader not in seen.connected:
+            continue  # It would never get the request.
         is_calm = seen.calm_us.get(shard.id, 0) >= _CALM_US
         # Nobody serves the slots that a shard has given away until the taker has stored their data.
         if is_calm and storing.issuperset(members_now(state, taker, seen).voters):
@@ -152,12 +155,13 @@ def growth(state: ClusterState, seen: Observed) -> BeginSplit | None:
 
 
 def _splittable(state: ClusterState, seen: Observed) -> list[tuple[ShardReport, ShardRange]]:
-    """The shards that could split now. The split of one without a leader would hold up all others."""
+    """The shards that could split now. A split that no leader can be asked for would hold up all others."""
     return [
         (report, shard)
         for shard in state.shards
         if (report := seen.shards.get(shard.id)) is not None
         and shard.id not in seen.silent
+        and report.leader in seen.connected
         and shard.slot_low < shard.slot_high
     ]
 

@@ -2,11 +2,12 @@
 
 import pytest
 
-from quoit.base.slots import META_SHARD
+from quoit.base.slots import META_SHARD, slot_of
 from quoit.cluster.changes import Join
 from quoit.cluster.state import NodeRecord
 from tests.unit.cluster.site import Site
 from tests.unit.cluster.test_interruptions import move_leader
+from tests.unit.node.harness import Client
 
 pytestmark = pytest.mark.slow
 
@@ -99,3 +100,16 @@ def test_a_move_whose_last_step_cannot_be_requested_does_not_hold_up_other_shard
     site.until(lambda: 4 not in site.members_of(1), 30)
     cluster.connect(1, 5)
     site.check_whole()
+
+
+def test_a_split_that_cannot_be_requested_does_not_hold_up_other_shards():
+    site = _with_one_way_link()
+    client = Client(site.cluster, 3)
+    unreached, other = site.state.shard(3), site.state.shard(2)
+    for key in (b"k%d" % number for number in range(200)):
+        for shard, size in ((unreached, 2000), (other, 1000)):
+            if shard.slot_low <= slot_of(key) <= shard.slot_high:
+                client.ask("SET", key.decode(), "x" * size)
+    site.wait(3)
+    site.settings(rebalance=False, split=True, split_bytes=20_000)
+    site.until(lambda: site.state.shard(2).slot_high < other.slot_high, 20)

@@ -50,6 +50,20 @@ def test_no_calm_shard_is_merged_into_one_that_may_not_store_it(fault):
     assert needed_change(state, Observed(**calm | fault)) == BeginMerge(2)
 
 
+@pytest.mark.parametrize(("leader", "change"), [(1, BeginMerge(1)), (2, None)])
+def test_no_merge_begins_by_itself_if_it_cannot_be_requested(leader, change):
+    """It would hold up all splits and the removal of nodes."""
+    state = ClusterState(shards=(ShardRange(0, 0, 99, (1,)), ShardRange(1, 100, 16383, (1, 2))))
+    day_us = 86_400_000_000
+    seen = Observed(
+        shards={1: ShardReport(Members((1, 2)), leader=leader)},
+        connected=frozenset({1}),
+        quiet_us=day_us,
+        calm_us={1: day_us},
+    )
+    assert needed_change(state, seen) == change
+
+
 @pytest.mark.parametrize(("split", "change"), [(True, BeginSplit(0)), (False, None)])
 def test_two_nodes_split_their_shard_on_the_way_back_to_one_unless_splits_are_off(split, change):
     """The manual states this limit where it lowers the factor before a decommissioning."""
@@ -58,5 +72,6 @@ def test_two_nodes_split_their_shard_on_the_way_back_to_one_unless_splits_are_of
         shards=(ShardRange(0, 0, 16383, (1, 2)),),
         settings=Settings(replication_factor=1, split=split),
     )
-    seen = Observed(shards={0: ShardReport(Members((1, 2)), slots=(0, 16383))})
+    report = ShardReport(Members((1, 2)), leader=1, slots=(0, 16383))
+    seen = Observed(shards={0: report}, connected=frozenset({1, 2}))
     assert needed_change(state, seen) == change
