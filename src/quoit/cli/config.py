@@ -171,10 +171,18 @@ def _is_of_a_service(key: str, text: str) -> bool:
     return bool(_OF_A_SERVICE.fullmatch(key)) or (key.endswith("_PORT") and "://" in text)
 
 
+def _is_for_others(key: str, text: str) -> bool:
+    """Whether the variable has another purpose than a setting. If WORKER has a value that no supervisor gives
+    it, the user has misspelled QUOIT_WORKERS, and the node would ignore its key and its stored password."""
+    if key == WORKER:
+        return text in ("1", JOINER)
+    return key in NOT_SETTINGS or _is_of_a_service(key, text)
+
+
 def _from_environment(environment: dict[str, str]) -> dict[str, Any]:
     values: dict[str, Any] = {}
     for key, text in sorted(environment.items()):
-        if not key.startswith("QUOIT_") or key in NOT_SETTINGS or _is_of_a_service(key, text):
+        if not key.startswith("QUOIT_") or _is_for_others(key, text):
             continue
         name = key[6:].lower()
         if name not in ServeConfig.__struct_fields__:

@@ -112,6 +112,18 @@ def test_no_setting_is_taken_for_the_variable_of_a_service() -> None:
         load({}, {"QUOIT_PORT": "7379"})
 
 
+@pytest.mark.parametrize("value", ["4", "", "true"])
+def test_a_misspelled_number_of_workers_does_not_make_a_node_a_worker(value: str) -> None:
+    """It would ignore its key and the password in its directory, and end with its standard input."""
+    with pytest.raises(BadRequest, match=r"no setting QUOIT_WORKER\. Did you mean 'QUOIT_WORKERS'"):
+        load({}, {"QUOIT_WORKER": value})
+
+
+@pytest.mark.parametrize("value", ["1", "joiner"])
+def test_a_worker_accepts_the_variable_of_its_supervisor(value: str) -> None:
+    assert merged({}, {"QUOIT_WORKER": value}) == {}
+
+
 @pytest.mark.parametrize(
     ("environment", "words"),
     [
