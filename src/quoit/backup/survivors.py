@@ -97,8 +97,9 @@ class Survivor:
         scan = self.scans.get(shard) or ShardScan()
         return scan.entries[-1].term if scan.entries else scan.compacted[1], scan.last_index
 
-    def living_shards(self) -> set[int]:
-        """The users' shards that have gone on in the log, and have neither left the node nor merged."""
+    def living_shards(self, newest: Mapping[int, "Replica"]) -> set[int]:
+        """The users' shards that have gone on in the log, and have neither left the node nor merged.
+        `newest` has the newest replica of each shard whose data are whole on some node."""
         return {
             shard
             for shard, scan in self.scans.items()
@@ -106,7 +107,7 @@ class Survivor:
             # The log of a removed replica ends without a term, but so does that of one that has begun anew.
             if self.log_end(shard)[0] or (scan.damaged and scan.keeps_promises)
             if not self.states.get(shard, ShardState()).removed
-            if all(entry.kind != GIVE for entry in scan.entries)
+            if not _has_merged(shard, scan, newest)
         }
 
     def replicas(self) -> Iterator["Replica"]:
@@ -310,7 +311,7 @@ class Remains:
             for node in survivors
             if node not in self.damaged and node not in self.forked
             if any(node.log_end(shard) > last for shard, last in ends.items())
-            or (seems_whole and node.living_shards() - self._newest.keys())
+            or (seems_whole and node.living_shards(self._newest) - self._newest.keys())
         ]
 
     def _rank(self, claim: Claim) -> tuple[int, ...]:
@@ -405,6 +406,13 @@ def _forks(
                 overlaps = one.end.slot_low <= high and low <= one.end.slot_high
                 if one.shard == intact.shard or overlaps:
                     yield one, intact.node
+
+
+def _has_merged(shard: int, scan: ShardScan, newest: Mapping[int, Replica]) -> bool:
+    """Whether the shard has given its slots away, and their taker is not known to lack them. A shard that
+    refuses a merge gives to itself. Only then can so much follow that the entry's data are not in memory."""
+    takers = {int(one.data) for one in scan.entries if one.kind == GIVE and one.data} - {shard}
+    return any(taker not in newest or shard in newest[taker].end.taken for taker in takers)
 
 
 def _check_origins(replicas: list[Replica]) -> None:

@@ -2,7 +2,9 @@
 
 import pytest
 
+from quoit.node.services.merges import Merges
 from quoit.node.services.snapshot_receiving import IncomingSnapshots
+from quoit.node.services.splitting import Splitting
 from tests.unit.node.damage.test_lost_engine import lose_engine
 from tests.unit.node.damage.test_rescue_after_lost_engine import losses, without_engine
 from tests.unit.node.damage.test_survivors import KEYS, UPPER, flush, rescued, survivor, write
@@ -93,3 +95,27 @@ def test_the_log_of_a_half_that_has_merged_since_is_no_loss():
     first, second = cluster.followers()
     whole, node = survivor(cluster, first), without_engine(cluster, second)
     assert not losses(whole, node)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("is_refused", [True, False], ids=["refused", "not taken yet"])
+def test_writes_to_a_half_count_as_a_loss_although_it_was_asked_to_merge(monkeypatch, is_refused):
+    cluster = Cluster()
+    write(cluster, "old")
+    first, second = cluster.followers()
+    behind = survivor(cluster, first)
+    split(cluster)
+    write(cluster, "new")
+    if is_refused:
+        monkeypatch.setattr(Merges, "estate", lambda self, replica: None)
+    else:
+        monkeypatch.setattr(Splitting, "_take", lambda self, offer: None)
+    leader = cluster.members[cluster.leader(1)]
+    half = leader.node.replicas[1]
+    epoch = half.state.epoch
+    leader.splitting.give(1, 0, epoch)
+    cluster.pass_ms(500)
+    assert half.state.epoch > epoch and (half.state.given is None) == is_refused
+    node = without_engine(cluster, second)
+    assert rescued(behind, node) == {key: "old" if key in UPPER else "new" for key in KEYS}
+    assert losses(behind, node) == [LATER.format(node.name)]
