@@ -33,6 +33,7 @@ import shutil
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from pathlib import Path
+from threading import Lock
 
 import msgspec
 import structlog
@@ -137,6 +138,7 @@ class Quarantine:
 
     advice    what happens next, to be added to the reason of a failure
     given_up  which writes `repair` has given up although no read will report them, for people, or ""
+    _lock     is held while `found` or `release` changes the note, because they run in different threads
     """
 
     def __init__(self, path: str, *, alone: bool, node: int = 0, knows_ends: bool = True) -> None:
@@ -151,6 +153,7 @@ class Quarantine:
         self._has_lost_note = note is None
         self._note = note or _Note()
         self.advice = self.given_up = ""
+        self._lock = Lock()
 
     @property
     def rebuilding(self) -> str:
@@ -174,19 +177,20 @@ class Quarantine:
             if not alone:
                 self.advice += f". Within that hour, first delete {_NAME} in its directory"
                 return False
-        note = msgspec.structs.replace(self._note, found_ms=[*recent, wall_ms])
         reason = self._reason(error)
-        if engine and alone:
-            note.salvages = reason
-        elif engine:
-            note.reason, note.waits = reason, True
-        try:
-            if engine and not self.rebuilding:
-                self._move_leftover()
-            self._write(note)
-        except DiskFault as fault:
-            logger.error("damage_not_noted", reason=str(fault))
-            return False
+        with self._lock:
+            note = msgspec.structs.replace(self._note, found_ms=[*recent, wall_ms])
+            if engine and alone:
+                note.salvages = reason
+            elif engine:
+                note.reason, note.waits = reason, True
+            try:
+                if engine and not self.rebuilding:
+                    self._move_leftover()
+                self._write(note)
+            except DiskFault as fault:
+                logger.error("damage_not_noted", reason=str(fault))
+                return False
         logger.error("engine_damaged" if engine else "log_damaged", reason=reason)
         if again:
             self.advice = _ALONE if alone else _PEERS
@@ -366,7 +370,10 @@ class Quarantine:
         """Delete the damaged files, because the data have been rebuilt. Blocks."""
         with suppress(OSError):
             delete_engine(self._path / _ASIDE, ignore_errors=True)
-        self._write(_Note(self._note.found_ms))
+        with self._lock:
+            # The node may have found new damage meanwhile, which the next start has to repair.
+            if not self._note.waits:
+                self._write(_Note(self._note.found_ms, salvages=self._note.salvages))
         logger.warning("engine_rebuilt")
 
     def _read(self) -> _Note | None:

@@ -333,3 +333,24 @@ def test_a_damaged_engine_at_a_mount_point_stops_each_start_until_it_is_moved(
                 opened(tmp_path).repair(lambda: Recovery({}), 1)
     opened(tmp_path).repair(lambda: Recovery({}), 1)
     assert kept(tmp_path) == "one"
+
+
+@pytest.mark.parametrize("alone", [False, True])
+def test_damage_that_is_found_while_the_old_files_are_deleted_is_not_forgotten(
+    tmp_path, monkeypatch, alone
+):
+    fill(tmp_path)
+    opened(tmp_path).found(EngineDamaged("block 7"), 1000)
+    running, delete = opened(tmp_path), quarantine.delete_engine
+    running.repair(lambda: Recovery({}), 1)
+    fill(tmp_path, "new")
+
+    def meeting_damage(folder, **options):
+        assert running.found(EngineDamaged("block 8"), 2000, alone)
+        delete(folder, **options)
+
+    monkeypatch.setattr(quarantine, "delete_engine", meeting_damage)
+    running.release()
+    note = opened(tmp_path)._note
+    expected = ("", False, "block 8") if alone else ("block 8", True, "")
+    assert (note.reason, note.waits, note.salvages) == expected
