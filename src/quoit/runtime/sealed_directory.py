@@ -124,11 +124,31 @@ def is_encrypted(directory: Path) -> bool:
 def _policy_error(directory: Path) -> int | None:
     """The error number with which the kernel refuses to name the directory's encryption policy, or None."""
     try:
-        with _opened(directory) as fd:
-            fcntl.ioctl(fd, _GET_POLICY, bytearray(struct.pack("=Q24x", 24)))
+        _policy(directory)
     except OSError as error:
         return error.errno
     return None
+
+
+def _policy(directory: Path) -> tuple[int, bytes]:
+    """The version of the directory's encryption policy, and the identifier of its key if that version is 2.
+    Raises OSError."""
+    argument = bytearray(struct.pack("=Q24x", 24))
+    with _opened(directory) as fd:
+        fcntl.ioctl(fd, _GET_POLICY, argument)
+    return argument[8], bytes(argument[16:])
+
+
+def _has_other_key(sealed: Path, key: bytes) -> bool:
+    """Whether the kernel says that another data key encrypts the directory. Unlike `_unlock`, this leaves the
+    directory closed."""
+    try:
+        version, identifier = _policy(sealed)
+    except OSError:
+        return False
+    # The kernel derives the identifier with HKDF-SHA512, without a salt and with the info "fscrypt\0\1".
+    derived = hmac.digest(hmac.digest(b"", key, "sha512"), b"fscrypt\0\1\1", "sha512")
+    return version == _POLICY_V2 and identifier != derived[:16]
 
 
 def unseal(directory: Path, master: bytes | None) -> Path:
@@ -180,6 +200,11 @@ def rotate(directory: Path, old: bytes, new: bytes, *, keep_old: bool = False) -
             raise BadRequest(
                 f"{' and '.join(_FILES)} in {directory} have different data keys, so one of them belongs "
                 "to another directory; nothing was changed. Move that one away, and try again"
+            )
+        if _has_other_key(directory / _SEALED, key):
+            raise BadRequest(
+                f"this key opens only a key file that belongs to another directory than {directory}; "
+                f"nothing was changed. Give this node's key, or restore its {_FILES[0]}"
             )
         _write(directory, (wraps if keep_old else {}) | wrapped(key, new))
 

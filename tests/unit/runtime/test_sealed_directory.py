@@ -289,3 +289,25 @@ def test_a_rotation_does_not_replace_the_data_key_by_that_of_another_node(sealed
     with pytest.raises(BadRequest, match="different data keys"):
         rotate(sealed, KEY.encode(), b"n" * 32)
     assert (sealed / "key.json.copy").read_bytes() == own
+
+
+@pytest.mark.parametrize("foreign", ["key.json", "key.json.copy"])
+def test_a_rotation_with_the_file_and_key_of_another_node_keeps_the_data_key(
+    sealed, monkeypatch, foreign
+):
+    # The kernel's own tests (xfstests) have this key and its identifier.
+    data_key, identifier = bytes(range(1, 65)), bytes.fromhex("69b2f6edeee720cce0577937eb8a6751")
+
+    def answer(fd, request, argument):
+        if request == sealed_directory._GET_POLICY:
+            argument[8:] = bytes([2, 1, 4, 3, 0, 0, 0, 0]) + identifier
+
+    monkeypatch.setattr(fcntl, "ioctl", answer)
+    other, new = b"o" * 32, b"n" * 32
+    sealed_directory._write(sealed, sealed_directory.wrapped(data_key, KEY.encode()))
+    wraps = sealed_directory.wrapped(bytes(64), other)
+    (sealed / foreign).write_text(json.dumps({"version": 1, "wraps": wraps}))
+    with pytest.raises(BadRequest, match="another directory"):
+        rotate(sealed, other, new)
+    rotate(sealed, KEY.encode(), new)
+    assert [key for key, _ in sealed_directory._data_keys(sealed, new)] == [data_key] * 2
