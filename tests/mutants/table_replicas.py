@@ -367,6 +367,16 @@ REPLICA_MUTANTS = [
         test="tests/unit/node/damage/test_a_ballot_that_only_a_learner_remembers.py",
     ),
     Mutant(
+        id="xW1Again",
+        what="a write-all leader misses the second damage of a voter that has healed unnoticed",
+        module="quoit.quorum.core",
+        function="SharedCore.reconnected",
+        old="peer in self.progress",
+        new="False",
+        checks="test",
+        test="tests/unit/node/damage/test_a_voter_that_heals_unnoticed.py",
+    ),
+    Mutant(
         id="xW1Begun",
         what="a new write-all replica does not adopt the ballot that has begun it",
         module="quoit.node.shards",

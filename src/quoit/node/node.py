@@ -178,7 +178,10 @@ class Node:
             self.disk.log.heard()
         now = self._worked_us = self.clock.now_us()
         self.links.connection(peer, connected, now)
-        if not connected:
+        if connected:
+            for replica in self.replicas.values():
+                replica.core.reconnected(peer)
+        else:
             self.commands.lost(peer)
         for service in self._services:
             service.connection(peer, connected, now)

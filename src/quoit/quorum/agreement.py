@@ -238,6 +238,10 @@ class Agreement(Protocol):
         """The node `peer` is busy with one long command."""
         ...
 
+    def reconnected(self, peer: NodeId) -> None:
+        """The node has a new connection to `peer`, which may have restarted."""
+        ...
+
     def was_away(self, lost_us: int, now_us: int) -> None:
         """This node has read nothing for `lost_us`."""
         ...

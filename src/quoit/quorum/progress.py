@@ -54,7 +54,7 @@ class Progress:
     round        the newest round that the follower has acknowledged
     voting       whether the follower counts, because it is not damaged
     damage_round the leader's newest round when it last learned that the follower is damaged
-    doubt_round  the leader's newest round when it stopped counting the follower
+    doubt_round  the leader's newest round when it stopped counting the follower or reconnected to it
     heard_us     when the follower last replied as a voter; long ago if it never did
     empties      how many empty entries the leader added for it last time
     is_asking    it has asked for terms since the leader last considered adding some (see healing.py)
