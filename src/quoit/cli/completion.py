@@ -16,7 +16,7 @@ _SUB = {
     "key": "rotate status",
     "kv": "get put del scan",
     "sql": "shell import export",
-    "backup": "create ls verify restore",
+    "backup": "create ls verify flushes restore",
     "contract": "ls test",
     "sim": "run shrink",
     "completion": "bash zsh fish",
