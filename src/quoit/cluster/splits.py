@@ -105,8 +105,8 @@ def _needed_merge(state: ClusterState, seen: Observed) -> BeginMerge | None:
     storing = seen.connected - seen.blocked
     for taker, shard in pairwise(state.shards):
         report = seen.shards.get(shard.id)
-        if report is not None and report.leader not in seen.connected:
-            continue  # It would never get the request.
+        if report is not None and report.leader not in storing:
+            continue  # It would not get the request, or would wait for its disk.
         is_calm = seen.calm_us.get(shard.id, 0) >= _CALM_US
         # Nobody serves the slots that a shard has given away until the taker has stored their data.
         if is_calm and storing.issuperset(members_now(state, taker, seen).voters):

@@ -2,7 +2,7 @@
 
 import pytest
 
-from quoit.cluster import decide
+from quoit.cluster import decide, splits
 from quoit.cluster.changes import BeginSplit
 from quoit.cluster.planning import cancel_job
 from quoit.cluster.state import DEAD
@@ -133,3 +133,19 @@ def test_a_full_spare_node_is_not_blamed_for_a_split_that_lacks_its_quorum():
     text = decide.undecided(site.state, leader.rebalancer.observed(cluster.clock.us))
     assert "free some disk space on n5" not in text
     assert "check that the shard's nodes run" in text
+
+
+def test_a_calm_shard_whose_leader_is_full_does_not_hold_up_the_removal_of_nodes(monkeypatch):
+    """That leader would not begin a merge, and the record cannot take one back."""
+    monkeypatch.setattr(splits, "_CALM_US", 6_000_000)
+    site = Site(size=3, shards=6)
+    site.settings(replication_factor=1, split=False)
+    site.until(lambda: site.state.jobs and not site.state.running())
+    assert [shard.replicas for shard in site.state.shards[:3]] == [(2,), (1,), (3,)]
+    site.cluster.disks[1].free_bytes = lambda: 2 << 20
+    site.cluster.still.add(1)
+    site.wait(2)
+    site.settings(split=True)
+    site.wait(10)
+    site.insist("decommission", "n3")
+    site.until(lambda: site.state.node(3).state == "removed", 40)
