@@ -5,6 +5,7 @@ import pytest
 from quoit.base.slots import META_SHARD, slot_of
 from quoit.cluster.changes import Join
 from quoit.cluster.state import NodeRecord
+from tests.known_limits import beyond
 from tests.unit.cluster.site import Site
 from tests.unit.cluster.test_interruptions import move_leader
 from tests.unit.node.harness import Client
@@ -113,3 +114,18 @@ def test_a_split_that_cannot_be_requested_does_not_hold_up_other_shards():
     site.wait(3)
     site.settings(rebalance=False, split=True, split_bytes=20_000)
     site.until(lambda: site.state.shard(2).slot_high < other.slot_high, 20)
+
+
+@pytest.mark.parametrize(
+    "is_cut", [False, beyond("a plan knows only the links of the record's leader", True)]
+)
+def test_a_lost_replica_is_rebuilt_on_a_node_that_the_leader_of_its_shard_reaches(is_cut):
+    site = Site(size=5, founders=(1, 2, 3, 4, 5), shards=5)
+    cluster = site.cluster
+    site.settings(dead_after_s=1)
+    assert (cluster.leader(META_SHARD), cluster.leader(0)) == (1, 2)
+    assert set(site.members_of(0)) == {2, 3, 5}
+    if is_cut:
+        cluster.disconnect(2, 4)
+    cluster.stop(5)
+    site.until(lambda: 5 not in site.members_of(0), 30)
