@@ -107,8 +107,19 @@ class Survivor:
             # The log of a removed replica ends without a term, but so does that of one that has begun anew.
             if self.log_end(shard)[0] or (scan.damaged and scan.keeps_promises)
             if not self.states.get(shard, ShardState()).removed
-            if not _has_merged(shard, scan, newest)
+            if not self._has_merged(shard, newest)
         }
+
+    def _has_merged(self, shard: int, newest: Mapping[int, "Replica"]) -> bool:
+        """Whether the shard has given its slots to one that accounts for them. A shard that refuses a merge
+        gives to itself. Only then can so much follow that the entry's data are not in memory."""
+        gifts = (one for one in self.scans[shard].entries if one.kind == GIVE and one.data)
+        taken = {giver for one in newest.values() for giver in one.end.taken}
+        # A taker without a whole replica must have merged, too, or be judged by its own log here.
+        return any(
+            shard in taken or (taker not in newest and (taker in taken or self.log_end(taker)[0]))
+            for taker in {int(one.data) for one in gifts} - {shard}
+        )
 
     def replicas(self) -> Iterator["Replica"]:
         """The replicas of users' shards whose data are whole."""
@@ -406,13 +417,6 @@ def _forks(
                 overlaps = one.end.slot_low <= high and low <= one.end.slot_high
                 if one.shard == intact.shard or overlaps:
                     yield one, intact.node
-
-
-def _has_merged(shard: int, scan: ShardScan, newest: Mapping[int, Replica]) -> bool:
-    """Whether the shard has given its slots away, and their taker is not known to lack them. A shard that
-    refuses a merge gives to itself. Only then can so much follow that the entry's data are not in memory."""
-    takers = {int(one.data) for one in scan.entries if one.kind == GIVE and one.data} - {shard}
-    return any(taker not in newest or shard in newest[taker].end.taken for taker in takers)
 
 
 def _check_origins(replicas: list[Replica]) -> None:

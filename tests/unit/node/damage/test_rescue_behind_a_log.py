@@ -9,7 +9,8 @@ from tests.unit.node.damage.test_lost_engine import lose_engine
 from tests.unit.node.damage.test_rescue_after_lost_engine import losses, without_engine
 from tests.unit.node.damage.test_survivors import KEYS, UPPER, flush, rescued, survivor, write
 from tests.unit.node.harness import Cluster
-from tests.unit.node.splits.test_splitting import merge, split
+from tests.unit.node.members.test_membership import move
+from tests.unit.node.splits.test_splitting import HALF, merge, split
 
 LATER = "the log of {} goes further than the rescued data, but its own data cannot be used"
 
@@ -119,3 +120,41 @@ def test_writes_to_a_half_count_as_a_loss_although_it_was_asked_to_merge(monkeyp
     node = without_engine(cluster, second)
     assert rescued(behind, node) == {key: "old" if key in UPPER else "new" for key in KEYS}
     assert losses(behind, node) == [LATER.format(node.name)]
+
+
+@pytest.mark.slow
+def test_writes_to_a_shard_count_as_a_loss_if_no_directory_knows_its_taker(monkeypatch):
+    """One node has missed both splits. The other has only the last shard, which is about to merge."""
+    cluster = Cluster(4)
+    write(cluster, "old")
+    (spare,) = [number for number, node in cluster.nodes.items() if not node.replicas]
+    away = next(one for one in cluster.followers() if one != spare)
+    behind = survivor(cluster, away)
+    split(cluster, at=HALF // 2)
+    split(cluster, 1, HALF, 2)
+    move(cluster, away, spare, shard=2)
+    write(cluster, "new")
+    monkeypatch.setattr(Splitting, "_take", lambda self, offer: None)
+    leader = cluster.members[cluster.leader(2)]
+    giver = leader.node.replicas[2]
+    leader.splitting.give(2, 1, giver.state.epoch)
+    cluster.pass_ms(500)
+    assert giver.state.given is not None
+    node = without_engine(cluster, spare)
+    assert rescued(behind, node) == dict.fromkeys(KEYS, "old")
+    assert losses(behind, node) == [LATER.format(node.name)]
+
+
+@pytest.mark.slow
+def test_the_logs_of_shards_that_have_merged_one_after_the_other_are_no_loss():
+    cluster = with_a_short_log()
+    for shard in range(3):
+        split(cluster, shard, 4_000 * (shard + 1), shard + 1)
+    write(cluster, "new")
+    for giver in (3, 2, 1):
+        merge(cluster, giver, giver - 1)
+    first, second = cluster.followers()
+    cluster.nodes[first].shards.end_merged(lambda shard: shard in (1, 2, 3))
+    flush(cluster)
+    whole, node = survivor(cluster, first), without_engine(cluster, second)
+    assert not losses(whole, node)
