@@ -56,7 +56,7 @@ def test_no_merge_begins_by_itself_if_it_cannot_be_requested(leader, change):
     state = ClusterState(shards=(ShardRange(0, 0, 99, (1,)), ShardRange(1, 100, 16383, (1, 2))))
     day_us = 86_400_000_000
     seen = Observed(
-        shards={1: ShardReport(Members((1, 2)), leader=leader)},
+        shards={1: ShardReport(Members((leader,)), leader=leader)},
         connected=frozenset({1}),
         quiet_us=day_us,
         calm_us={1: day_us},
