@@ -188,6 +188,8 @@ class RespConnection(Footprint):
         waiting = self.host.member.waiting
         has_more = len(self._slots) > 1 or self._backlog or self._reading_paused
         if has_more and waiting.has_waited(self.session):
+            if self.unanswered(waiting.of[self.session].item.ticket):
+                self.gateway.fill_ready([self])  # One of these replies may have a popped element.
             self._run_before_wait()
             self._send_last()
             # As in Redis, the later commands never run. Nobody would get their replies.
