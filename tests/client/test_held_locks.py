@@ -160,14 +160,14 @@ def _waits_in_child(lock: Any, work: Callable[[], object]) -> bool:
 
 
 @pytest.mark.skipif(redis.VERSION < (6,), reason="the client needs a cache")
-def test_a_single_connection_with_a_cache_waits_for_a_thread_of_its_pool(
+def test_closing_a_single_connection_with_a_cache_waits_for_a_thread_of_its_pool(
     quoit_cluster: Any,
 ) -> None:
     from redis.cache import CacheConfig
 
     db = quoit_cluster.client(protocol=3, cache_config=CacheConfig())
     single = db.client()
-    assert _waits_in_child(db.connection_pool._lock, single.ping)
+    assert _waits_in_child(db.connection_pool._lock, single.connection.disconnect)
 
 
 def test_a_time_limit_can_end_a_waiting_commit_with_a_runtime_error(quoit_cluster: Any) -> None:

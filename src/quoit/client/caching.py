@@ -6,6 +6,7 @@ module only if there is a cache, because redis-py 5.0 has none.
 
 import contextlib
 import copy
+import os
 from typing import Any
 from weakref import ref
 
@@ -139,7 +140,7 @@ class _NewsHandler:
     The pool would never find that an exception has lost such a proxy (quick.py)."""
 
     def __init__(self, proxy: "Caching", cache: Any, lock: Any) -> None:
-        self._proxy, self._cache, self._lock = ref(proxy), cache, lock
+        self._proxy, self._cache, self.lock = ref(proxy), cache, lock
 
     @property
     def __self__(self) -> "Caching | None":
@@ -151,7 +152,7 @@ class _NewsHandler:
             proxy.invalidate(data)
         else:
             # The cache's entries keep the connection that has read them, even without its proxy.
-            with self._lock:
+            with self.lock:
                 self._cache.flush()
         return NEWS
 
@@ -162,22 +163,28 @@ class Caching(CacheProxyConnection):
     _cached_db  the database whose values the cache contains
     _awaits_ok  whether the reply to a CLIENT CACHING comes before that to the present command
     _commands   how many commands and pipelines have begun
+    _pool       a weak reference to its pool
+    _lock_pid   the process in which `_cache_lock` is the pool's lock
     """
 
     _conn: Any
     _cache: Any
     _cached_db: Any
+    _pool: Any
+    _lock_pid: int
     _awaits_ok = False
     _commands = 0
 
     @classmethod
-    def adopt(cls, proxy: Any, lock: Any) -> None:
-        """Turn a new proxy into one of this class. `lock` is that of its pool."""
+    def adopt(cls, proxy: Any, pool: Any) -> None:
+        """Turn a new proxy of `pool` into one of this class."""
+        lock = pool._lock
         # redis-py's pool has no option for the class.
         proxy.__class__ = cls
         # All connections share the cache, but redis-py gives each of them a lock of its own. A second
         # common lock could be taken in another order than the pool's.
         proxy._cache_lock = lock
+        proxy._pool, proxy._lock_pid = ref(pool), os.getpid()
         proxy._cache = _View(proxy._cache, proxy._conn)
         proxy._cached_db = proxy._conn.db
         proxy.encoder = proxy._conn.encoder  # A monitor needs it.
@@ -231,9 +238,20 @@ class Caching(CacheProxyConnection):
         self._conn.reads_ok = False
         self._commands += 1
         self._conn.note_command()
+        if self._lock_pid != os.getpid():
+            self._follow_fork()
         lock: Any = self._cache_lock
         if lock._is_owned():
             self._cache.replace_map()
+
+    def _follow_fork(self) -> None:
+        """Take over the lock that the pool has in this child process. A client with a single connection keeps
+        its proxy, which would otherwise use the cache at the same time as the pool's new connections."""
+        if (pool := self._pool()) is not None:
+            pool._checkpid()
+            handler: Any = self._on_invalidation_callback
+            self._cache_lock = self._pool_lock = self._conn._cache_lock = handler.lock = pool._lock
+        self._lock_pid = os.getpid()
 
     def send_command(self, *args: Any, **options: Any) -> None:
         """Send a command, unless the cache may answer it.

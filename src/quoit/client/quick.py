@@ -91,7 +91,7 @@ class QuickPool(PoolBase):
         if self.cache is not None:
             from quoit.client.caching import Caching
 
-            Caching.adopt(made, self._lock)
+            Caching.adopt(made, self)
         return made
 
     def _find_lost(self) -> None:
