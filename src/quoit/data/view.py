@@ -325,11 +325,19 @@ class View(Layers):
     # Writing
 
     def put(
-        self, db: int, key: bytes, type_: int, payload: bytes, expire_ms: int = 0, kept: int = 0
+        self,
+        db: int,
+        key: bytes,
+        type_: int,
+        payload: bytes,
+        expire_ms: int = 0,
+        kept: int = 0,
+        any_length: bool = False,
     ) -> None:
         """Write a key's record and replace any old one. With `expire_ms` 0 the key never expires. The pages
         of the old record are deleted, unless their generation is `kept` or that of the new record. Raises
-        CommandError if the key is too long, and BatchFull if the batch would no longer fit into an entry."""
+        CommandError if a new key is too long, unless it may have `any_length`. Raises BatchFull if the batch
+        would no longer fit into an entry."""
         physical = physical_key(db, key)
         overlay = self._overlay
         old = before = overlay.get(physical, UNTOUCHED)
@@ -356,7 +364,7 @@ class View(Layers):
                 self._note_expiry(physical, old)
         else:
             size -= len(before)
-        if change and len(key) > limits.KEY_BYTES_MAX:
+        if change and len(key) > limits.KEY_BYTES_MAX and not any_length:
             raise CommandError(KEY_TOO_LONG)
         if size > self.bytes_max:
             raise BatchFull
@@ -515,7 +523,8 @@ class View(Layers):
         kept = generation_of(old) if old is not None else 0
         if raw is not None:
             record = decode_record(raw)
-            self.put(db, key, record.type, record.payload, record.expire_ms, kept)
+            # The other view has checked the key, and the COMMIT of a transaction must not fail.
+            self.put(db, key, record.type, record.payload, record.expire_ms, kept, any_length=True)
         elif old is not None:
             self._remove(physical, db, kept)
 

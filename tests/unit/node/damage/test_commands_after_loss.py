@@ -2,10 +2,13 @@
 
 import pytest
 
+from quoit.base import limits
 from quoit.base.limits import KEY_BYTES_MAX
 from quoit.data.keys import physical_key
+from quoit.node.services.participant import Participant
 from quoit.runtime.lost import Loss, LossyEngine
 from tests.unit.node.harness import Client, Cluster
+from tests.unit.node.held_letters import key_in
 
 FIELDS = [f"field-{number:0100}" for number in range(100)]
 
@@ -49,6 +52,26 @@ def test_a_key_that_is_too_long_is_refused_even_if_it_seems_to_be_lost():
     assert b"-ERR key is too long" in client.transact(f"DEL {key}", f"SET {key} v")
     assert client.ask("SET", key[1:], "v") == b"+OK\r\n"
     assert client.ask("DBSIZE") == b":1\r\n"
+
+
+def test_a_transaction_is_completed_although_its_overlong_key_is_lost_meanwhile(monkeypatch):
+    cluster = Cluster(1, shards=2)
+    client, home = Client(cluster, 1), key_in(cluster, 0)
+    key = f"{{{key_in(cluster, 1)}}}" + "k" * KEY_BYTES_MAX
+    with monkeypatch.context() as patch:
+        # Older releases could create such a key after a salvage.
+        patch.setattr(limits, "KEY_BYTES_MAX", len(key))
+        assert client.ask("SET", key, "old") == b"+OK\r\n"
+    with monkeypatch.context() as patch:
+        patch.setattr(Participant, "_commit", lambda *_: None)
+        assert client.ask("MSET", home, "new", key, "new") == b"+OK\r\n"
+        cluster.nodes[1].disk.compaction.want_flush()
+        cluster.pass_ms(100)
+    physical = physical_key(0, key.encode())
+    client = restart_with_gap(cluster, physical, physical + b"\0")
+    cluster.pass_s(2)
+    assert client.ask("MGET", home, key) == b"*2\r\n" + b"$3\r\nnew\r\n" * 2
+    assert client.ask("MSET", home, "v", key + "k", "v").startswith(b"-ERR key is too long")
 
 
 @pytest.mark.parametrize("command", ["COPY", "RENAME"])
