@@ -51,6 +51,7 @@ class Observed(msgspec.Struct, frozen=True, kw_only=True):
     may_cool     whether the last such change is long enough ago for another one
     empty        node -> whether it has said, knowing this version of the record, that it has no replica.
                  Nodes that cannot say it are missing: they are away, or run an older release
+    write_all    whether a shard commits only what all its voters have stored
     """
 
     complete: bool = False
@@ -72,6 +73,7 @@ class Observed(msgspec.Struct, frozen=True, kw_only=True):
     cooled: frozenset[int] = frozenset()
     may_cool: bool = False
     empty: dict[int, bool] = {}
+    write_all: bool = False
 
     @property
     def sizes(self) -> dict[int, int]:

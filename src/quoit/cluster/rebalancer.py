@@ -371,6 +371,7 @@ class Rebalancer(Service):
             ),
             may_cool=now_us >= self.next_cool_us,
             empty=self._empty(connected, state.version),
+            write_all=self.cluster.config.quorum == "all",
         )
 
     def _empty(self, connected: frozenset[int], version: int) -> dict[int, bool]:

@@ -157,13 +157,16 @@ def growth(state: ClusterState, seen: Observed) -> BeginSplit | None:
 
 
 def _splittable(state: ClusterState, seen: Observed) -> list[tuple[ShardReport, ShardRange]]:
-    """The shards that could split now. A split that no leader can be asked for would hold up all others."""
+    """The shards that could split now. A split that no leader can be asked for, or that its shard cannot
+    commit, would hold up all others."""
+    storing = seen.connected - seen.blocked
     return [
         (report, shard)
         for shard in state.shards
         if (report := seen.shards.get(shard.id)) is not None
         and shard.id not in seen.silent
         and report.leader in seen.connected
+        and (not seen.write_all or storing.issuperset(report.members.voters))
         and shard.slot_low < shard.slot_high
     ]
 

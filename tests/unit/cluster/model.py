@@ -161,6 +161,8 @@ class Model:
         model = self
 
         class Cluster:
+            config = SimpleNamespace(quorum="majority")
+
             @property
             def state(self):
                 return model.state
