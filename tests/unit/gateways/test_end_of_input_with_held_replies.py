@@ -7,9 +7,10 @@ from tests.unit.gateways.crowd import Host, Visitor
 from tests.unit.node.harness import Cluster
 
 
+@pytest.mark.parametrize("was_busy", [False, True])
 @pytest.mark.parametrize("steps", range(5, 10))
 def test_the_end_of_its_input_costs_no_client_a_reply_that_waits_for_a_later_turn(
-    steps, monkeypatch
+    steps, was_busy, monkeypatch
 ):
     monkeypatch.setattr("quoit.base.limits.REPLIES_TURN_CLIENTS_MAX", 1)
     cluster = Cluster()
@@ -30,6 +31,10 @@ def test_the_end_of_its_input_costs_no_client_a_reply_that_waits_for_a_later_tur
         worker.arrive()
     for _ in range(steps):
         host.step()
+    if was_busy:
+        # After a stall, the node looks for the end of the input before it reads.
+        monkeypatch.setattr(gateway, "gone", lambda clients: [one.connection for one in workers])
+        gateway.drop_old(frozen=False)
     for worker in workers:
         worker.ends = True
         worker.arrive()

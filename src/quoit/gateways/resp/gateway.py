@@ -430,8 +430,12 @@ class RespGateway:
 
     def drop_gone(self, clients: list[RespConnection]) -> None:
         """Run no more commands of those among these clients that have hung up."""
-        for client in self.gone(clients):
+        gone = self.gone(clients)
+        for client in gone:
             client.session.given_up = True
+        # A blocked client is disconnected at once, and may have closed only its sending side.
+        self.fill_ready([one for one in gone if one.is_blocked])
+        for client in gone:
             client.leave()
             waiting = client.host.member.waiting
             if waiting.has_waited(client.session):
