@@ -83,6 +83,26 @@ def test_a_child_does_not_wait_for_the_lock_of_the_cache() -> None:
     assert pool.cache.size == 0
 
 
+@pytest.mark.skipif(redis.VERSION < (6,), reason="the client needs a cache")
+@pytest.mark.parametrize("action", ["read", "close"])
+def test_an_inherited_connection_with_a_cache_does_not_wait_for_a_thread_of_the_parent(
+    quoit_cluster: Any, action: str
+) -> None:
+    """A monitor does both without sending a command first."""
+    from redis.cache import CacheConfig
+
+    db = quoit_cluster.client(protocol=3, cache_config=CacheConfig())
+    monitor = db.monitor().__enter__()
+    connection = monitor.connection
+    with ThreadPoolExecutor() as threads, in_child(db.connection_pool._lock):
+        if action == "close":
+            threads.submit(monitor.__exit__).result(5)
+        else:
+            # This is where the monitor would wait for its first line.
+            connection._conn.read_response = lambda **_: b"line"
+            assert threads.submit(connection.read_response).result(5) == b"line"
+
+
 def test_no_thread_waits_for_an_interrupted_commit(quoit_cluster: Any, request: Any) -> None:
     db = quoit_cluster.client()
     db.set("order", 1)
@@ -157,17 +177,6 @@ def _waits_in_child(lock: Any, work: Callable[[], object]) -> bool:
         with suppress(TimeoutError):
             result.exception(0.05)
         return not result.done()
-
-
-@pytest.mark.skipif(redis.VERSION < (6,), reason="the client needs a cache")
-def test_closing_a_single_connection_with_a_cache_waits_for_a_thread_of_its_pool(
-    quoit_cluster: Any,
-) -> None:
-    from redis.cache import CacheConfig
-
-    db = quoit_cluster.client(protocol=3, cache_config=CacheConfig())
-    single = db.client()
-    assert _waits_in_child(db.connection_pool._lock, single.connection.disconnect)
 
 
 def test_a_time_limit_can_end_a_waiting_commit_with_a_runtime_error(quoit_cluster: Any) -> None:

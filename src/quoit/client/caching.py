@@ -238,15 +238,17 @@ class Caching(CacheProxyConnection):
         self._conn.reads_ok = False
         self._commands += 1
         self._conn.note_command()
-        if self._lock_pid != os.getpid():
-            self._follow_fork()
+        self._follow_fork()
         lock: Any = self._cache_lock
         if lock._is_owned():
             self._cache.replace_map()
 
     def _follow_fork(self) -> None:
         """Take over the lock that the pool has in this child process. A client with a single connection keeps
-        its proxy, which would otherwise use the cache at the same time as the pool's new connections."""
+        its proxy, which would otherwise use the cache at the same time as the pool's new connections.
+        So does a monitor. A thread of the parent may also have held the old lock during the fork."""
+        if self._lock_pid == os.getpid():
+            return
         if (pool := self._pool()) is not None:
             pool._checkpid()
             handler: Any = self._on_invalidation_callback
@@ -297,6 +299,7 @@ class Caching(CacheProxyConnection):
 
     def read_response(self, *args: Any, **options: Any) -> Any:
         """Forget a read that fails, as in `_send_read`. redis-py does so by itself since 8.2."""
+        self._follow_fork()
         commands = self._commands
         try:
             return super().read_response(*args, **options)
@@ -308,6 +311,10 @@ class Caching(CacheProxyConnection):
                 # A signal handler has used this connection, and may have read the news about the reply before
                 # the cache kept it.
                 self._conn.forget_cached()
+
+    def disconnect(self, *args: Any, **options: Any) -> None:
+        self._follow_fork()
+        super().disconnect(*args, **options)
 
     def send_packed_command(self, command: Any, check_health: bool = True) -> None:
         self._begin_command()
