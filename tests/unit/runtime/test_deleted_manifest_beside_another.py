@@ -50,7 +50,14 @@ def test_a_deleted_manifest_returns_beside_an_earlier_one(tmp_path, data, left):
 def test_an_outdated_current_does_not_hide_the_newest_manifest(tmp_path, data):
     (earlier,) = data.glob("MANIFEST-*")
     content = earlier.read_bytes()
+    tables = set(data.glob("*.sst"))
     overwrite(short(tmp_path), shortens_log=True)
+    # RocksDB may or may not have merged the earlier manifest's table by itself. A start deletes it.
+    with closing(SparedEngine(str(data))) as engine:
+        engine.erase()
+    SparedEngine(str(data)).close()
+    if not tables.isdisjoint(data.glob("*.sst")):
+        pytest.fail("the earlier manifest's table is still there")
     earlier.write_bytes(content)
     (data / "CURRENT").write_text(f"{earlier.name}\n")
     run(salvage, tmp_path)
