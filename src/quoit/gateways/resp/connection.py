@@ -194,7 +194,7 @@ class RespConnection(Footprint):
             self._send_last()
             # As in Redis, the later commands never run. Nobody would get their replies.
             waiting.dismiss(self.session)
-            self.close()
+            self._end_blocked()
         else:
             waiting.end_input(self.session)
         self.host.kick()
