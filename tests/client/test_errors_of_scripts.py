@@ -8,6 +8,7 @@ from redis.retry import Retry
 from quoit.client.errors import OutcomeUnknown
 from quoit.client.simulated import SimulatedCluster
 from quoit.node.fanout import MOVING
+from tests.known_limits import beyond
 
 _SOURCE = "redis.call('INCR', KEYS[1]) return {err = ARGV[1]}"
 
@@ -92,3 +93,16 @@ def test_lose_reply_skips_a_script_that_returns_an_error():
     with pytest.raises(OutcomeUnknown):
         db.incr("n")
     assert db.get("n") == b"2"
+
+
+_REDIRECTION = "redis-py expects a slot and an address after this code"
+
+
+@pytest.mark.skipif(redis.VERSION < (6,), reason="older releases leave these codes to RedisCluster")
+@pytest.mark.parametrize(
+    "code", ["DENIED", *(beyond(_REDIRECTION, one, raises=ValueError) for one in ("ASK", "MOVED"))]
+)
+def test_the_program_gets_the_text_of_a_scripts_error(code):
+    db = SimulatedCluster().client()
+    with pytest.raises(redis.ResponseError, match="your manager first"):
+        db.eval(_SOURCE, 1, "n", f"{code} your manager first")

@@ -14,6 +14,7 @@ from quoit.runtime.quarantine import Quarantine
 from quoit.runtime.spares import SparedEngine
 from quoit.shard.state import ShardState, encode_state, state_key
 from quoit.storage.api import Recovery, ShardRecovery
+from tests.known_limits import beyond
 
 HOUR_MS = 3_600_000
 
@@ -107,6 +108,33 @@ def test_damage_while_the_data_are_rebuilt_keeps_what_was_there_first(tmp_path):
         fill(tmp_path, text)
     assert kept(tmp_path) == "one"
     assert opened(tmp_path).rebuilding == "half again"
+
+
+@pytest.mark.parametrize(
+    "is_deleting", [False, beyond("the node keeps the rest of the first engine instead", True)]
+)
+def test_a_second_damage_leaves_all_files_of_one_engine(tmp_path, monkeypatch, is_deleting):
+    def stop_halfway(folder, **_):
+        (folder / "000007.sst").unlink()
+        raise SystemExit
+
+    def fill_two(text):
+        fill(tmp_path, text)
+        (tmp_path / "data" / "000008.sst").write_text(text)
+
+    fill_two("first")
+    opened(tmp_path).found(EngineDamaged("block 7"), 1000)
+    running = opened(tmp_path)
+    running.repair(lambda: Recovery({}), 1)
+    fill_two("new")
+    if is_deleting:
+        with monkeypatch.context() as patch, pytest.raises(SystemExit):
+            patch.setattr(quarantine, "delete_engine", stop_halfway)
+            running.release()
+    opened(tmp_path).found(EngineDamaged("block 8"), 2000)
+    opened(tmp_path).repair(lambda: Recovery({}), 1)
+    tables = [path.read_text() for path in tmp_path.glob("data*/*.sst")]
+    assert tables == ["new" if is_deleting else "first"] * 2
 
 
 @pytest.mark.parametrize("alone", [False, True])

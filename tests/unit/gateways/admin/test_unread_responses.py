@@ -9,6 +9,7 @@ import uvloop
 
 from quoit.gateways.admin import server
 from quoit.runtime.ports import bind
+from tests.known_limits import beyond
 from tests.unit.gateways.admin.test_admin import FakeDriver
 
 _REQUEST = b"GET /console/cluster.js HTTP/1.1\r\nHost: localhost\r\n\r\n"
@@ -79,5 +80,30 @@ def test_a_slow_caller_gets_all_its_responses(monkeypatch, run):
         responses = received.split(b"HTTP/1.1 200 OK")[1:]
         assert len(responses) == 10
         assert len({response.partition(b"\r\n\r\n")[2] for response in responses}) == 1
+
+    run(main())
+
+
+@pytest.mark.parametrize(
+    ("step", "rounds"),
+    [(256 * 1024, 3), beyond("the node sees no progress until TCP's window opens", 1, 200)],
+)
+def test_a_caller_that_reads_between_all_checks_keeps_its_place(monkeypatch, run, step, rounds):
+    """The test runs the checks itself, so that no pause of the machine can come between two reads."""
+    checks = []
+    monkeypatch.setattr(server._Connection, "_check_later", lambda *args: checks.append(args))
+
+    async def main():
+        loop = asyncio.get_running_loop()
+        async with calling(_REQUEST * 200) as (_, caller), asyncio.timeout(60):
+            for _ in range(rounds):
+                left = step
+                while left:
+                    left -= len(await loop.sock_recv(caller, left))
+                    await asyncio.sleep(0)
+                await asyncio.sleep(0.01)
+                connection, transport = checks.pop()
+                connection._check(transport)
+                assert not transport.is_closing(), "the node has cut the caller off"
 
     run(main())
