@@ -88,6 +88,7 @@ class StateMachine:
     splitting  a split is on its way into the log, so no write may run
     digest_at  index of the DIGEST entry at which the digest service wants the data
     frozen     (index, records): the data as they were at that entry
+    is_replaced  whether the data that were last frozen are gone, so that no digest describes the present ones
     wanted     engine key -> the nodes that want to know when it changes (node/services/wanted_keys.py)
     woken      those of these keys that have changed
     changes    the latest changes, or None if nobody wants to know them (node/services/tracking.py)
@@ -96,8 +97,8 @@ class StateMachine:
 
     __slots__ = (
         "_make_free", "census", "changes", "children", "config_changed", "core", "deletions", "digest_at",
-        "due", "engine", "frozen", "held", "id", "is_counted", "locks", "range", "ranges", "receipts",
-        "splitting", "state", "state_key", "view", "wanted", "woken",
+        "due", "engine", "frozen", "held", "id", "is_counted", "is_replaced", "locks", "range", "ranges",
+        "receipts", "splitting", "state", "state_key", "view", "wanted", "woken",
     )  # fmt: skip
 
     def __init__(
@@ -141,6 +142,7 @@ class StateMachine:
         self.woken: list[bytes] = []
         self.digest_at = 0
         self.frozen: tuple[int, Iterator[tuple[bytes, bytes]]] | None = None
+        self.is_replaced = self.state.incomplete
 
     def wake(self) -> None:
         """There is, or may be, something to do in the next round of the node's turn."""
@@ -236,6 +238,7 @@ class StateMachine:
                 groups.clear()
                 if entry.index == self.digest_at:
                     self.frozen = (entry.index, self.records())
+                    self.is_replaced = False
             elif entry.kind == SPLIT:
                 require_known(self.id, entry, _FIELDS[SPLIT])
                 self.engine.write(groups)
@@ -406,6 +409,7 @@ class StateMachine:
         """A snapshot begins to replace the data. The shard has its slots since `epoch`. From now on, this
         replica has them and no others."""
         state = self.state
+        self.is_replaced = True
         state.incomplete = True
         state.epoch = epoch
         # A snapshot without slots comes from a shard that has given them away. This replica may still have

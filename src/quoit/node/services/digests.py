@@ -12,6 +12,7 @@ data, but it keeps its own. So does a replica that stops although no majority of
 A snapshot repeats its sender's faults, so its receiver confirms nothing until all voters have agreed again.
 Neither does a replica after a restart or a split, because it may have received one before.
 A missing digest means nothing: the replica may be down, or may have received a snapshot instead.
+A comparison can take minutes. It does not stop a replica whose data were replaced meanwhile.
 
 A replica computes a digest only if the leader asked it since its process started, and since its last
 snapshot. When it applies the entry again after a crash, its engine may already contain newer records
@@ -151,6 +152,9 @@ class Digests(Service):
                 index, pairs = replica.frozen
                 replica.frozen = None
                 self.running[shard] = _Running(index, pairs, blake2b(digest_size=16), now_us)
+        for shard in list(self.running):
+            if shard not in self.shards.replicas or self.shards.replicas[shard].is_replaced:
+                del self.running[shard]
         if self.running:
             self._continue(now_us)
 
@@ -202,9 +206,7 @@ class Digests(Service):
         if shard in self.next_us:
             # Pause for as long as it took. Slower replicas can finish, and the engine can remove old files.
             self.next_us[shard] = max(self.next_us[shard], 2 * now_us - running.begun_us)
-        replica = self.shards.replicas.get(shard)
-        if replica is None:
-            return
+        replica = self.shards.replicas[shard]
         digest, copied_index = running.hash.digest(), replica.core.copied_index
         own = self.config.node_id
         if replica.core.is_leader:
@@ -217,7 +219,7 @@ class Digests(Service):
         """Handle a leader's or follower's message. Raises Diverged if this node's data are wrong."""
         message = _read(payload)
         replica = self.shards.replicas.get(message.shard)
-        if replica is None:
+        if replica is None or (replica.is_replaced and not isinstance(message, DigestAsk)):
             return
         if isinstance(message, DigestAsk):
             # This message arrives before the replica applies the entry. That of an earlier leader may even
