@@ -150,8 +150,9 @@ def renew_ends(data: Path, sessions: list[bytes]) -> list[str]:
         index = _read_index(table, last, number)
         if not index:
             continue
-        identity = _identity(data)
-        for session in sessions:
+        identity, own = _identity(data), session_of(path)
+        # Perhaps only the old end names the right session. A crash during another attempt would lose it.
+        for session in sorted(sessions, key=lambda one: one != own):
             renewed = _with_new_end(table, index, number, identity, session, int(path.stem))
             if renewed is None:
                 break

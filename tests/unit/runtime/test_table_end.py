@@ -2,7 +2,7 @@
 
 import random
 from collections.abc import Callable
-from contextlib import closing
+from contextlib import closing, suppress
 from pathlib import Path
 from unittest.mock import Mock
 
@@ -11,6 +11,7 @@ import pytest
 from quoit.base.errors import DiskFull, EngineDamaged
 from quoit.data.keys import physical_key
 from quoit.runtime import table_end
+from quoit.runtime.damaged_engine import open_damaged
 from quoit.runtime.disk import RealFile
 from quoit.runtime.gaps import is_in
 from quoit.runtime.lost import marks_of
@@ -88,6 +89,8 @@ def test_a_table_gets_back_its_end_although_a_newer_one_has_its_first_and_last_k
     with closing(kind(str(tmp_path))) as engine:
         table, model = two_tables(engine, tmp_path)
         spoil_end(table)
+        # Otherwise the first attempt has the right session.
+        table.write_bytes(table.read_bytes().replace(b"session.identity", bytes(16)))
     assert renew_ends(tmp_path, [b"1" * 20, *find_sessions(tmp_path)]) == [table.name]
     assert read_all(tmp_path) == model
 
@@ -239,6 +242,33 @@ def test_a_repair_that_ends_while_it_tries_a_wrong_session_can_be_repeated(
         assert renew_ends(tmp_path, find_sessions(tmp_path)) == [table.name]
         assert renew_ends(tmp_path, find_sessions(tmp_path)) == []
     assert read_all(tmp_path) == model | {b"m050": b"new"}
+
+
+@pytest.mark.parametrize("fault", ["crash", "failed read"])
+def test_a_fault_during_the_repair_costs_no_table_that_alone_knows_its_session(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, fault: str
+) -> None:
+    """RocksDB keeps the messages of only two sessions, and the new end replaces the one in the table."""
+    data, fresh = tmp_path / "data", tmp_path / "fresh"
+    with closing(RocksEngine(str(data))) as engine:
+        model = {
+            physical_key(0, b"%d" % key): random.Random(key).randbytes(300) for key in range(99)
+        }
+        engine.write([([], dict(model))])
+        engine.flush()
+    (table,) = data.glob("*.sst")
+    for _ in range(3):
+        RocksEngine(str(data)).close()
+    spoil_end(table)
+    with monkeypatch.context() as patch, suppress(SystemExit):
+        if fault == "crash":
+            patch.setattr(table_end, "_is_accepted", Mock(side_effect=SystemExit))
+        else:
+            patch.setattr(table_end, "_errors", lambda *_: ["While pread: Input/output error"])
+        open_damaged(data).close()
+    gaps, _ = salvage(data, fresh, 1, marks_of(1))
+    assert not gaps
+    assert read_all(fresh).items() >= model.items()
 
 
 @pytest.mark.parametrize("damage", ["whole end", "from the number on", "footer"])
