@@ -32,7 +32,7 @@ from quoit.runtime.own_records import (
     is_behind,
     newest_own,
 )
-from quoit.runtime.paths import matching
+from quoit.runtime.paths import exists, matching
 from quoit.runtime.spares import OWN_RANGES, read_own
 from quoit.shard.state import ShardState, decode_state, encode_state, state_key
 from quoit.storage.api import Recovery
@@ -59,6 +59,12 @@ def leave_out_newest(data: Path, recovery: Recovery) -> Path | None:
     shutil.rmtree(older, ignore_errors=True)
     if not new:
         return None
+    if exists(older):
+        # Without this directory, a salvage would lose keys that the log has.
+        raise DiskFault(
+            f"{older} is left from an earlier salvage and could not be deleted: check the disk, delete or "
+            "rename that directory, then start the node again"
+        )
     try:
         older.mkdir()
         link_tables(data, list(tables), older)

@@ -221,6 +221,23 @@ def test_no_failed_operation_passes_for_damage_or_absence(tmp_path, monkeypatch,
 
 
 @pytest.mark.slow
+def test_what_a_crashed_salvage_has_left_costs_no_key_if_it_cannot_be_deleted(
+    tmp_path, monkeypatch
+):
+    hurry(monkeypatch)
+    original, place, watch = tmp_path / "original" / "n1", tmp_path / "n1", Faults()
+    dispensable_table(original)
+    (original / "data" / "older").mkdir()
+    shutil.copy(original / "data" / "CURRENT", original / "data" / "older")
+    expected = outcome_with(watch, original, place)
+    assert "lost" not in expected.values()
+    target = next(
+        one for one in watch.seen if one[0] == "unlink" and one[2].startswith("leave_out_newest:")
+    )
+    assert outcome_with(Faults(target), original, place) == expected
+
+
+@pytest.mark.slow
 def test_a_salvage_drops_no_key_if_rocksdb_does_without_a_filter(tmp_path, monkeypatch):
     hurry(monkeypatch)
     original, place = tmp_path / "original" / "n1", tmp_path / "n1"
