@@ -53,7 +53,8 @@ runs."""
 _KEPT_BYTES_MAX = 1024 * 1024
 """No further command runs while the gateway's own commands that wait, such as PUBLISH, have more bytes."""
 _KILLED_S = 10.0
-"""How long a killed client has to read what is left in a transport below its high-water mark."""
+"""How long a killed client has to read what is left in the kernel, or in a transport below its high-water
+mark."""
 
 
 class RespConnection(Footprint):
@@ -856,8 +857,13 @@ class RespConnection(Footprint):
         if self._congested:
             self.abort()
             return
-        self.close()
-        if self._transport.get_write_buffer_size():
+        # Further input would reset a closed socket, and the kernel would drop these replies.
+        lingers = sends_replies and self._phase < LINGERING and self._left_in_kernel() > 0
+        if lingers:
+            self._end()
+        else:
+            self.close()
+        if lingers or self._transport.get_write_buffer_size():
             self.gateway.events.later(_KILLED_S, self.abort)
 
     def abort(self) -> None:

@@ -1,0 +1,66 @@
+"""A client that the node disconnects may send another command before it has read its last reply."""
+
+import asyncio
+import socket
+
+import pytest
+
+from quoit.gateways.resp.gateway import RespGateway, RespSettings
+from tests.unit.gateways.crowd import Host, Visitor
+from tests.unit.gateways.harness import encode
+from tests.unit.node.harness import Cluster
+
+
+@pytest.mark.parametrize("is_killed", [True, False], ids=["CLIENT KILL", "missed messages"])
+def test_a_late_command_costs_a_disconnected_client_no_reply_that_the_kernel_holds(is_killed):
+    """Input for a closed socket resets the connection, and the kernel drops what it has yet to send."""
+    host, gateway = Host(Cluster()), RespGateway(RespSettings())
+    host.cluster.leader()
+    gateway.events.later = gateway.room.later = host.later
+    host._adopt(gateway)
+    job = "x" * 50_000
+    operator = Visitor(host, gateway)
+    operator.send(f"RPUSH jobs {job}")
+    operator.arrive()
+
+    async def run_until(is_done):
+        while not is_done():
+            host.step()
+            await asyncio.sleep(0.001)
+
+    async def work():
+        loop = asyncio.get_running_loop()
+        await run_until(lambda: operator.got.endswith(b":1\r\n"))
+        connection = gateway.connect(host)
+        async with await loop.create_server(lambda: connection, "127.0.0.1", 0) as server:
+            with socket.socket() as worker:
+                worker.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4096)
+                worker.connect(server.sockets[0].getsockname())
+                worker.sendall(
+                    encode("HELLO", "3") + encode("SUBSCRIBE", "news") + encode("LPOP", "jobs")
+                )
+                await run_until(lambda: gateway.output_bytes > len(job))
+                if is_killed:
+                    operator.send(f"CLIENT KILL ID {connection.session.id}")
+                    operator.arrive()
+                else:
+                    connection.subscriptions.miss()
+                await run_until(lambda: connection.is_ending)
+                await asyncio.sleep(0.01)
+                worker.sendall(encode("RPUSH", "jobs", "late"))
+                worker.setblocking(False)
+                got = b""
+                while data := await loop.sock_recv(worker, 1 << 20):
+                    got += data
+                # The node does not wait for ever for the client to close its side.
+                for _ in range(1010):
+                    host.tick()
+                await run_until(lambda: connection.session.closed)
+                return got
+
+    assert asyncio.run(asyncio.wait_for(work(), 60)).endswith(b"$50000\r\n%b\r\n" % job.encode())
+    operator.send("LLEN jobs")
+    operator.arrive()
+    for _ in range(10):
+        host.tick()
+    assert operator.got.endswith(b":0\r\n")
