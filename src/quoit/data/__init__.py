@@ -67,6 +67,7 @@ Where it deviates from Redis 7.2, on purpose:
     It can succeed if one transaction over several shards has created the key and deleted it again.
   - For WATCH, a stream also changes with XSETID and with its groups, as by XACK or XREADGROUP. An LTRIM that
     removes nothing is no change.
+  - Blocked clients of one node are served in the order of their arrival, but not those of different nodes.
   - The time-out of a blocking command counts from its arrival, even if it waits behind others of a pipeline.
   - A time-out may be up to about 2^63 milliseconds. A negative one is refused, however small it is.
     If a command has BLOCK twice, the first one counts.
