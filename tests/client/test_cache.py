@@ -626,6 +626,15 @@ def test_a_ranking_does_not_stay_in_the_cache_after_a_change(url: str) -> None:
         assert (db.zrank("board", name), db.zrevrank("board", "ann")) == (score, score)
 
 
+@pytest.mark.parametrize("key", [2027, 1.5, memoryview(b"board")], ids=["int", "float", "view"])
+def test_the_cache_follows_a_ranking_whose_key_is_no_string(url: str, key: Any) -> None:
+    """Before 8.2, redis-py names the key of ZREVRANGE without a list around it."""
+    db = quoit.connect(url, protocol=3, cache_config=cache.CacheConfig())
+    for score, name in enumerate((b"ann", b"bob")):
+        db.zadd(key, {name: score})
+        until(lambda name=name: db.zrevrange(key, 0, 0) == [name], "the new leader")
+
+
 def test_a_program_may_change_the_reply_that_it_got(url: str) -> None:
     """redis-py's cache keeps the very object that the first read returns."""
     db = quoit.connect(url, protocol=3, cache_config=cache.CacheConfig())

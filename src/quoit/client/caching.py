@@ -266,7 +266,7 @@ class Caching(CacheProxyConnection):
             # Whoever uses a value that this connection has read looks here for news, and would take lines.
             self._conn.forget_cached()
         keys = options.get("keys")
-        if isinstance(keys, (str, bytes)):
+        if isinstance(keys, (str, bytes, memoryview, int, float)):
             # The cache would take each letter for a key, and miss the changes. This concerns ZREVRANGE.
             options["keys"] = [keys]
         # XREAD with `$` or `+` depends on when it is sent, and no news come for the change feed.
