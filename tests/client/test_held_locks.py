@@ -103,6 +103,19 @@ def test_an_inherited_connection_with_a_cache_does_not_wait_for_a_thread_of_the_
             assert threads.submit(connection.read_response).result(5) == b"line"
 
 
+@pytest.mark.skipif(redis.VERSION < (6,), reason="the client needs a cache")
+@pytest.mark.parametrize("method", ["connect", "can_read"])
+def test_a_child_can_check_an_inherited_connection_with_a_cache_before_its_first_command(
+    quoit_cluster: Any, method: str
+) -> None:
+    from redis.cache import CacheConfig
+
+    db = quoit_cluster.client(protocol=3, cache_config=CacheConfig())
+    single = db.client()
+    with ThreadPoolExecutor() as threads, in_child(db.connection_pool._lock):
+        threads.submit(getattr(single.connection, method)).result(5)
+
+
 def test_no_thread_waits_for_an_interrupted_commit(quoit_cluster: Any, request: Any) -> None:
     db = quoit_cluster.client()
     db.set("order", 1)

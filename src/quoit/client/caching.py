@@ -324,6 +324,7 @@ class Caching(CacheProxyConnection):
 
     def can_read(self, timeout: float = 0) -> bool:
         """The pool asks this, and with TLS that may read. A subscriber waits without the lock."""
+        self._follow_fork()
         with contextlib.nullcontext() if timeout else self._cache_lock:
             return super().can_read(timeout)
 
@@ -343,6 +344,8 @@ class Caching(CacheProxyConnection):
 
     def invalidate(self, data: Any) -> None:
         """Remove the entries that a message names."""
+        # The connection also empties the cache when it opens, which may be its first act in a child.
+        self._follow_fork()
         # redis-py raises KeyError if a message names two keys of the same reply, such as that to an MGET.
         kind, keys = data
         for part in [None] if keys is None else [[key] for key in keys]:
