@@ -53,6 +53,7 @@ from quoit.cli.admin_client import fetch_status
 from quoit.cli.cluster import LocalCluster
 
 KEYS = 500
+ELEMENTS = 50
 SESSIONS = 2_000
 MONTH_S = 30 * 24 * 3600
 GROWTH = {"memory MB": 1.03, "disk MB": 1.25, "files": 1.1, "threads": 1.1}
@@ -89,7 +90,7 @@ def _pair(client: Client, rng: random.Random, turn: int) -> None:
 def _list(client: Client, rng: random.Random, turn: int) -> None:
     name = f"list:{rng.randrange(KEYS)}"
     client.lpush(name, turn)
-    client.ltrim(name, 0, 50)
+    client.ltrim(name, 0, ELEMENTS)
 
 
 def _cache(client: Client, rng: random.Random, turn: int) -> None:
@@ -122,12 +123,12 @@ STEPS: list[Step] = [
     lambda client, rng, turn: client.set(f"string:{rng.randrange(KEYS)}", "x" * rng.randrange(200)),
     lambda client, rng, turn: client.get(f"string:{rng.randrange(KEYS)}"),
     lambda client, rng, turn: client.delete(f"string:{rng.randrange(KEYS)}"),
-    lambda client, rng, turn: client.hset(f"hash:{rng.randrange(KEYS)}", f"{turn % 50}", turn),
-    lambda client, rng, turn: client.hdel(f"hash:{rng.randrange(KEYS)}", f"{turn % 50}"),
+    lambda client, rng, turn: client.hset(f"hash:{rng.randrange(KEYS)}", f"{turn % ELEMENTS}", turn),
+    lambda client, rng, turn: client.hdel(f"hash:{rng.randrange(KEYS)}", f"{turn % ELEMENTS}"),
     lambda client, rng, turn: client.hgetall(f"hash:{rng.randrange(KEYS)}"),
-    lambda client, rng, turn: client.sadd(f"set:{rng.randrange(KEYS)}", turn % 50),
+    lambda client, rng, turn: client.sadd(f"set:{rng.randrange(KEYS)}", turn % ELEMENTS),
     lambda client, rng, turn: client.spop(f"set:{rng.randrange(KEYS)}"),
-    lambda client, rng, turn: client.zadd(f"sorted:{rng.randrange(KEYS)}", {str(turn % 50): turn}),
+    lambda client, rng, turn: client.zadd(f"sorted:{rng.randrange(KEYS)}", {str(turn % ELEMENTS): turn}),
     lambda client, rng, turn: client.zrange(f"sorted:{rng.randrange(KEYS)}", 0, 10),
     lambda client, rng, turn: client.xadd(
         f"stream:{turn % 20}", {"turn": turn}, maxlen=100, approximate=False
@@ -140,6 +141,20 @@ STEPS: list[Step] = [
     lambda client, rng, turn: client.scan(0, count=50),
     _pair, _list, _cache, _session, _vanish,
 ]  # fmt: skip
+
+
+def _fill(client: Client) -> None:
+    """Give all keys their full sizes. The steps alone would need hours for that, and the nodes would grow
+    with their data."""
+    elements = {str(number): number for number in range(ELEMENTS)}
+    for key in range(KEYS):
+        with client.pipeline(transaction=False) as pipe:
+            pipe.set(f"string:{key}", "x" * 100).set(f"count:{key}", 0)
+            pipe.hset(f"hash:{key}", mapping=elements).zadd(f"sorted:{key}", elements)
+            pipe.sadd(f"set:{key}", *elements).lpush(f"list:{key}", *elements)
+            for session in range(key, SESSIONS, KEYS):
+                pipe.set(f"session:{session}", "user" * 20, ex=MONTH_S)
+            pipe.eval(f"return {key}", 0).execute()
 
 
 def _used(node: dict[str, Any]) -> dict[str, float]:
@@ -171,6 +186,7 @@ def soak(
     clients: Callable[[], list[Client]], measured: list[Node], over: Callable[[], bool], rate: int
 ) -> list[str]:
     """Send the mixed load until it is over. Returns the errors, and what has grown."""
+    _fill(clients()[0])
     rng = random.Random(1)
     errors: Counter[str] = Counter()
     samples: list[list[dict[str, float]]] = []
