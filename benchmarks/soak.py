@@ -144,8 +144,8 @@ STEPS: list[Step] = [
 
 
 def _fill(client: Client) -> None:
-    """Give all keys their full sizes. The steps alone would need hours for that, and the nodes would grow
-    with their data."""
+    """Create the lasting keys at their full sizes, except streams. The steps alone would need hours for
+    that, and the nodes would grow with their data."""
     elements = {str(number): number for number in range(ELEMENTS)}
     for key in range(KEYS):
         with client.pipeline(transaction=False) as pipe:

@@ -105,10 +105,9 @@ def _needed_merge(state: ClusterState, seen: Observed) -> BeginMerge | None:
     storing = seen.connected - seen.blocked
     for taker, shard in pairwise(state.shards):
         report = seen.shards.get(shard.id)
-        if report is not None and report.leader not in storing:
-            continue  # It would not get the request, or would wait for its disk.
-        if report is not None and not storing.issuperset(report.members.voters):
-            continue  # With write-all, it could not give its slots away.
+        # The leader has to get the request and store it. With write-all, so does every voter.
+        if report is not None and not storing.issuperset((report.leader, *report.members.voters)):
+            continue
         is_calm = seen.calm_us.get(shard.id, 0) >= _CALM_US
         # Nobody serves the slots that a shard has given away until the taker has stored their data.
         if is_calm and storing.issuperset(members_now(state, taker, seen).voters):

@@ -71,7 +71,7 @@ class RespConnection(Footprint):
     _is_paused  whether the backlog waits for the end of a CLIENT PAUSE, or for the client's messages
     _gave_way  whether the backlog and `_ordered` wait for a later pass of the event loop (intake.py)
     _is_stale  whether the backlog has also waited for something else, such as a leader or a pause
-    _delayed  ticket -> what gives its reply. It waits for other nodes, but only while the connection goes on
+    _delayed  ticket -> the function that returns a reply which waits for other nodes (see `delay`)
     """
 
     __slots__ = (
