@@ -312,8 +312,8 @@ WAITING_MUTANTS = [
     Mutant(
         id="xW44e",
         what="the messages before a blocking command are lost when their client hangs up",
-        module="quoit.gateways.resp.connection",
-        function="RespConnection._run_before_wait",
+        module="quoit.gateways.resp.ending",
+        function="Ending._run_before_wait",
         old="self._ordered[0][0] < blocking",
         new="False",
         checks="test",
@@ -333,8 +333,8 @@ WAITING_MUTANTS = [
     Mutant(
         id="xW44g",
         what="a stopping node drops the messages and replies before a blocking command",
-        module="quoit.gateways.resp.connection",
-        function="RespConnection.leave",
+        module="quoit.gateways.resp.ending",
+        function="Ending.leave",
         old="bool(self._ordered)",
         new="False",
         checks="test",

@@ -11,8 +11,9 @@ from tests.unit.gateways.harness import encode
 from tests.unit.node.harness import Cluster
 
 
-@pytest.mark.parametrize("is_killed", [True, False], ids=["CLIENT KILL", "missed messages"])
-def test_a_late_command_costs_a_disconnected_client_no_reply_that_the_kernel_holds(is_killed):
+@pytest.mark.parametrize("protocol", ["2", "3"])
+@pytest.mark.parametrize("kills", [0, 1, 2], ids=["missed messages", "CLIENT KILL", "two kills"])
+def test_a_late_command_costs_a_disconnected_client_no_reply_that_the_kernel_holds(kills, protocol):
     """Input for a closed socket resets the connection, and the kernel drops what it has yet to send."""
     host, gateway = Host(Cluster()), RespGateway(RespSettings())
     host.cluster.leader()
@@ -37,13 +38,13 @@ def test_a_late_command_costs_a_disconnected_client_no_reply_that_the_kernel_hol
                 worker.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4096)
                 worker.connect(server.sockets[0].getsockname())
                 worker.sendall(
-                    encode("HELLO", "3") + encode("SUBSCRIBE", "news") + encode("LPOP", "jobs")
+                    encode("HELLO", protocol) + encode("LPOP", "jobs") + encode("SUBSCRIBE", "news")
                 )
-                await run_until(lambda: gateway.output_bytes > len(job))
-                if is_killed:
+                await run_until(lambda: connection.subscriptions and not connection.is_waiting)
+                for _ in range(kills):
                     operator.send(f"CLIENT KILL ID {connection.session.id}")
                     operator.arrive()
-                else:
+                if not kills:
                     connection.subscriptions.miss()
                 await run_until(lambda: connection.is_ending)
                 await asyncio.sleep(0.01)
@@ -58,7 +59,7 @@ def test_a_late_command_costs_a_disconnected_client_no_reply_that_the_kernel_hol
                 await run_until(lambda: connection.session.closed)
                 return got
 
-    assert asyncio.run(asyncio.wait_for(work(), 60)).endswith(b"$50000\r\n%b\r\n" % job.encode())
+    assert b"$50000\r\n%b\r\n" % job.encode() in asyncio.run(asyncio.wait_for(work(), 60))
     operator.send("LLEN jobs")
     operator.arrive()
     for _ in range(10):

@@ -5,6 +5,7 @@ connection.py   one connection: running commands, backpressure
 outlet.py       its sending side: replies in order, and messages between them
 modes.py        its user, and the modes that change how its commands run
 footprint.py    counts the memory that it holds
+ending.py       the ways in which the node ends it
 sizes.py        estimates the memory that its commands hold
 room.py         limits the memory of all connections together
 nowhere.py      lets a connection finish its work after its client has reset it

@@ -1,12 +1,13 @@
 """The connection of one client. It parses commands, passes them to the node, and takes their replies.
 
 The class has the methods of asyncio's Protocol and uses nothing else of asyncio, so a command needs no future
-or task. gate.py decides about the commands that cannot go straight to the node. Three base classes, each
+or task. gate.py decides about the commands that cannot go straight to the node. Four base classes, each
 built on the one before, have the other jobs of a connection:
 
     outlet.py     the slots for the replies, and the phases of a connection's life
     modes.py      the client's user, MULTI, subscriptions, tracking and CLIENT REPLY
     footprint.py  the queues of commands, and how much memory the client holds
+    ending.py     the ways in which the node ends the connection
 
 Backpressure: The connection stops reading while the client leaves too many replies unread, while too many
 commands have no reply, or while too many reply bytes wait for earlier replies. Commands that were already
@@ -18,19 +19,15 @@ Bugs: An exception in the node stops the node, because it may have left the node
 (`Host.crash`). All other exceptions end only this connection.
 """
 
-import os
-import socket
 from collections import deque
 from collections.abc import Callable
-from contextlib import suppress
 from functools import partial
 from time import CLOCK_BOOTTIME, clock_gettime_ns
 from typing import TYPE_CHECKING, Any
 
-from quoit.base import limits
 from quoit.data.table import COMMANDS, Spec
 from quoit.gateways.resp.client import Client
-from quoit.gateways.resp.footprint import Footprint
+from quoit.gateways.resp.ending import Ending
 from quoit.gateways.resp.gate import answer_own, refuse, run_checked
 from quoit.gateways.resp.intake import PIPELINE_BYTES, PIPELINE_COMMANDS
 from quoit.gateways.resp.nowhere import Nowhere
@@ -52,47 +49,41 @@ _LARGE = 64 * 1024
 runs."""
 _KEPT_BYTES_MAX = 1024 * 1024
 """No further command runs while the gateway's own commands that wait, such as PUBLISH, have more bytes."""
-_KILLED_S = 10.0
-"""How long a killed client has to read what is left in the kernel, or in a transport below its high-water
-mark."""
 
 
-class RespConnection(Footprint):
+class RespConnection(Ending):
     """See the module's docstring. The commands that the gateway answers itself use the public attributes.
 
     client    what CLIENT LIST shows besides (client.py)
-    trusted   whether this is a client of the data directory's socket
     failed_change  since when its last change of users had waited, and the ticket after the commands that
               were behind it when it failed in an outage; otherwise that ticket is 0
     publishing  (ticket, transaction) while the node runs an EXEC with a PUBLISH; otherwise None
-    _eof      whether the client will send nothing more
     _later    functions to call when the present commands have their slots
     _wants_turn  whether one of the running commands has asked for a turn of the node
-    _is_paused  whether the backlog waits for the end of a CLIENT PAUSE, or for the client's messages
     _gave_way  whether the backlog and `_ordered` wait for a later pass of the event loop (intake.py)
     _is_stale  whether the backlog has also waited for something else, such as a leader or a pause
-    _delayed  ticket -> the function that returns a reply which waits for other nodes (see `delay`)
     """
 
     __slots__ = (
-        "_delayed", "_eof", "_gave_way", "_is_paused", "_is_stale", "_later", "_reading_paused",
-        "_wants_turn", "client", "failed_change", "publishing", "trusted",
-    )  # fmt: skip
+        "_gave_way",
+        "_is_stale",
+        "_later",
+        "_wants_turn",
+        "client",
+        "failed_change",
+        "publishing",
+    )
 
     def __init__(
         self, gateway: "RespGateway", host: "Host", client_id: int, *, trusted: bool = False
     ) -> None:
-        super().__init__(gateway, host, Session(self, client_id))
+        super().__init__(gateway, host, Session(self, client_id), trusted=trusted)
         self.client = Client(host.commands.wall_ms)
-        self.trusted = trusted
         self.failed_change = (0, 0)
         self.publishing: tuple[int, Transaction] | None = None
         self._later: list[Callable[[], None]] = []
-        self._delayed: dict[int, Callable[[], bytes]] = {}
         self._wants_turn = False
-        self._eof = False
-        self._is_paused = self._gave_way = self._is_stale = False
-        self._reading_paused = False
+        self._gave_way = self._is_stale = False
 
     # The transport's side
 
@@ -199,17 +190,6 @@ class RespConnection(Footprint):
         else:
             waiting.end_input(self.session)
         self.host.kick()
-
-    def _run_before_wait(self) -> None:
-        """Run the gateway's commands that precede the blocking one. They only wait for a later pass of the
-        event loop."""
-        blocking = self.host.member.waiting.of[self.session].item.ticket
-        # A turn in between could end the wait, and begin the later commands.
-        was_running, self._running = self._running, True
-        while self._ordered and self._ordered[0][0] < blocking:
-            ticket, run = self._ordered.popleft()
-            self.fill(ticket, run())
-        self._running = was_running
 
     def data_received(self, data: bytes) -> None:
         gateway = self.gateway
@@ -567,29 +547,6 @@ class RespConnection(Footprint):
         elif self._backlog or self._must_wait():
             self._pause_reading()
 
-    def _end(self) -> None:
-        """Close the connection, once all replies are sent."""
-        if self._phase >= LINGERING:
-            return
-        self._phase = LINGERING
-        self._backlog.clear()
-        is_early = self._parser.error or self._transport.get_write_buffer_size()
-        is_early = is_early or (not self._eof and self._left_in_kernel())
-        lingers = (is_early and not self.guest) or self._linger_bytes > 0
-        if lingers and not self._eof and self._transport.can_write_eof():
-            # Closing while the client still sends would reset the connection, and the client would lose the
-            # last replies.
-            self._linger_bytes = limits.BULK_BYTES_MAX
-            with suppress(OSError):  # asyncio's own loop raises this after a reset.
-                self._transport.write_eof()
-            self._close_later()
-            self.unsubscribe()
-            if self._reading_paused:
-                self._reading_paused = False
-                self._transport.resume_reading()
-        else:
-            self._transport.close()
-
     # Backpressure
 
     def _must_wait(self) -> bool:
@@ -695,27 +652,6 @@ class RespConnection(Footprint):
         self._ordered.append((ticket, run))
         return None
 
-    def delay(self, ticket: int, reply: Callable[[], bytes], size: int) -> None:
-        """Let a reply wait for `end_delay`. It is sent earlier if the node ends the connection. `size` is
-        about how much memory `reply` keeps until then."""
-        self._delayed[ticket] = reply
-        self._kept.add(ticket, size)
-
-    def end_delay(self, ticket: int) -> None:
-        """Send the delayed reply, unless `_send_last` has done so already."""
-        reply = self._delayed.pop(ticket, None)
-        if reply is not None:
-            self.fill(ticket, reply())
-            self.flush()
-
-    def _send_last(self) -> None:
-        """Send what is ready, because the connection is about to end. That includes the delayed replies,
-        since a reply behind them may have the only copy of an element."""
-        while self._delayed:
-            ticket, reply = self._delayed.popitem()
-            self.fill(ticket, reply())
-        self._send()
-
     @property
     def takes_turns(self) -> bool:
         """False while the client's messages are published all at once, because its connection ends."""
@@ -776,109 +712,6 @@ class RespConnection(Footprint):
             self._later.append(start)
         else:
             start()
-
-    @property
-    def busy(self) -> bool:
-        """Whether commands or replies are waiting, or the client has not received all replies."""
-        if self._phase == CLOSED:
-            return False
-        if self._slots or self._backlog or self._postponed:
-            return True
-        if self._transport.get_write_buffer_size():
-            return True
-        # The kernel would drop these replies if the client sent anything after the end of the process.
-        return self._phase == LINGERING and self._left_in_kernel() > 0
-
-    @property
-    def is_blocked(self) -> bool:
-        """Whether a blocking command of the client has begun, and has no reply yet."""
-        return self.session in self.host.member.waiting.of
-
-    def leave(self) -> None:
-        """End the connection because the node stops. Commands that have begun are answered, and no others
-        run.
-
-        A client of the data directory's socket learns which commands did not run, and sends them again.
-        Clients of a port only see that the connection ends. Many clients then send the last command again by
-        themselves, but would pass an error on to their program."""
-        waiting = self.host.member.waiting
-        is_blocked = self.is_blocked
-        has_messages = bool(self._ordered) and is_blocked
-        if has_messages:
-            # The replies to commands that have run may wait behind them.
-            self._run_before_wait()
-        if is_blocked:
-            self._send_last()
-        waits = waiting.leave(self.session, self._end_blocked)
-        if self.trusted and self._phase < DRAINING and not waits:
-            self._refuse_the_rest()
-            return
-        self._backlog.clear()
-        self._enter(DRAINING)
-        self._linger_bytes = limits.BULK_BYTES_MAX
-        self.flush()
-        if has_messages:
-            self.kick()
-
-    def _end_blocked(self) -> None:
-        """Close the connection without a reply to its blocking command. It lingers only if earlier replies
-        are still unsent, because they may have the only copy of an element."""
-        if self._phase < LINGERING:
-            self._linger_bytes = 0
-            self._end()
-
-    def _refuse_the_rest(self) -> None:
-        """Answer all commands that the client has sent with an error. From now on, it cannot send any more.
-        The connection ends when everything is read and answered."""
-        self._phase = REFUSING
-        self._crowded = self._is_paused = False
-        self.refresh()
-        descriptor = self.descriptor()
-        if descriptor >= 0:
-            with socket.socket(fileno=os.dup(descriptor)) as same, suppress(OSError):
-                same.shutdown(socket.SHUT_RD)
-        backlog, self._backlog = self._backlog, deque()
-        self._run(backlog)
-        self.flush()
-
-    def cancel_pipeline(self) -> None:
-        """Do not run the commands that wait on the node, which could take minutes. A single command goes on,
-        because it may be a transaction that has yet to publish its messages."""
-        if self.session.waiting and self._waiting > 1:
-            self.session.given_up = True
-
-    def kill(self, *, sends_replies: bool = False) -> None:
-        """Disconnect for CLIENT KILL. Without `abort`, a client that does not read would stay, and so would
-        its replies. With `sends_replies`, a client that reads first gets those that are complete."""
-        if sends_replies and not self._congested:
-            self._send_last()
-        # The transport may report the end much later, and a blocking command must take nothing meanwhile.
-        self.host.member.waiting.dismiss(self.session)
-        if self._congested:
-            self.abort()
-            return
-        # Further input would reset a closed socket, and the kernel would drop these replies.
-        lingers = sends_replies and self._phase < LINGERING and self._left_in_kernel() > 0
-        if lingers:
-            self._end()
-        else:
-            self.close()
-        if lingers or self._transport.get_write_buffer_size():
-            self.gateway.events.later(_KILLED_S, self.abort)
-
-    def abort(self) -> None:
-        """Disconnect at once and discard what is in the transport's buffer."""
-        if self._phase < CLOSED:
-            self._phase = CLOSED
-            if self._waiting:
-                # This may be in the middle of a turn, so the wait ends only with `connection_lost`.
-                self.host.member.waiting.give_up(self.session)
-            self._transport.abort()
-
-    def drop(self) -> None:
-        """Disconnect at once, and run none of the client's commands that have not begun."""
-        self.session.given_up = True
-        self.abort()
 
     @property
     def commands_received(self) -> int:

@@ -392,6 +392,13 @@ class RespGateway:
             self.deliver_held(sessions)
             clients[0].host.commands.deliver_now(sessions)
 
+    def kill(self, clients: list[RespConnection]) -> None:
+        """Disconnect these clients after the replies that are ready. Not for use in a turn."""
+        # A reply may have the only copy of an element, which nobody puts back once its wait has ended.
+        self.fill_ready(clients)
+        for client in clients:
+            client.kill()
+
     def kill_soon(self, client: RespConnection) -> None:
         """Disconnect the client in the next pass of the event loop, after the replies that are ready then."""
         self._to_kill.append(client)
@@ -399,9 +406,7 @@ class RespGateway:
 
     def _kill_now(self) -> None:
         clients, self._to_kill = [one for one in self._to_kill if not one.session.closed], []
-        self.fill_ready(clients)
-        for client in clients:
-            client.kill(sends_replies=True)
+        self.kill(clients)
 
     def traffic(self) -> Traffic:
         """What clients have sent since the start."""

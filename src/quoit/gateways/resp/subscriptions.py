@@ -138,10 +138,10 @@ class Subscriptions:
         connection.push(message([resp.bulk(word) for word in words], connection.session.proto))
 
     def miss(self) -> None:
-        """See channels.Subscriber. With RESP3, a subscriber may also wait for a pop, whose reply has the only
-        copy of an element. So the replies that the present turn completes are sent first."""
+        """See channels.Subscriber. A subscriber may also wait for a pop, whose reply has the only copy of an
+        element. So the replies that the present turn completes are sent first."""
         connection = self._connection
-        if connection.gateway.intake.soon is None or connection.session.proto == 2:
+        if connection.gateway.intake.soon is None:
             connection.kill()
         elif not self._has_missed:
             self._has_missed = True

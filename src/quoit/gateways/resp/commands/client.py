@@ -390,7 +390,4 @@ def _disconnect(connection: "RespConnection", clients: list["RespConnection"]) -
     others = [client for client in clients if client is not connection]
     for client in others:
         client.cancel_pipeline()
-    # A reply may have the only copy of an element, which nobody puts back once its wait has ended.
-    connection.gateway.fill_ready(others)
-    for client in others:
-        client.kill(sends_replies=True)
+    connection.gateway.kill(others)
