@@ -20,6 +20,7 @@ __all__ = [
     "RealFile",
     "fault",
     "is_io_error",
+    "may_pass",
     "patiently",
     "survived",
     "sync_parents",
@@ -28,6 +29,7 @@ __all__ = [
 
 _T = TypeVar("_T")
 _READ_PAUSES_S = (0.05, 0.25, 0.7)
+_SHORTAGES = (errno.ENOMEM, errno.EMFILE, errno.ENFILE)
 _NO_ROOM = {
     errno.ENOSPC: "the disk is full; make room",
     errno.EDQUOT: "the disk quota is used up; make room or raise it",
@@ -83,14 +85,19 @@ def is_io_error(error: Exception) -> bool:
     return os.strerror(errno.EIO) in str(error)
 
 
+def may_pass(error: Exception) -> bool:
+    """Whether the disk has reported EIO, or the system lacks memory or descriptors."""
+    return is_io_error(error) or any(os.strerror(code) in str(error) for code in _SHORTAGES)
+
+
 def patiently(read: Callable[[], _T]) -> _T:
-    """The result of `read`, which is repeated for a second while the disk reports EIO. Blocks. Use this where
-    a fault that passes would otherwise cost data."""
+    """The result of `read`, which is repeated for a second after errors that may pass. Blocks. Use this where
+    such a fault would otherwise cost data."""
     for pause_s in _READ_PAUSES_S:
         try:
             return read()
         except (OSError, QuoitError) as error:
-            if not is_io_error(error):
+            if not may_pass(error):
                 raise
         time.sleep(pause_s)
     return read()

@@ -31,7 +31,7 @@ from typing import NamedTuple
 
 from quoit.base.checksum import crc32c
 from quoit.base.errors import EngineDamaged
-from quoit.runtime.disk import is_io_error, patiently
+from quoit.runtime.disk import may_pass, patiently
 from quoit.runtime.paths import exists, matching
 from quoit.runtime.spares import has_all_tables, has_later_copy, read_copy
 
@@ -278,13 +278,13 @@ def _varint(number: int) -> bytes:
 
 
 def _read(directory: Path) -> tuple[Path, bytes]:
-    """The path and the content of the manifest. Raises OSError if the disk cannot read it. The content is
-    empty after any other error."""
+    """The path and the content of the manifest. Raises OSError after an error that may pass. The content is
+    empty after any other one."""
     try:
         path = directory / patiently((directory / "CURRENT").read_text).strip()
         return path, patiently(path.read_bytes)
     except (OSError, ValueError) as error:
-        if is_io_error(error):
+        if may_pass(error):
             raise
         return directory, b""
 

@@ -23,7 +23,7 @@ from quoit.runtime.damaged_engine import (
     open_damaged,
     opened_without,
 )
-from quoit.runtime.disk import RealDisk, fault, is_io_error, survived
+from quoit.runtime.disk import RealDisk, fault, may_pass, survived
 from quoit.runtime.gaps import END, can_get
 from quoit.runtime.linked_engine import named_after
 from quoit.runtime.manifest import cut_torn_tail, has_torn_tail
@@ -88,7 +88,7 @@ def leave_out_newest(data: Path, recovery: Recovery) -> Path | None:
         if isinstance(error, OSError):
             failure = fault(f"filling {older}", error)
             # These faults may pass, and a salvage would then lose keys that the log has.
-            if is_io_error(error) or isinstance(failure, DiskFull):
+            if may_pass(error) or isinstance(failure, DiskFull):
                 shutil.rmtree(older, ignore_errors=True)
                 raise failure from error
         logger.warning("older_data_damaged", reason=str(error))

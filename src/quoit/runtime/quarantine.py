@@ -41,7 +41,7 @@ import structlog
 from quoit.base.errors import Corruption, DiskFault, Diverged, EngineDamaged
 from quoit.base.seams import Disk
 from quoit.placement.shard_map import ShardRange
-from quoit.runtime.disk import RealDisk, is_io_error, patiently, survived
+from quoit.runtime.disk import RealDisk, may_pass, patiently, survived
 from quoit.runtime.foreign_data import delete_engine
 from quoit.runtime.gaps import Gap
 from quoit.runtime.lost import kept_at, marks_of, next_kept, note_loss
@@ -324,7 +324,7 @@ class Quarantine:
                 note = _Note(note.found_ms, peers, note.waits, reason, number)
                 self._write(note)
             except EngineDamaged as error:
-                if is_io_error(error):
+                if may_pass(error):
                     raise DiskFault(f"{error}{_MAY_PASS}") from error
                 raise Corruption(f"{error}{_HOPELESS}") from error
             except DiskFault:

@@ -4,6 +4,7 @@ A disk has checksums of its own, so it usually reports a decayed sector as a rea
 invalid bytes in its place. Recovery then treats it like any other damage, and keeps what is around it.
 """
 
+import errno
 from types import TracebackType
 
 from quoit.base.checksum import crc32c
@@ -60,7 +61,7 @@ class SegmentReader:
 
     def _read(self, offset: int, size: int) -> bytes:
         """Up to `size` bytes, with invalid ones for the blocks that cannot be read. Raises DiskFault if there
-        are too many of them."""
+        are too many of them, or if the system lacks the memory to read one."""
         size = min(size, self.size - offset)
         try:
             return self._file.pread(offset, size)
@@ -75,9 +76,9 @@ class SegmentReader:
             try:
                 parts.append(self._file.pread(at, wanted))
                 failed = 0
-            except DiskFault:
+            except DiskFault as error:
                 failed += 1
-                if failed > _UNREADABLE_MAX:
+                if failed > _UNREADABLE_MAX or _lacks_memory(error):
                     raise
                 parts.append(_UNREADABLE[:wanted])
                 self.unreadable = max(self.unreadable, at + wanted)
@@ -181,3 +182,8 @@ class SegmentReader:
                 end = offset + kept
             offset += len(chunk)
         return end
+
+
+def _lacks_memory(error: DiskFault) -> bool:
+    """Whether a read has failed for lack of memory, which says nothing about the block."""
+    return isinstance(error.__cause__, OSError) and error.__cause__.errno == errno.ENOMEM

@@ -136,11 +136,13 @@ def power_cut(place):
 class Faults:
     """seen  the operations so far. Each is a call, its file, and the lines of quoit that have led to it
     target  the operation that fails. A read fails twice in a row, because some callers try a smaller one
+    code    its error number
     """
 
-    def __init__(self, target=None):
+    def __init__(self, target=None, code=errno.EIO):
         self.seen = {}
         self.target = target
+        self.code = code
         self._fails_again = False
 
     def open(self, directory):
@@ -163,7 +165,7 @@ class Faults:
         if name == "pread":
             self._fails_again = is_target
         if fails:
-            raise OSError(errno.EIO, os.strerror(errno.EIO))
+            raise OSError(self.code, os.strerror(self.code))
         return real(file, *args, **named)
 
 
@@ -184,7 +186,7 @@ def hurry(patch):
     patch.setattr("quoit.storage.mark.SLOT_BYTES", 4096)
 
 
-def sweep(tmp_path, monkeypatch, prepare, function):
+def sweep(tmp_path, monkeypatch, prepare, function, code=errno.EIO):
     """Fail each operation within this function of quoit."""
     hurry(monkeypatch)
     original, place, watch = tmp_path / "original" / "n1", tmp_path / "n1", Faults()
@@ -194,7 +196,7 @@ def sweep(tmp_path, monkeypatch, prepare, function):
     targets = [one for one in watch.seen if any(at.startswith(f"{function}:") for at in one)]
     assert targets
     for target in targets:
-        assert outcome_with(Faults(target), original, place) == expected, target
+        assert outcome_with(Faults(target, code), original, place) == expected, target
 
 
 @pytest.mark.long
@@ -218,6 +220,41 @@ def test_no_failed_operation_changes_the_result_of_a_salvage(tmp_path, monkeypat
 )
 def test_no_failed_operation_passes_for_damage_or_absence(tmp_path, monkeypatch, prepare, function):
     sweep(tmp_path, monkeypatch, prepare, function)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("prepare", "function", "code"),
+    [
+        (intact, "read_peer_marks", errno.ENFILE),
+        (intact, "read_wanted", errno.EMFILE),
+        (whole_log, "read_log", errno.ENOMEM),
+        (dispensable_table, "opened_without", errno.ENFILE),
+        (power_cut, "_name_manifest", errno.ENOMEM),
+        (power_cut, "_is_of_another", errno.ENFILE),
+    ],
+)
+def test_no_shortage_passes_for_damage_or_absence(tmp_path, monkeypatch, prepare, function, code):
+    sweep(tmp_path, monkeypatch, prepare, function, code)
+
+
+def test_a_lasting_lack_of_memory_does_not_damage_the_log(tmp_path, monkeypatch):
+    def pread(fd, size, offset, real=os.pread):
+        if offset == 0 and os.path.samestat(os.fstat(fd), segment.stat()):
+            raise OSError(errno.ENOMEM, os.strerror(errno.ENOMEM))
+        return real(fd, size, offset)
+
+    hurry(monkeypatch)
+    with closing(Log.open(RealDisk(str(tmp_path)), SEGMENT_BYTES)[0]) as log:
+        write(log, update(0, entries(1, 3), hard=(1, 1)))
+    segment = min(tmp_path.glob("0*.log"))
+    with monkeypatch.context() as patch, suppress(DiskFault):
+        patch.setattr(os, "pread", pread)
+        Log.open(PatientDisk(str(tmp_path)), SEGMENT_BYTES)[0].close()
+    log, recovery = Log.open(RealDisk(str(tmp_path)), SEGMENT_BYTES)
+    log.close()
+    assert [entry.index for entry in recovery.shards[0].entries] == [1, 2]
+    assert not recovery.shards[0].damaged
 
 
 @pytest.mark.slow
