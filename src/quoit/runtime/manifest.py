@@ -169,7 +169,9 @@ def cut_torn_tail(directory: Path) -> None:
     own = _without_stale_end(data, read_copy(directory, path.name))
     at = _valid_end(own)
     if at < len(data) and _is_torn(own, at):
-        os.truncate(path, at)
+        with open(path, "r+b") as file:
+            file.truncate(at)
+            os.fsync(file.fileno())
 
 
 def _without_stale_end(data: bytes, copy: bytes) -> bytes:

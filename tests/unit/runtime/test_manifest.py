@@ -1,5 +1,6 @@
 """Manifests that RocksDB reads, refuses, or would never come back from."""
 
+import os
 import shutil
 import subprocess
 import sys
@@ -10,7 +11,7 @@ import pytest
 
 from quoit.base.errors import EngineDamaged
 from quoit.runtime.damaged_engine import open_damaged
-from quoit.runtime.manifest import _BLOCK_BYTES, _head, _valid_end, check_manifest
+from quoit.runtime.manifest import _BLOCK_BYTES, _head, _valid_end, check_manifest, cut_torn_tail
 from quoit.storage.engine import RocksEngine
 
 OPEN = """
@@ -139,3 +140,20 @@ def test_the_engine_comes_back_from_all_other_damage_of_the_last_record(manifest
         [sys.executable, "-c", OPEN, *places], capture_output=True, timeout=200, text=True
     )
     assert done.stdout.count("opened") + done.stdout.count("damaged") == len(places), done.stderr
+
+
+def test_a_power_cut_does_not_bring_back_a_torn_tail_that_was_cut_off(manifest, monkeypatch):
+    """Nothing cuts it off again once a salvage has set the files aside."""
+
+    def sync(fd):
+        if os.path.samestat(os.fstat(fd), manifest.stat()):
+            durable.append(manifest.read_bytes())
+
+    durable = [manifest.read_bytes() + bytes(512) + b"the rest of the write"]
+    manifest.write_bytes(durable[0])
+    for name in ("fsync", "fdatasync"):
+        monkeypatch.setattr(os, name, sync)
+    cut_torn_tail(manifest.parent)
+    check_manifest(manifest.parent)
+    manifest.write_bytes(durable[-1])
+    check_manifest(manifest.parent)
