@@ -356,9 +356,11 @@ def _data_keys(directory: Path, master: bytes) -> list[tuple[bytes, dict[str, st
 
 
 def _unwrap(directory: Path, master: bytes) -> tuple[bytes, dict[str, str]]:
-    """The data key, and all wraps of the file that had it."""
+    """The data key, and all wraps of the file that had it. A file that belongs to another directory counts
+    only if this master key opens no other one."""
     if found := _data_keys(directory, master):
-        return found[0]
+        own = (one for one in found if not _has_other_key(directory / _SEALED, one[0]))
+        return next(own, found[0])
     for file in _FILES:
         try:
             (directory / file).read_bytes()

@@ -311,3 +311,26 @@ def test_a_rotation_with_the_file_and_key_of_another_node_keeps_the_data_key(
         rotate(sealed, other, new)
     rotate(sealed, KEY.encode(), new)
     assert [key for key, _ in sealed_directory._data_keys(sealed, new)] == [data_key] * 2
+
+
+@pytest.mark.parametrize("foreign", ["key.json", "key.json.copy"])
+def test_a_node_starts_if_one_key_file_is_that_of_another_node(sealed, monkeypatch, foreign):
+    data_key, identifier = bytes(range(1, 65)), bytes.fromhex("69b2f6edeee720cce0577937eb8a6751")
+    added = []
+
+    def answer(fd, request, argument):
+        if request == sealed_directory._GET_POLICY:
+            argument[8:] = bytes([2, 1, 4, 3, 0, 0, 0, 0]) + identifier
+        elif request == sealed_directory._ADD_KEY:
+            added.append(bytes(argument[-len(data_key) :]))
+        elif added[-1] != data_key:
+            raise OSError(errno.EEXIST, os.strerror(errno.EEXIST))
+
+    monkeypatch.setattr(fcntl, "ioctl", answer)
+    master = KEY.encode()
+    sealed_directory._write(sealed, sealed_directory.wrapped(data_key, master))
+    wraps = sealed_directory.wrapped(bytes(64), master)
+    (sealed / foreign).write_text(json.dumps({"version": 1, "wraps": wraps}))
+    assert unseal(sealed, master) == sealed / "sealed"
+    assert added == [data_key]
+    assert [key for key, _ in sealed_directory._data_keys(sealed, master)] == [data_key] * 2
