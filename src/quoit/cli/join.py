@@ -389,12 +389,15 @@ def _own_nonce(data_dir: str) -> str:
 
 def _predecessor(config: ServeConfig, view: ClusterView) -> int:
     """With `auto_join`, the number of the node that had this host and peer port before; otherwise 0. A node
-    that is still joining may be this one, after a start that has failed."""
+    that is still joining may be this one, after a start that has failed. Of several nodes, the last one here
+    is most likely the newest that is not dead yet."""
+    found = []
     for node in view.nodes if config.auto_join else ():
         if (node.host, node.peer_port) == (config.host, config.peer_port):
-            if ask(config.join, f"/v1/nodes/{node.id}?number")["record"]["state"] != JOINING:
-                return node.id
-    return 0
+            state = ask(config.join, f"/v1/nodes/{node.id}?number")["record"]["state"]
+            if state != JOINING:
+                found.append((state not in (DEAD, REMOVED), node.id))
+    return max(found)[1] if found else 0
 
 
 def _register(config: ServeConfig, cluster_id: str, replaces: int) -> dict[str, Any]:

@@ -128,3 +128,27 @@ def test_a_founder_keeps_its_number_although_the_last_write_all_node_elects_itse
     config = ServeConfig(node_id=2, peers=[f"{one}=m{one}:7401/7379/7400" for one in (1, 2, 3)])
     has_record = iter([False, False, True])
     assert asyncio.run(auto_join.find_refusal(config, 7, lambda: next(has_record))) is None
+
+
+@pytest.mark.parametrize(
+    ("states", "replaced"),
+    [
+        (("live", "live"), 5),
+        (("dead", "live"), 5),
+        (("dead", "dead"), 5),
+        (("live", "dead"), 2),
+        (("dead", "joining"), 2),
+        (("joining", "joining"), 0),
+    ],
+)
+def test_a_node_replaces_the_last_of_two_that_had_its_address(states, replaced, monkeypatch):
+    """Node 2 was not removed when node 5 took its machine, or it has moved to that of the dead node 5."""
+    nodes = tuple(PeerAddress(one, f"n{one}", "m2", 7401, 7379, 7400) for one in (2, 5))
+    view = view_of(NodeConfig(node_id=2, cluster_id="local", nodes=nodes), nodes)
+    answers = {
+        f"/v1/nodes/{node.id}?number": {"record": {"state": state}}
+        for node, state in zip(nodes, states, strict=True)
+    }
+    monkeypatch.setattr(join, "ask", lambda admin, path: answers[path])
+    config = ServeConfig(host="m2", peer_port=7401, auto_join=True)
+    assert join._predecessor(config, view) == replaced
