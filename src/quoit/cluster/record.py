@@ -53,6 +53,8 @@ _END_REPLICA_US = 1_000
 """How often to look for replicas of shards that have ended, and for nodes that have returned."""
 _WAIT_US = 1_000_000
 """How long an applied proposal waits until this node's copy shows it."""
+_HEARD_US = 5_000_000
+"""A dead node that has returned is taken in only if it was heard within this time."""
 UNKNOWN = "unknown"
 _NAMES_US = 3_000_000
 """How long the first record waits for a founder to say its name."""
@@ -525,7 +527,11 @@ class ClusterRecord(Service):
         """Whether the node was declared dead but has been heard again, or is this node itself."""
         if node is None or node.state != DEAD:
             return False
-        return node.id == self.config.node_id or node.id in self.liveness.returned()
+        if node.id == self.config.node_id:
+            return True
+        # It may have returned long before this node began to lead, and be frozen with an open connection.
+        silent_us = self.clock.now_us() - self.links.heard_us.get(node.id, -_HEARD_US)
+        return node.id in self.liveness.returned() and silent_us < _HEARD_US
 
 
 def _moved(known: NodeRecord | None, current: NodeRecord) -> bool:
