@@ -38,7 +38,7 @@ from quoit.gateways.admin.access import is_loopback
 from quoit.gateways.admin.answers import Wrong, as_json, asked, error
 from quoit.gateways.admin.audit import REFUSAL
 from quoit.gateways.admin.leaving import check_decommission, check_drain, check_remove
-from quoit.gateways.admin.predecessor import check_namesake, remove_predecessor
+from quoit.gateways.admin.predecessor import check_namesake, remove_predecessor, with_removal
 from quoit.gateways.admin.proposing import agreed, catch_up, no_record, proposed
 from quoit.gateways.admin.routes import Route, errors
 from quoit.gateways.admin.trust import Trust
@@ -261,6 +261,7 @@ class NodeRoutes:
         return as_json(_view(member.status(), record))
 
     async def join(self, request: web.Request) -> web.Response:
+        old = None
         try:
             body = await proven_join(request, self.trust)
             record = NodeRecord(
@@ -276,6 +277,7 @@ class NodeRoutes:
             await catch_up(self.host.member)
             await _check_again(request)
             if body.replaces and self.trust.is_node(request):
+                old = self.host.member.cluster.state.node(body.replaces)
                 await remove_predecessor(
                     self.host.member, body.replaces, record, lambda: _check_again(request)
                 )
@@ -285,7 +287,7 @@ class NodeRoutes:
             # A token with a fingerprint is worth as much as the secret.
             proposal = await proposed(self.host.member, Join(record, digest, "." in body.token))
         except Wrong as wrong:
-            return wrong.answer
+            return with_removal(wrong.answer, self.host.member, old)
         state, number = self.host.member.cluster.state, proposal.number
         # Removed nodes count, because they can be taken back.
         others = {node.id for node in state.nodes} - {number}

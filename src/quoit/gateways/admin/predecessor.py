@@ -10,6 +10,7 @@ from contextlib import suppress
 from functools import partial
 
 import msgspec
+from aiohttp import web
 
 from quoit.base.words import url_host
 from quoit.cluster.changes import Join, NotYet, Refused, SetState
@@ -21,7 +22,7 @@ from quoit.gateways.admin.answers import Wrong, error
 from quoit.gateways.admin.leaving import check_remove, shards_on
 from quoit.gateways.admin.proposing import agreed
 
-__all__ = ["check_namesake", "remove_predecessor"]
+__all__ = ["check_namesake", "remove_predecessor", "with_removal"]
 
 
 class _Moved(Exception):
@@ -58,6 +59,22 @@ async def remove_predecessor(
             # If this node has stood still, the old one may have returned without being connected to it yet.
             await check_again()
             await agreed(member, partial(_step, member, old, REMOVED))
+
+
+def with_removal(answer: web.Response, member: Member, old: NodeRecord | None) -> web.Response:
+    """The error response of a join, corrected if its predecessor was removed meanwhile. `old` is the entry
+    that this node had before."""
+    if old is None or old.state == REMOVED:
+        return answer
+    now = member.cluster.state.node(old.id)
+    if now is not None and now.state == REMOVED and isinstance(answer.body, bytes):
+        body = msgspec.json.decode(answer.body)
+        text = body["error"]["message"]
+        body["error"]["message"] = text.replace(
+            "nothing was changed", f"only {old.name} was removed"
+        )
+        answer.body = msgspec.json.encode(body)
+    return answer
 
 
 def _place(node: NodeRecord) -> tuple[str, int]:
