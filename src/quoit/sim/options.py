@@ -148,7 +148,7 @@ class Options(msgspec.Struct, kw_only=True):
     election_timeouts_us: list[int] = []
     """Election time-outs of the nodes. If empty, all use election_timeout_us. Leases always do."""
     rates_ppm: list[int] = []
-    """Rates of the nodes' clocks. If empty, they are drawn within half of drift_ppm of true time."""
+    """Rates of the nodes' clocks. If empty, they are drawn within drift_ppm of true time."""
     clients: int = 8
     pipeliners: int = 0
     """The number of additional clients that send several commands at once (pipelines.py)."""

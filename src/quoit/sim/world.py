@@ -135,8 +135,7 @@ class World:
         if options.rates_ppm:
             rate = options.rates_ppm[number - 1]
         else:
-            half = options.drift_ppm // 2
-            rate = PPM + self.rng.randrange(-half, half + 1)
+            rate = PPM + self.rng.randrange(-options.drift_ppm, options.drift_ppm + 1)
         wall = START_MS + self.rng.randrange(-100, 101)
         return NodeClock(self.true, self.rng.randrange(1, 1 << 40), wall, rate)
 

@@ -177,5 +177,5 @@ def drift(context: Context, rng: random.Random) -> None:
     if machine.node is not None:
         context.world.hit("drift")
     options = context.options
-    half = options.drift_ppm // 2 if options.lease else _BEYOND_BOUND_PPM
-    machine.clock.set_rate(PPM + rng.choice((-half, 0, half)))
+    most = options.drift_ppm if options.lease else _BEYOND_BOUND_PPM
+    machine.clock.set_rate(PPM + rng.choice((-most, 0, most)))
