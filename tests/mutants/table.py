@@ -518,6 +518,17 @@ MUTANTS = [
         scenario="slow-clock-leads",
     ),
     Mutant(
+        id="xL3Once",
+        what="a lease allows for the drift of only one clock",
+        module="quoit.quorum.lease",
+        function="Lease.__init__",
+        old="length_us * 2 * drift_ppm",
+        new="length_us * drift_ppm",
+        checks="test",
+        test="tests/unit/node/agreement/test_clock_speeds.py"
+        "::test_nobody_is_elected_in_the_last_microsecond_of_a_lease",
+    ),
+    Mutant(
         id="xL5",
         what="a lease lasts as long as the leader's own election time-out",
         module="quoit.quorum.core",
