@@ -220,6 +220,7 @@ class Ending(Footprint):
         if lingers:
             self._end()
         else:
+            self._postponed = b""  # It would count as too much late input, and abort the transport.
             self.close()
         if lingers or self._transport.get_write_buffer_size():
             self.gateway.events.later(_KILLED_S, self.abort)
