@@ -219,6 +219,9 @@ class Ending(Footprint):
         lingers = self._left_in_kernel() > 0
         if lingers:
             self._end()
+            if self._ordered:
+                # No further reply may come that would publish these messages.
+                self.gateway.intake.once(self.flush)
         else:
             self._postponed = b""  # It would count as too much late input, and abort the transport.
             self.close()
