@@ -1,7 +1,10 @@
 """CLIENT KILL comes while the reply to a transaction with a PUBLISH waits for a later turn."""
 
+import pytest
+
 from quoit.gateways.resp.gateway import RespGateway, RespSettings
 from quoit.gateways.resp.outlet import Outlet
+from tests.known_limits import beyond
 from tests.unit.gateways.crowd import Host, Visitor
 from tests.unit.node.harness import Cluster
 
@@ -44,3 +47,12 @@ def test_the_message_does_not_wait_until_the_killed_client_has_read_its_replies(
     worker, subscriber = _kill_after_commit(monkeypatch, "SET a 1", "PUBLISH news done")
     assert worker.eof_written and not worker.closing
     assert b"done" in subscriber.got
+
+
+@pytest.mark.parametrize(
+    "last",
+    ["PING", beyond("CLIENT KILL drops the reply to an EXEC with a PUBLISH", "PUBLISH news done")],
+)
+def test_a_killed_client_gets_the_reply_to_its_committed_transaction(monkeypatch, last):
+    worker, _ = _kill_after_commit(monkeypatch, "LPOP jobs", last)
+    assert b"job1" in worker.got
