@@ -3,6 +3,7 @@ runs the node, and workers.py supervises the workers."""
 
 import inspect
 import os
+import re
 import sys
 from functools import partial
 from pathlib import Path
@@ -10,7 +11,7 @@ from typing import Annotated, Any, Literal, get_args, get_origin, get_type_hints
 
 import typer
 
-from quoit.base.errors import QuoitError
+from quoit.base.errors import BadRequest, QuoitError
 from quoit.cli.auto_join import placed
 from quoit.cli.config import (
     JOINER,
@@ -84,6 +85,7 @@ def serve(
     flags = {name: value for name, value in given.items() if value not in (None, [])}
     try:
         named = merged(flags, None, config, _warn)
+        _check_supervisor(flags)
         directory = unsealed(named, _warn)
         # The next steps complete the settings from the directory, so its data must stay from here on.
         place = expanded(str(directory.values.get("data_dir", directory.data_dir)))
@@ -138,6 +140,14 @@ def serve(
     from quoit.cli.process import run_node
 
     return run_node(options, settings, sockets, protection)
+
+
+def _check_supervisor(flags: dict[str, Any]) -> None:
+    """Raise BadRequest if the user has set WORKER, because the node would ignore its key and its stored
+    password. The supervisors of all releases pass this flag, and an older one may start this code."""
+    ready_file = Path(flags.get("ready_file", "")).name
+    if WORKER in os.environ and not re.fullmatch(r"worker-\d+\.ready", ready_file):
+        raise BadRequest(f"there is no setting {WORKER}. Did you mean 'QUOIT_WORKERS'?")
 
 
 def _check_data(settings: ServeConfig, data_dir: str, sockets: Sockets) -> bool:

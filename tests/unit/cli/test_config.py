@@ -9,6 +9,8 @@ from quoit.base.errors import BadRequest
 from quoit.cli import serve
 from quoit.cli.cluster import LocalCluster
 from quoit.cli.config import ServeConfig, load, merged, node_options, parse_peer
+from quoit.cli.shared import USAGE
+from quoit.cli.worker_settings import workers_of
 from quoit.cluster.changes import Found, SetSettings
 from quoit.cluster.rules import change_cluster
 from quoit.cluster.state import ClusterState, NodeRecord, Settings
@@ -122,6 +124,32 @@ def test_a_misspelled_number_of_workers_does_not_make_a_node_a_worker(value: str
 @pytest.mark.parametrize("value", ["1", "joiner"])
 def test_a_worker_accepts_the_variable_of_its_supervisor(value: str) -> None:
     assert merged({}, {"QUOIT_WORKER": value}) == {}
+
+
+@pytest.fixture
+def marked_as_worker(monkeypatch: pytest.MonkeyPatch) -> None:
+    """`quoit serve` finds QUOIT_WORKER=1, and returns 0 where it would run the node."""
+    monkeypatch.setattr(serve, "open_ports", lambda settings, values: (settings, {}))
+    monkeypatch.setattr("quoit.cli.process.run_node", lambda *_: 0)
+    monkeypatch.setenv("QUOIT_IF_EMPTY", "create")
+    monkeypatch.setenv("QUOIT_WORKER", "1")
+
+
+@pytest.mark.usefixtures("marked_as_worker")
+@pytest.mark.parametrize("name", ["data", "worker-1"])
+def test_a_node_without_a_supervisor_does_not_start_as_a_worker(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str], name: str
+) -> None:
+    assert serve.main(["--data-dir", str(tmp_path / name)]) == USAGE
+    assert "no setting QUOIT_WORKER. Did you mean 'QUOIT_WORKERS'?" in capsys.readouterr().err
+    assert not (tmp_path / name).exists()
+
+
+@pytest.mark.usefixtures("marked_as_worker")
+def test_a_worker_starts_with_the_arguments_of_its_supervisor(tmp_path: Path) -> None:
+    flags = {"data_dir": str(tmp_path / "data"), "workers": 2}
+    for worker in workers_of(flags, flags, lambda text: None):
+        assert serve.main(list(worker.words)) == 0
 
 
 @pytest.mark.parametrize(

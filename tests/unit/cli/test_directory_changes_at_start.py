@@ -178,6 +178,7 @@ def test_a_worker_serves_no_store_of_a_client_while_a_member_calls(
     """Only workers.json keeps clients away, and that vanishes with the machine's disk."""
     write_to(tmp_path / "worker-1")
     words = founder(tmp_path / "worker-1", 2)
+    words += ["--ready-file", str(tmp_path / "worker-1.ready")]
     monkeypatch.setenv(WORKER, kind)
     with member_calling(int(words[5].partition(":")[2].partition("/")[0])):
         result = start(words)
