@@ -3,7 +3,7 @@
 import pytest
 
 from quoit.base.slots import META_SHARD, slot_of
-from quoit.cluster.changes import Join
+from quoit.cluster.changes import BeginSplit, Join
 from quoit.cluster.state import NodeRecord
 from tests.known_limits import beyond
 from tests.unit.cluster.site import Site
@@ -114,6 +114,27 @@ def test_a_split_that_cannot_be_requested_does_not_hold_up_other_shards():
     site.wait(3)
     site.settings(rebalance=False, split=True, split_bytes=20_000)
     site.until(lambda: site.state.shard(2).slot_high < other.slot_high, 20)
+
+
+@pytest.mark.parametrize(
+    "remedy",
+    [
+        "repair the link",
+        "choose another leader",
+        beyond("nobody relays the request for a split", "none"),
+    ],
+)
+def test_a_decided_split_ends_after_a_link_has_broken_in_one_direction(remedy):
+    site = _with_one_way_link()
+    cluster = site.cluster
+    cluster.members[1].cluster.propose(BeginSplit(3), lambda outcome: None)
+    site.until(lambda: site.state.splits)
+    site.wait(2)
+    if remedy == "repair the link":
+        cluster.connect(1, 5)
+    elif remedy == "choose another leader":
+        site.operate("leader", 3, min(set(site.members_of(3)) - {1, 5}))
+    site.until(lambda: len(site.state.shards) == 6, 15)
 
 
 @pytest.mark.parametrize(
