@@ -13,6 +13,7 @@ from quoit.shard.batch import find
 from quoit.shard.items import Item
 from quoit.shard.receipts import LEVEL, receipts_range
 from tests.contracts.shop import library
+from tests.known_limits import beyond
 from tests.unit.node.disk.test_full_disk import fill
 from tests.unit.node.harness import Client, Cluster
 from tests.unit.node.held_letters import HeldLetters, HeldReads, another_leaders_shard, key_in
@@ -76,6 +77,21 @@ def test_clients_of_a_node_are_served_in_order(cluster):
     cluster.pass_ms(50)
     replies = [client.replies.get(one) for client, one in zip(clients, tickets, strict=True)]
     assert replies == [pair("q", "0"), pair("q", "1"), pair("q", "2"), None, None]
+
+
+@pytest.mark.parametrize(
+    "same_node", [True, beyond("each node has its own line of blocked clients", False)]
+)
+def test_the_client_that_has_waited_longest_gets_the_element(cluster, same_node):
+    leader, follower = cluster.leader(), cluster.follower()
+    early, late = Client(cluster, follower), Client(cluster, follower if same_node else leader)
+    ticket = early.send("BLPOP", "q", "0")
+    cluster.pass_ms(1_000)
+    late.send("BLPOP", "q", "0")
+    cluster.pass_ms(1_000)
+    Client(cluster, leader).ask("RPUSH", "q", "a")
+    cluster.pass_ms(1_000)
+    assert (early.replies, late.replies) == ({ticket: pair("q", "a")}, {})
 
 
 def test_the_time_ends(cluster):
