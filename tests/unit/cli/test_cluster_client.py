@@ -10,6 +10,7 @@ import typer
 from quoit.cli import admin_client, cluster_client
 from quoit.cli.admin_client import AdminError
 from quoit.cli.credentials import Credentials
+from quoit.cli.shared import CONNECT
 
 
 @pytest.mark.parametrize("as_json", [False, True])
@@ -129,3 +130,27 @@ def test_the_error_says_that_the_leader_does_not_answer(named, monkeypatch, caps
     with pytest.raises(typer.Exit):
         cluster_client.ask_cluster("db1:7400", "/v1/plan", by=by)
     assert "but db1:7410 does not answer: refused" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize(
+    ("error", "reason"),
+    [
+        (
+            ConnectionRefusedError("refused"),
+            "may have ended or still be starting, which its log shows",
+        ),
+        (TimeoutError("timed out"), "may be frozen, overloaded or cut off"),
+    ],
+    ids=["refused", "silent"],
+)
+def test_the_hint_names_the_likely_reason_why_an_admin_port_does_not_answer(error, reason, capsys):
+    def by(at, path, body, timeout_s):
+        raise error
+
+    with pytest.raises(typer.Exit) as ended:
+        cluster_client.ask_cluster("db1.test:7400", "/v1/plan", by=by)
+    said = " ".join(capsys.readouterr().err.split())
+    assert ended.value.exit_code == CONNECT
+    assert f"no node answers at db1.test:7400: {error}" in said
+    assert f"the node {reason}; ask another node with --admin" in said
+    assert ("start a node with `quoit serve`" in said) is isinstance(error, ConnectionRefusedError)
