@@ -83,6 +83,31 @@ def test_a_source_whose_keys_only_expire_is_idle(sides, seconds_followed):
     assert seconds_followed(expire) == 3
 
 
+@pytest.mark.parametrize("is_interrupted", [False, True])
+def test_a_copy_says_at_the_end_how_much_it_has_followed(
+    old, new, monkeypatch, capsys, is_interrupted
+):
+    steps, take = ["MSET a 1 b 1", "DEL a", "SET last 1"], Listener.take
+
+    def take_all(stream):
+        stream.catch_up()
+        return take(stream)
+
+    def cuts_over(*_, **__):
+        old.play(steps.pop(0))
+        if is_interrupted and not steps:
+            raise KeyboardInterrupt
+        return not steps
+
+    old.play("SET first 1")
+    monkeypatch.setattr(Listener, "take", take_all)
+    monkeypatch.setattr(_Operator, "cuts_over", cuts_over)
+    code = copy(old.url, new.url, "--follow")
+    expected_code, count = (130, 3) if is_interrupted else (0, 4)
+    assert code == expected_code
+    assert f"followed: {count} written or deleted since" in capsys.readouterr().err
+
+
 def writes_seen(source, wants, step):
     with (
         closing(Store(source.url, "source")) as store,

@@ -327,9 +327,26 @@ class _Work:
         """Copy everything and then what changes, until the operator cuts over. Compare at the end."""
         self._copier.follows = True
         self.copy(changes)
+        followed = Tally()
+        try:
+            self._follow(changes, followed)
+            patiently(changes.catch_up)
+            self._round(changes, followed)
+        finally:
+            self._operator.say(
+                f"followed: {followed.written:,} written or deleted since the first copy"
+            )
+        return self._finish(changes)
+
+    def compare(self) -> Tally:
+        self._copier.writes = False
+        return self._last_pass()
+
+    def _follow(self, changes: Changes, tally: Tally) -> None:
+        """Copy what changes until the operator cuts over."""
         libraries_s, writes, is_complete = 0.0, 0, True
         while True:
-            tally = Tally()
+            earlier = tally.written
             # A client may flush some database during every pass, so the operator is asked after each one.
             if not (is_complete and self._round(changes, tally)):
                 self._operator.say(
@@ -342,18 +359,15 @@ class _Work:
                 libraries_s = time.monotonic() + _LIBRARIES_S
             before, writes = writes, changes.writes()
             if self._operator.cuts_over(
-                tally.written, changes.backlog(), is_in_use=writes > before, is_complete=is_complete
+                tally.written - earlier,
+                changes.backlog(),
+                is_in_use=writes > before,
+                is_complete=is_complete,
             ):
-                return self._finish(changes)
+                return
             time.sleep(_ROUND_S)
 
-    def compare(self) -> Tally:
-        self._copier.writes = False
-        return self._last_pass()
-
     def _finish(self, changes: Changes) -> Tally:
-        patiently(changes.catch_up)
-        self._round(changes, Tally())
         # This pass also repairs what the source has not announced.
         self._copier.verifies, self._copier.follows = True, False
         has_contracts = self._copier.target_has_contracts()
