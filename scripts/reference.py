@@ -92,8 +92,7 @@ A setting of `quoit serve`, such as `data_dir`, comes from the first of these pl
 
 The node does not start if the file or a variable names a setting that does not exist. It ignores the
 variables with which Kubernetes describes services, such as `QUOIT_SERVICE_HOST`.
-Never set `QUOIT_WORKER=1`: it marks the processes that `--workers` starts, which take their key and
-password from their supervisor.
+`QUOIT_WORKER` marks the processes that `--workers` starts, and any other node refuses it.
 
 - **Lists.** `peers` is a list in TOML. As a variable, separate its entries by commas; as a flag, repeat it.
 - **Secrets.** Prefer `secret_file` and `password_file` to the plain values. Every user of the machine can
