@@ -62,16 +62,19 @@ async def remove_predecessor(
 
 
 def with_removal(answer: web.Response, member: Member, old: NodeRecord | None) -> web.Response:
-    """The error response of a join, corrected if its predecessor was removed meanwhile. `old` is the entry
-    that this node had before."""
+    """The error response of a join, corrected if its predecessor was declared dead or removed meanwhile.
+    `old` is the entry that this node had before."""
     if old is None or old.state == REMOVED:
         return answer
     now = member.cluster.state.node(old.id)
-    if now is not None and now.state == REMOVED and isinstance(answer.body, bytes):
+    if now is None or now.state == old.state:
+        return answer
+    if now.state in (DEAD, REMOVED) and isinstance(answer.body, bytes):
+        what = "removed" if now.state == REMOVED else "declared dead"
         body = msgspec.json.decode(answer.body)
         text = body["error"]["message"]
         body["error"]["message"] = text.replace(
-            "nothing was changed", f"only {old.name} was removed"
+            "nothing was changed", f"only {old.name} was {what}"
         )
         answer.body = msgspec.json.encode(body)
     return answer
