@@ -80,6 +80,7 @@ class Joins(msgspec.Struct, forbid_unknown_fields=True):
     nonce  Random text. A node that repeats its request sends the same one, and gets the same number.
     proof  Proof that the node knows the cluster secret (`join_proof` in wire/handshake.py).
     replaces  The number of a node to remove, which had this host and peer port and has lost its disk; or 0.
+              That node may be declared dead or removed even if the join then fails, also with 503.
     observer  Whether the node will follow every shard without voting.
     """
 
