@@ -1323,7 +1323,7 @@ DISK_MUTANTS = [
         what="a salvage puts zeros where the disk fails for a moment",
         module="quoit.runtime.spares",
         function="read_around",
-        old="patiently(read)",
+        old="patiently(read, has_bad_blocks=has_zeros)",
         new="read()",
         checks="test",
         test="tests/unit/runtime/test_passing_read_errors.py::"

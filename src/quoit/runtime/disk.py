@@ -11,13 +11,14 @@ from functools import partial
 from pathlib import Path
 from typing import TypeVar
 
-from quoit.base.errors import DiskFault, DiskFull, QuoitError
+from quoit.base.errors import DiskFault, DiskFull, QuoitError, WorldFault
 from quoit.runtime.quota import room_at
 
 __all__ = [
     "PatientDisk",
     "RealDisk",
     "RealFile",
+    "Shortage",
     "fault",
     "is_io_error",
     "may_pass",
@@ -53,6 +54,12 @@ _unclosed: set[threading.Event] = set()
 """One for each removed file that waits. It is set when the file has been closed."""
 
 
+class Shortage(WorldFault):
+    """The system has lacked the memory or the descriptors to read a file for as long as `patiently` waits.
+    This says nothing about the file. It is neither an OSError nor a DiskFault, because the code that catches
+    those does without the file, or takes it for damaged."""
+
+
 @contextlib.contextmanager
 def _translated(what: str) -> Iterator[None]:
     try:
@@ -85,22 +92,33 @@ def is_io_error(error: Exception) -> bool:
     return os.strerror(errno.EIO) in str(error)
 
 
+def _is_shortage(error: Exception) -> bool:
+    return any(os.strerror(code) in str(error) for code in _SHORTAGES)
+
+
 def may_pass(error: Exception) -> bool:
     """Whether the disk has reported EIO, or the system lacks memory or descriptors."""
-    return is_io_error(error) or any(os.strerror(code) in str(error) for code in _SHORTAGES)
+    return is_io_error(error) or _is_shortage(error)
 
 
-def patiently(read: Callable[[], _T]) -> _T:
+def patiently(read: Callable[[], _T], *, has_bad_blocks: bool = False) -> _T:
     """The result of `read`, which is repeated for a second after errors that may pass. Blocks. Use this where
-    such a fault would otherwise cost data."""
-    for pause_s in _READ_PAUSES_S:
+    such a fault would otherwise cost data. Raises Shortage if memory or descriptors are still lacking then.
+
+    If the file `has_bad_blocks`, EIO is raised at once, because there may be thousands of them."""
+    pauses_s = list(_READ_PAUSES_S)
+    while True:
         try:
             return read()
         except (OSError, QuoitError) as error:
-            if not may_pass(error):
+            if _is_shortage(error):
+                if not pauses_s:
+                    raise Shortage(
+                        f"{survived(error)}; the system lacks memory or file descriptors: free some{_AGAIN}"
+                    ) from error
+            elif has_bad_blocks or not (pauses_s and is_io_error(error)):
                 raise
-        time.sleep(pause_s)
-    return read()
+        time.sleep(pauses_s.pop(0))
 
 
 class RealFile:
@@ -291,10 +309,10 @@ class PatientDisk(RealDisk):
 
     def attempt(self, name: str, read: Callable[[], _T]) -> _T:
         """The result of `read`, which uses the file with this name."""
-        if not self._waits or name in self._failed:
+        if not self._waits:
             return read()
         try:
-            return patiently(read)
+            return patiently(read, has_bad_blocks=name in self._failed)
         except DiskFault:
             self._failed.add(name)
             raise

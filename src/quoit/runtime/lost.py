@@ -37,7 +37,7 @@ from quoit.data.effects import WHOLE
 from quoit.data.errors import LOST, CommandError
 from quoit.data.keys import GENERATION_BYTES, MAIN, PAGE, is_library, split_index_key
 from quoit.data.record import STRING, encode_record
-from quoit.runtime.disk import RealDisk, survived
+from quoit.runtime.disk import RealDisk, Shortage, survived
 from quoit.runtime.gaps import Gap, can_seek, without
 from quoit.runtime.manifest import check_manifest
 from quoit.runtime.paths import matching
@@ -299,7 +299,7 @@ def find_losses(directory: Path) -> tuple[list[Loss], str]:
             continue  # Nothing was lost.
         reason, gaps = note
         old = None
-        with contextlib.suppress(Corruption, DiskFault):
+        with contextlib.suppress(Corruption, DiskFault, Shortage):
             # These files stay on a disk that has damaged them once already. An earlier manifest may lack
             # the table with the bad block.
             check_manifest(kept, must_be_newest=True)

@@ -41,7 +41,7 @@ import structlog
 from quoit.base.errors import Corruption, DiskFault, Diverged, EngineDamaged
 from quoit.base.seams import Disk
 from quoit.placement.shard_map import ShardRange
-from quoit.runtime.disk import RealDisk, may_pass, patiently, survived
+from quoit.runtime.disk import RealDisk, Shortage, may_pass, patiently, survived
 from quoit.runtime.foreign_data import delete_engine
 from quoit.runtime.gaps import Gap
 from quoit.runtime.lost import kept_at, marks_of, next_kept, note_loss
@@ -327,7 +327,7 @@ class Quarantine:
                 if may_pass(error):
                     raise DiskFault(f"{error}{_MAY_PASS}") from error
                 raise Corruption(f"{error}{_HOPELESS}") from error
-            except DiskFault:
+            except (DiskFault, Shortage):
                 shutil.rmtree(fresh, ignore_errors=True)  # Others need the room.
                 raise
             self._rename(data, kept)

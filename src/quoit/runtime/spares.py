@@ -36,7 +36,7 @@ from quoit.base.errors import DiskFault, DiskFull, EngineDamaged
 from quoit.base.slots import META_SLOT
 from quoit.data.keys import shard_ranges
 from quoit.runtime.descriptors import tables_possible
-from quoit.runtime.disk import RealDisk, is_io_error, patiently, survived
+from quoit.runtime.disk import RealDisk, Shortage, is_io_error, patiently, survived
 from quoit.runtime.engine_messages import EngineMessages
 from quoit.runtime.paths import exists, matching
 from quoit.shard.state import state_key
@@ -208,7 +208,8 @@ class SparedEngine(RocksEngine):
             start = found
         elif 0 < self._copied.get(name, 0) < size:
             # Read only what is new, because the older part of the original may have decayed since.
-            known = read_copy(self._path, name)
+            with contextlib.suppress(Shortage):
+                known = read_copy(self._path, name)
         with open(source, "rb", closefd=is_table) as file:
             at = file.seek(start + len(known))
             self._write(name, start, known + file.read(size - at))
@@ -476,7 +477,7 @@ def read_around(path: Path, bytes_max: int = 1 << 62) -> bytearray:
                     read = partial(os.pread, file.fileno(), part, at)
                     try:
                         # Wait in vain only once, because a file can have thousands of bad blocks.
-                        content += (read() if has_zeros else patiently(read)).ljust(part, b"\0")
+                        content += patiently(read, has_bad_blocks=has_zeros).ljust(part, b"\0")
                     except OSError:
                         content += bytes(part)
                         has_zeros = True

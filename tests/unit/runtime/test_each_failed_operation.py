@@ -21,7 +21,7 @@ from quoit.data.errors import CommandError
 from quoit.runtime import opening, salvage
 from quoit.runtime.alone import open_log
 from quoit.runtime.directory import DirectoryLock
-from quoit.runtime.disk import PatientDisk, RealDisk
+from quoit.runtime.disk import PatientDisk, RealDisk, Shortage
 from quoit.runtime.quarantine import Quarantine
 from quoit.runtime.seams import RealClock
 from quoit.runtime.spares import SparedEngine
@@ -248,7 +248,7 @@ def test_a_lasting_lack_of_memory_does_not_damage_the_log(tmp_path, monkeypatch)
     with closing(Log.open(RealDisk(str(tmp_path)), SEGMENT_BYTES)[0]) as log:
         write(log, update(0, entries(1, 3), hard=(1, 1)))
     segment = min(tmp_path.glob("0*.log"))
-    with monkeypatch.context() as patch, suppress(DiskFault):
+    with monkeypatch.context() as patch, suppress(Shortage):
         patch.setattr(os, "pread", pread)
         Log.open(PatientDisk(str(tmp_path)), SEGMENT_BYTES)[0].close()
     log, recovery = Log.open(RealDisk(str(tmp_path)), SEGMENT_BYTES)
