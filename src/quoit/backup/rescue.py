@@ -120,6 +120,11 @@ def _view(path: Path) -> ClusterView:
     return view
 
 
+def _peer_marks(directory: str) -> PeerMarks:
+    """Only these show that a directory is an older copy, so a failed read is repeated."""
+    return read_peer_marks(PatientDisk(directory)) or PeerMarks()
+
+
 def _origins(node: Survivor) -> set[int]:
     """The origins of the users' shards, as far as the engine has them."""
     return {one.origin for shard, one in node.states.items() if one.origin and shard != META_SHARD}
@@ -134,9 +139,8 @@ def _check_numbers(origins: dict[Path, set[int]]) -> None:
     owners: dict[Path, int] = {}
     numbers: dict[Path, dict[int, int]] = {}
     for path in origins:
-        disk = RealDisk(str(path))
-        if stored := IDENTITY_FILE.read(disk):
-            marks = (read_peer_marks(disk) or PeerMarks()).marks
+        if stored := IDENTITY_FILE.read(RealDisk(str(path))):
+            marks = _peer_marks(str(path)).marks
             owners[path] = stored.identity.node_id
             numbers[path] = {node: mark.directory for node, mark in marks.items()}
             numbers[path][owners[path]] = stored.directory
@@ -186,7 +190,7 @@ def _check_newest(data: Path, log: PatientDisk) -> None:
 
 def _witnesses(survivors: list[Survivor]) -> dict[Survivor, list[Survivor]]:
     """Each survivor that was refused for a shorter log -> the unrefused ones that know of a longer one."""
-    notes = {node: read_peer_marks(RealDisk(node.name)) or PeerMarks() for node in survivors}
+    notes = {node: _peer_marks(node.name) for node in survivors}
     found = {}
     for node in survivors:
         if point := set_back_to(notes[node].refused):
@@ -225,8 +229,7 @@ def _losses(remains: Remains, *, has_record: bool) -> Iterator[str]:
         if any(may_exist(one / "lost.json") for one in kept):
             yield f"{replica.node.name} has lost keys to earlier damage"
         # The refused start has left a sound log, so only the refusal shows this.
-        marks = read_peer_marks(RealDisk(replica.node.name))
-        if marks is not None and HAD_REACHED in marks.refused:
+        if HAD_REACHED in _peer_marks(replica.node.name).refused:
             yield f"{replica.node.name} was refused because it has lost the end of its log"
     if not has_record:
         yield "no directory has record.json, with the users and the settings"

@@ -1,5 +1,8 @@
 """A rescue gets the intact directory of one node, and older copies of those of the two others."""
 
+import errno
+import os
+
 import pytest
 
 from quoit.backup import rescue
@@ -12,6 +15,7 @@ from quoit.runtime.nodes_file import completed, view_of, write_view
 from quoit.storage.memory import MemoryEngine
 from quoit.storage.peer_marks import PeerMark, PeerMarks, write_peer_marks
 from tests.known_limits import beyond
+from tests.sleeping import replace_sleep
 from tests.unit.node.damage.test_survivors import KEYS, flush, mset, survivor, write
 from tests.unit.node.harness import Client, Cluster
 from tests.unit.node.splits.test_splitting import HALF, split
@@ -134,6 +138,19 @@ def test_a_refused_copy_does_not_displace_the_writes_of_an_intact_directory(clus
         Incomplete, match=r"n1 may have gone on from an older copy.*leave out \S*n3"
     ):
         rescued(noted, accept_loss=False)
+
+
+def test_a_read_error_that_passes_does_not_hide_a_refusal(cluster, rescued, monkeypatch):
+    def pread(fd, size, offset, real=os.pread):
+        if os.readlink(f"/proc/self/fd/{fd}").endswith(f"n{INTACT}/peers.json") and not pauses:
+            raise OSError(errno.EIO, os.strerror(errno.EIO))
+        pauses.clear()
+        return real(fd, size, offset)
+
+    noted, pauses = stop_all(cluster, restore_two_copies(cluster)), []
+    replace_sleep(monkeypatch, pauses.append)
+    monkeypatch.setattr(os, "pread", pread)
+    assert rescued(noted) == {b"new"}
 
 
 def test_copies_that_reach_the_same_term_do_not_displace_an_intact_directory(cluster, rescued):
