@@ -36,7 +36,7 @@ def test_a_node_dies_and_the_quorum_is_lost_and_comes_back(window, tmp_path):
         print(f"The console of n3 was shown after {page.evaluate('shownMs'):.0f} ms.")
         window.says(
             "No shard has a leader.*n1 and n2 do not answer. No key can be read or written "
-            "through n3.*Start n1 or n2 again with its data",
+            "through n3.*Bring back n1 or n2 with its data",
             ".head",
         )
         window.inspect("no-quorum")
@@ -82,7 +82,7 @@ def test_with_write_all_one_missing_node_stops_only_writes(window, tmp_path):
         window.open(cluster.nodes[0])
         window.says("writes would stop without any one replica", ".head")
         cluster.kill(cluster.nodes[2])
-        window.says("No shard accepts writes.*Most reads go on. Start n3 again", ".head")
+        window.says("No shard accepts writes.*Most reads go on. Bring back n3", ".head")
 
 
 def test_replicas_move_and_the_job_is_cancelled_and_one_is_moved_by_hand(window, tmp_path):

@@ -24,7 +24,7 @@ def frame_with_damage(down):
 
 def test_a_damaged_voter_needs_both_others_back(tab):
     (advice,) = tab("say(prepare(given).truth.advice);", frame_with_damage(down=(1, 3)))
-    assert advice.startswith("Start n1 and n3 again with their data.")
+    assert advice.startswith("Bring back n1 and n3 with their data.")
 
 
 def test_the_page_of_the_missing_voter_does_not_advise_to_replace_it(tab):

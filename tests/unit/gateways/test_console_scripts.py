@@ -406,7 +406,7 @@ def test_the_advice_is_a_sentence_although_no_voter_of_a_shard_is_known(tab):
     frame = large_frame(5, 2, down=(1,))
     frame.shards[1] = msgspec.structs.replace(frame.shards[1], id=-1, leader=0, needs=1, members=[])
     (advice,) = tab("say(prepare(given).truth.advice);", frame)
-    assert advice == "Start the nodes that do not answer."
+    assert advice == "Bring back the nodes that do not answer."
 
 
 @pytest.mark.slow
@@ -428,7 +428,7 @@ def test_an_election_that_damage_blocks_is_not_called_a_matter_of_seconds(tab):
     assert tab(script, frame)[0] == [
         "bad",
         "n1 does not answer. n2 is damaged and cannot vote.",
-        "Start n1 again with its data. quoit status says more.",
+        "Bring back n1 with its data. quoit status says more.",
         "damaged",
     ]
 
@@ -596,7 +596,7 @@ def test_a_peer_with_another_secret_is_not_just_to_be_started(tab):
     frame.rejected = ["n1"]
     script = "say(prepare(given).truth.advice);"
     (advice,) = tab(script, frame)
-    assert "secret" in advice and "Start n1" not in advice
+    assert "secret" in advice and "Bring back n1" not in advice
     frame.nodes[1].seen = "unreachable"
     (advice,) = tab(script, frame)
     assert "secret" in advice and "n2" in advice
@@ -644,7 +644,7 @@ def test_an_observer_is_not_called_a_needed_voter_while_the_quorum_is_lost(tab):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("down", "text"), [((3,), "Start n3 again"), ((), "have caught up")])
+@pytest.mark.parametrize(("down", "text"), [((3,), "Bring back n3"), ((), "have caught up")])
 def test_maintenance_does_not_wait_for_a_silent_observer(tab, down, text):
     frame = large_frame(4, 1, down)
     frame.nodes[3].seen = "unreachable"
@@ -729,7 +729,7 @@ def test_the_overview_tells_of_a_certificate_that_expires(tab):
     assert soon["level"] == "ok" and "expires in 5 days" in soon["rest"]
     assert over["level"] == "warn" and over["brief"] == "The certificate of n4 has expired."
     assert outage["level"] == "bad" and "brief" not in outage
-    assert "Start n1" in outage["advice"] and "tls_cert_file" in outage["advice"]
+    assert "Bring back n1" in outage["advice"] and "tls_cert_file" in outage["advice"]
 
 
 @pytest.mark.slow
@@ -739,7 +739,7 @@ def test_a_removed_voter_is_neither_awaited_nor_to_be_started(tab):
         del frame.nodes[2]
     thin, cut = tab("for (const f of given) say(prepare(f).truth);", frames)
     assert "removed node" in thin["brief"] and "quoit status" in thin["advice"]
-    assert cut["advice"].startswith("Start n2 again")
+    assert cut["advice"].startswith("Bring back n2")
 
 
 @pytest.mark.slow
@@ -1248,7 +1248,7 @@ def test_an_event_that_comes_while_the_list_is_on_its_way_is_fetched_too(tab):
 @pytest.mark.slow
 def test_one_lost_disk_among_three_silent_nodes_is_no_reason_for_a_rescue(tab):
     (advice,) = tab("say(prepare(given).truth.advice);", large_frame(4, 4, down=(1, 2, 3)))
-    assert "Start n1, n2 and n3" in advice
+    assert "Bring back n1, n2 and n3" in advice
     assert "If a shard has lost its majority for good, see quoit rescue" in advice
 
 
@@ -1395,13 +1395,22 @@ def test_the_advice_for_a_silent_node_covers_a_frozen_process_and_a_lost_disk(ta
     frame.nodes[2].bytes = frame.nodes[2].free = None
     page, advice = tab(PAGE_OF + "say(ui.live.truth.advice);", [frame, "NodeView", "n3"])
     assert "If it still runs" in page and "\N{EN DASH} free" not in page
-    assert "still runs or has lost its disk" in advice
+    assert "is frozen or has lost its disk" in advice
+    assert page.index("SIGCONT") < page.index("start it with its data")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("down", [(3,), (2, 3), (1, 2, 3)])
+def test_the_overview_does_not_say_to_start_a_node_that_may_be_frozen(tab, down):
+    """The start would fail, because the frozen process holds the directory's lock."""
+    (advice,) = tab("say(prepare(given).truth.advice);", large_frame(4, 1, down=down))
+    assert advice.startswith("Bring back n") and "start" not in advice.lower()
 
 
 @pytest.mark.slow
 def test_the_advice_for_a_silent_node_covers_a_refused_directory(tab):
     (text,) = tab(PAGE_OF, [large_frame(4, 1, down=(3,)), "NodeView", "n3"])
-    assert "Start it with its data, unless its log says that it was refused." in text
+    assert "start it with its data, unless its log says that it was refused." in text
 
 
 @pytest.mark.slow
@@ -1416,8 +1425,8 @@ def test_a_node_that_was_declared_dead_does_not_say_that_it_is_silent(tab, down)
     frame = large_frame(4, 1, down=down)
     frame.asked, frame.nodes[0].state = 1, "dead"
     page, truth = tab(PAGE_OF + "say(ui.live.truth);", [frame, "NodeView", "n1"])
-    assert "n1 is dead." in page and "Start it" not in page
-    assert truth["level"] != "ok" and "Start n1" not in truth["advice"]
+    assert "n1 is dead." in page and "start it with its data" not in page
+    assert truth["level"] != "ok" and "Bring back n1" not in truth["advice"]
     if down:
         assert truth["rest"].startswith("n2 and n3 do not answer.")
     else:

@@ -119,7 +119,7 @@ export function NodeView(f) {
       : held ? `${count(held, 'replica')} of it ${verb(held, 'has', 'have')} not been rebuilt elsewhere.` : 'Other nodes have its data.' }
       : !n.up ? { level: 'warn', say: n.since ? `${node} has been silent for ${span(f.t - n.since)}.` : noAnswer([n]),
         rest: noShard || without(n) }
-        : n.damaged ? { level: 'warn', say: `${node} has damaged replicas.`, rest: 'They cannot vote.', advice: 'Keep its directory, start the nodes that do not answer, and check its disk.' }
+        : n.damaged ? { level: 'warn', say: `${node} has damaged replicas.`, rest: 'They cannot vote.', advice: 'Keep its directory, bring back the nodes that do not answer, and check its disk.' }
         : n.may_stop ? { say: `${node} is ${n.word} and may be stopped.`, rest: n.observer ? noVote
           : noShard || `It ${held > 1 || n.leads ? 'leads' : 'does not lead'} ${ofIts(n.leads, held, 'shard')}.` }
           : n.observer ? { say: `${node} is ${n.word}.`, rest: noVote }
@@ -135,8 +135,8 @@ export function NodeView(f) {
     <div>${Facts({ state: State(n), address: `${host(n)}:${n.resp_port}`, zone: n.zone || '–', version: n.version, data: bytes(n.bytes), free: bytes(n.free),
     memory: bytes(n.memory), 'log sync': ms(n.fsync), clock: offset, 'suspicion (phi)': n.phi?.toFixed(1) ?? '–' })}
       ${isNow() && [
-    !n.up && Task('To bring it back', 'Start it with its data, unless its log says that it was refused. It catches up by itself. '
-      + 'If it still runs, check its log and the network, and restart it if it hangs.'),
+    !n.up && Task('To bring it back', 'If it is frozen, send it SIGCONT. If it still runs, check its log and the network, and restart it if it hangs. '
+      + 'Otherwise start it with its data, unless its log says that it was refused.'),
     !n.up && !n.observer && cut && Task('If its data are lost', 'Leave it stopped, and keep the directories of the others. quoit status says more.'),
     !n.up && !n.observer && held > 0 && !cut && !f.all && f.record && Task('If its data are lost',
       'With auto_join, start it with an empty directory. Otherwise turn rebalance off, join a new node (quoit node token), decommission this one, and turn rebalance on again.', 'decommission',

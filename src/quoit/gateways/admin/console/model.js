@@ -97,28 +97,31 @@ export function some(n, f, one, many) {
 /** Frames do not list a removed node, but it stays a voter until its replicas are replaced. */
 const isRemoved = (n) => n.word === 'unknown';
 
+/** A frozen node looks like a killed one, but cannot be started. So the advice does not say "start". */
+const bringBack = (nodes) => `Bring back ${names(nodes)} with ${verb(nodes.length, 'its', 'their')} data`;
+
 /** Who has to come back so that these shards work again. */
 export function remedy(shards) {
   const gone = [...new Set(shards.flatMap((s) => s.gone))].filter((n) => !isRemoved(n)).sort((a, b) => a.id - b.id);
-  if (!gone.length) return 'Start the nodes that do not answer.';
+  if (!gone.length) return 'Bring back the nodes that do not answer.';
   const enough = gone.filter((n) => shards.every((s) => s.gone.includes(n) && s.standing - s.damaged.length + 1 >= s.needs));
-  return enough.length > 1 ? `Start ${names(enough, 'or')} again with its data: one of them is enough.`
-    : `Start ${names(enough.length ? enough : gone)} again with ${verb(enough.length || gone.length, 'its', 'their')} data.`;
+  return enough.length > 1 ? `Bring back ${names(enough, 'or')} with its data: one of them is enough.`
+    : `${bringBack(enough.length ? enough : gone)}.`;
 }
 
 /** Why these shards cannot elect a leader although enough voters answer, and what helps. */
 export function aboutDamage(shards) {
   const damaged = [...new Set(shards.flatMap((s) => s.damaged))], gone = [...new Set(shards.flatMap((s) => s.gone))].filter((n) => !isRemoved(n));
   return { rest: `${gone.length ? `${noAnswer(gone)} ` : ''}${names(damaged)} ${verb(damaged.length, 'is', 'are')} damaged and cannot vote.`,
-    advice: `${gone.length ? `Start ${names(gone)} again with ${verb(gone.length, 'its', 'their')} data. ` : ''}quoit status says more.` };
+    advice: `${gone.length ? `${bringBack(gone)}. ` : ''}quoit status says more.` };
 }
 
 /** What to do about the silent voters while all shards work. A newer node at the same address may be a replacement. */
 function aboutSilent(f, when) {
   const heir = (n) => f.nodes.find((m) => m.up && !m.observer && m.id > n.id && m.host === n.host && m.resp_port === n.resp_port);
   const silent = f.silent.filter((n) => !n.observer), old = silent.find(heir), rest = silent.filter((n) => !heir(n));
-  return [rest.length && `Start ${names(rest)} again with ${verb(rest.length, 'its', 'their')} data${when}. `
-      + `If ${verb(rest.length, 'it', 'one')} still runs or has lost its disk, see its page.`,
+  return [rest.length && `${bringBack(rest)}${when}. `
+      + `If ${verb(rest.length, 'it', 'one')} is frozen or has lost its disk, see its page.`,
     old && `${heir(old).name} has the address of ${old.name} now. If it is a replacement, decommission ${old.name} and turn rebalance on. `
       + `Otherwise start ${old.name} at another address.`].filter(Boolean).join(' ');
 }
