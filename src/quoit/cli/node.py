@@ -9,7 +9,7 @@ from urllib.parse import quote
 import typer
 
 from quoit.base.words import count, url_host
-from quoit.cli.admin_client import AdminError, ask
+from quoit.cli.admin_client import AdminError, ask, fetch_status
 from quoit.cli.cluster_client import (
     DEFAULT,
     Admin,
@@ -23,6 +23,7 @@ from quoit.cli.columns import aligned
 from quoit.cli.job import Wait, follow_about
 from quoit.cli.serve_config import HOST_PLACEHOLDER
 from quoit.cli.shared import CONNECT, UNAVAILABLE, USAGE, fail, new_app, print_json, run_app
+from quoit.cli.status import full_advice
 
 __all__ = ["main"]
 
@@ -69,7 +70,7 @@ def _seen(one: dict[str, Any]) -> str:
 
 @app.command()
 def info(node: Node, admin: Admin = DEFAULT, json: AsJson = False) -> None:
-    """Show a node's addresses, state, zone, weight and version."""
+    """Show a node's addresses, state, zone, weight and version, and what to do if it does not answer."""
     one = ask_cluster(admin, _path(node), as_json=json)
     if json:
         print_json("Node", one)
@@ -88,6 +89,11 @@ def info(node: Node, admin: Admin = DEFAULT, json: AsJson = False) -> None:
     print(f"  redis     {host}:{record['resp_port']}")
     print(f"  admin     {host}:{record['admin_port']}, peers {host}:{record['peer_port']}")
     print(f"  version   {record['version'] or 'not known yet'}")
+    if _seen(one) not in ("live", "-"):
+        # The facts are printed, so this request must not make the command fail.
+        with suppress(OSError, ValueError):
+            if advice := full_advice(fetch_status(admin), record["id"]):
+                print(advice)
 
 
 def _path(node: str) -> str:

@@ -38,7 +38,7 @@ from quoit.cli.shared import (
 from quoit.cluster.disks import is_almost_full
 from quoit.cluster.naming import word_for
 
-__all__ = ["idle_nodes", "main", "sentence", "state_of", "upgrade_text"]
+__all__ = ["full_advice", "idle_nodes", "main", "sentence", "state_of", "upgrade_text"]
 
 _HANDOVER_S = 0.3
 """After this time, a shard that was only changing its leader usually has one again."""
@@ -137,23 +137,30 @@ def _disk_text(status: dict[str, Any]) -> str:
     )
 
 
-def _silent_nodes(status: dict[str, Any]) -> list[str]:
-    """Advice for each silent node. Empty while a shard has no leader, because a replacement
+def _needing_advice(status: dict[str, Any]) -> list[dict[str, Any]]:
+    """The silent nodes. Empty while a shard has no leader, because a replacement
     needs one; the summary then names the nodes to bring back."""
     if not all(shard["leader"] for shard in every_shard(status)):
         return []
-    return [
-        _advice_about(peer, status)
-        for peer in voting(status)
-        if is_away(peer) and not peer.get("rejected")
-    ]
+    return [peer for peer in voting(status) if is_away(peer) and not peer.get("rejected")]
+
+
+def _silent_nodes(status: dict[str, Any]) -> list[str]:
+    """Short advice for each silent node. Most of them only need a start."""
+    return [_advice_about(peer, status, with_steps=False) for peer in _needing_advice(status)]
+
+
+def full_advice(status: dict[str, Any], node_id: int) -> str:
+    """The advice for one silent node with the steps that replace it; "" if there is none."""
+    silent = [peer for peer in _needing_advice(status) if peer["id"] == node_id]
+    return _advice_about(silent[0], status) if silent else ""
 
 
 def _word_for(node: dict[str, Any], nodes: list[dict[str, Any]]) -> str:
     return word_for(node["id"], {one["id"]: one["name"] for one in nodes})
 
 
-def _advice_about(silent: dict[str, Any], status: dict[str, Any]) -> str:
+def _advice_about(silent: dict[str, Any], status: dict[str, Any], with_steps: bool = True) -> str:
     """How to bring a node back or replace it, or how to finish if a newer node answers at its address."""
     name, address = silent["name"], itemgetter("host", "peer_port")
     word = _word_for(silent, status["peers"])
@@ -176,6 +183,11 @@ def _advice_about(silent: dict[str, Any], status: dict[str, Any]) -> str:
                 f"{name} does not answer, and {peer['name']} has its address now. "
                 f"If it replaces {name}, {finish} Otherwise start {name} at another address."
             )
+    if not with_steps:
+        return (
+            f"{name} does not answer. {_CHECK}\n"
+            f"  If its data are lost or refused, `quoit node info {word}` says how to replace it."
+        )
     return (
         f"{name} does not answer. {_CHECK}\n"
         "  If its data are lost or refused, replace it (docs/how-to/change-a-cluster.md).\n"

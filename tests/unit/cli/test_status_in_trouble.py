@@ -5,11 +5,12 @@ import shutil
 import subprocess
 from importlib.resources import files
 from typing import Any
+from unittest.mock import Mock
 
 import msgspec
 import pytest
 
-from quoit.cli import health, shard, status, top
+from quoit.cli import health, node, shard, status, top
 from quoit.cluster.narrator import Narrator
 from quoit.cluster.state import ClusterState
 from tests.unit.cluster.large import large_frame
@@ -253,18 +254,44 @@ def test_status_says_what_to_do_about_a_node_that_does_not_answer(
     said = warnings(_status("live", state, "live"))
     assert said.startswith("n2 does not answer.")
     assert max(map(len, said.splitlines())) <= 100
-    assert "`quoit node decommission n2`" in said
-    # A fourth node would split the data, although one of the four is dead.
-    assert said.index("rebalance off") < said.index("node token") < said.index("rebalance on")
-    # With the old node's number, the new one is refused. With only `peers`, it takes node 1's ports.
-    assert "Leave node_id and peers out" in said and "set its ports and zone" in said
-    # A node with `auto_join` refuses a token, and would get no data while `rebalance` is off.
-    assert "With `auto_join`, just start it" in said.partition("rebalance off")[0]
+    assert len(said.splitlines()) <= 4 and "`quoit node info n2`" in said
     assert not warnings(_status("live", "live", "live"))
     # Without a quorum no node can be replaced, and the summary names those that must return.
     assert not warnings(_status("live", state, state, leader=0))
     found = _status("live", state, "live")
     assert not warnings({**found, "record": {"leader": 0, "replicas": [1, 2]}})
+
+
+def _info_about_n2(found, monkeypatch, capsys) -> str:
+    """What `quoit node info n2` prints. `found` is the status, or the error that the request raises."""
+    record = {
+        "id": 2, "name": "n2", "state": "live", "since_ms": 0, "zone": "", "weight": 1, "version": "",
+        "host": "db2", "resp_port": 7379, "admin_port": 7400, "peer_port": 7401,
+    }  # fmt: skip
+    one = {"record": record, "connected": False, "seen": "unreachable", "replicas": 1, "leads": 0}
+    monkeypatch.setattr(node, "ask_cluster", lambda *_, **__: one)
+    monkeypatch.setattr(node, "fetch_status", Mock(side_effect=[found]))
+    assert node.main(["info", "n2"]) == 0
+    return capsys.readouterr().out
+
+
+@pytest.mark.parametrize("state", ["down", "frozen"])
+def test_the_info_about_a_silent_node_says_how_to_replace_it(state, monkeypatch, capsys):
+    said = _info_about_n2(_status("live", state, "live", "down", "live"), monkeypatch, capsys)
+    assert max(map(len, said.splitlines())) <= 100
+    assert "`quoit node decommission n2`" in said and "n4" not in said
+    # A further node would split the data, although one of the nodes is dead.
+    assert said.index("rebalance off") < said.index("node token") < said.index("rebalance on")
+    # With the old node's number, the new one is refused. With only `peers`, it takes node 1's ports.
+    assert "Leave node_id and peers out" in said and "set its ports and zone" in said
+    # A node with `auto_join` refuses a token, and would get no data while `rebalance` is off.
+    assert "With `auto_join`, just start it" in said.partition("rebalance off")[0]
+
+
+@pytest.mark.parametrize("found", [_status("live", "down", "down", leader=0), TimeoutError()])
+def test_the_info_advises_no_replacement_without_a_known_quorum(found, monkeypatch, capsys):
+    said = _info_about_n2(found, monkeypatch, capsys)
+    assert "unreachable" in said and "replace" not in said
 
 
 @pytest.mark.parametrize(
@@ -339,7 +366,7 @@ def test_after_a_replacement_at_the_same_address_only_the_last_steps_are_advised
 ) -> None:
     found = _status("live", "live", "down", "live")
     found["peers"][2]["state"] = state
-    assert "node token" in status._silent_nodes(found)[0]
+    assert "node token" in status.full_advice(found, 3)
     found["peers"][3]["host"] = "db3"
     (line,) = status._silent_nodes(found)
     assert "n4 has its address" in line and "decommission n3" in line and "node token" not in line

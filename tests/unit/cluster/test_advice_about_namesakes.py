@@ -48,5 +48,7 @@ def test_the_status_suggests_the_number_of_a_silent_namesake(state, command):
     ]
     shown = {"node_id": 1, "consensus": "raft/majority", "peers": peers, "shards": []}
     assert f"`quoit node {command} 4`" in status._advice_about(peers[1], shown)
+    if state == "live":
+        assert "`quoit node info 4`" in status._advice_about(peers[1], shown, with_steps=False)
     drained = [peers[0], peers[1] | {"state": "draining"}]
     assert "`quoit node recommission 4`" in status._drained(drained)[0]
