@@ -152,6 +152,8 @@ def sentence(status: dict[str, Any]) -> tuple[bool, str]:
     silent = [peer for peer in peers if answers(peer) and peer.get("state") == "suspect"]
     if spare < 0:
         lose = "some shards have no quorum and accept no writes"
+        if len(shards) == 1:
+            lose = "the shard has no quorum and accepts no writes"
         if any(_spare_voters(status, shard) < 0 for shard in headless):
             lose += ", and reads can fail" if needs_all(status) else " or reads"
     elif needs_all(status):

@@ -234,7 +234,7 @@ def test_a_cluster_that_accepts_no_writes_is_not_healthy() -> None:
     found = {**_status("live", "live"), "consensus": "raft/all"}
     found["shards"][0]["replicas"].append(3)
     healthy, text = status.sentence(found)
-    assert "accept no writes" in text and not healthy
+    assert "accepts no writes" in text and not healthy
 
 
 @pytest.mark.parametrize("state", ["down", "frozen"])

@@ -37,7 +37,9 @@ def _status(leaders: list[int], up: list[int]) -> dict[str, Any]:
         ([1, 0], [1, 2, 3], False, "1 of 2 shards has no leader"),
         ([0], [1, 2, 3], False, "no leader; 3 of 3 nodes live; commands that need a missing"),
         ([0, 0], [1], False, "some shards have no quorum and accept no writes or reads."),
-        ([1], [1], False, "some shards have no quorum and accept no writes."),
+        ([1, 1], [1], False, "some shards have no quorum and accept no writes."),
+        ([0], [1], False, "the shard has no quorum and accepts no writes or reads."),
+        ([1], [1], False, "the shard has no quorum and accepts no writes."),
     ],
 )  # fmt: skip
 def test_the_sentence_is_true(leaders: list[int], up: list[int], good: bool, words: str) -> None:
@@ -95,7 +97,7 @@ def test_the_sentence_says_that_clients_can_write_only_if_they_can(consensus: st
         base.record = msgspec.structs.replace(shard, id=META_SHARD, leader=keeper, role="follower")
         stopped = {**leaderless(base), **losses(base)}
         _, text = sentence(msgspec.to_builtins(base))
-        assert ("accept no writes" in text or "no leader;" in text) == (0 in stopped), text
+        assert ("accepts no writes" in text or "no leader;" in text) == (0 in stopped), text
         assert ("can read and write as usual" in text) == (0 not in stopped and not keeper), text
 
 

@@ -482,7 +482,7 @@ def test_a_large_write_holds_up_its_shard_if_only_the_leader_has_room_for_it(mon
         assert "still catching up" in losses(member.status())[0]
         is_healthy, text = sentence(msgspec.to_builtins(member.status()))
         assert not is_healthy
-        assert "accept no writes" in text
+        assert "accepts no writes" in text
     del cluster.disks[followers[0]].free_bytes
     cluster.pass_s(2)
     assert deleting.ask("DEL", "k") == b":1\r\n"
