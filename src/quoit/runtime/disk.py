@@ -23,6 +23,7 @@ __all__ = [
     "is_io_error",
     "may_pass",
     "patiently",
+    "stop_if_shortage",
     "survived",
     "sync_parents",
     "usable_bytes",
@@ -55,9 +56,9 @@ _unclosed: set[threading.Event] = set()
 
 
 class Shortage(WorldFault):
-    """The system has lacked the memory or the descriptors to read a file for as long as `patiently` waits.
-    This says nothing about the file. It is neither an OSError nor a DiskFault, because the code that catches
-    those does without the file, or takes it for damaged."""
+    """The system lacks the memory or the descriptors to use a file. This says nothing about the file. It is
+    neither an OSError nor a DiskFault, because the code that catches those does without the file, or takes it
+    for damaged."""
 
 
 @contextlib.contextmanager
@@ -101,6 +102,14 @@ def may_pass(error: Exception) -> bool:
     return is_io_error(error) or _is_shortage(error)
 
 
+def stop_if_shortage(error: Exception) -> None:
+    """Raise Shortage if `error` says that the system lacks memory or descriptors."""
+    if _is_shortage(error):
+        raise Shortage(
+            f"{survived(error)}; the system lacks memory or file descriptors: free some{_AGAIN}"
+        ) from error
+
+
 def patiently(read: Callable[[], _T], *, has_bad_blocks: bool = False) -> _T:
     """The result of `read`, which is repeated for a second after errors that may pass. Blocks. Use this where
     such a fault would otherwise cost data. Raises Shortage if memory or descriptors are still lacking then.
@@ -111,12 +120,10 @@ def patiently(read: Callable[[], _T], *, has_bad_blocks: bool = False) -> _T:
         try:
             return read()
         except (OSError, QuoitError) as error:
-            if _is_shortage(error):
-                if not pauses_s:
-                    raise Shortage(
-                        f"{survived(error)}; the system lacks memory or file descriptors: free some{_AGAIN}"
-                    ) from error
-            elif has_bad_blocks or not (pauses_s and is_io_error(error)):
+            if not pauses_s:
+                stop_if_shortage(error)
+                raise
+            if not _is_shortage(error) and (has_bad_blocks or not is_io_error(error)):
                 raise
         time.sleep(pauses_s.pop(0))
 

@@ -23,7 +23,7 @@ from quoit.runtime.damaged_engine import (
     open_damaged,
     opened_without,
 )
-from quoit.runtime.disk import RealDisk, fault, may_pass, survived
+from quoit.runtime.disk import RealDisk, fault, may_pass, stop_if_shortage, survived
 from quoit.runtime.gaps import END, can_get
 from quoit.runtime.linked_engine import named_after
 from quoit.runtime.manifest import cut_torn_tail, has_torn_tail
@@ -97,7 +97,8 @@ def leave_out_newest(data: Path, recovery: Recovery) -> Path | None:
 
 
 def leave_out_torn_record(data: Path, read_log: Callable[[], Recovery]) -> bool:
-    """Cut off a torn end of the manifest if that costs no data, and return whether it was cut off."""
+    """Cut off a torn end of the manifest if that costs no data, and return whether it was cut off.
+    Raises Shortage."""
     older = data / "older"
     try:
         if not has_torn_tail(data) or has_marked_replica(data):
@@ -114,6 +115,7 @@ def leave_out_torn_record(data: Path, read_log: Callable[[], Recovery]) -> bool:
         RealDisk(str(data)).sync_directory()
         cut_torn_tail(data)
     except (EngineDamaged, DiskFault, OSError) as error:
+        stop_if_shortage(error)
         logger.warning("older_data_damaged", reason=survived(error))
         return False
     finally:
@@ -141,8 +143,9 @@ def before_torn_record(
                 for manifest in matching(older, "MANIFEST-*"):
                     manifest.unlink()
                 engine = one if _lacks_nothing(one, tables, read_log()) else None
-        except (EngineDamaged, OSError):
-            pass  # The caller opens `data` itself, and gets an error that names it.
+        except (EngineDamaged, OSError) as error:
+            # After other errors, the caller opens `data` itself, and gets one that names it.
+            stop_if_shortage(error)
         if engine is not None:
             opened.enter_context(named_after(data, older))
         yield engine

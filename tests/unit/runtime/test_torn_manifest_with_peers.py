@@ -1,6 +1,8 @@
 """A power cut tears the last record of the manifest, or damage makes a complete record look like that."""
 
 import asyncio
+import errno
+import os
 import shutil
 import tempfile
 from contextlib import closing, suppress
@@ -12,6 +14,7 @@ from quoit.backup.rescue import rescue
 from quoit.base.errors import EngineDamaged
 from quoit.quorum.agreement import EFFECTS, Entry
 from quoit.runtime import newest_tables
+from quoit.runtime.disk import Shortage
 from quoit.runtime.driver import Driver
 from quoit.runtime.quarantine import Quarantine
 from quoit.runtime.spares import SparedEngine
@@ -301,3 +304,32 @@ def test_a_replica_that_was_removed_before_it_was_whole_causes_no_rebuild(tmp_pa
     removed = log.shards[1] = ShardRecovery.empty(1)
     removed.compacted, removed.damaged = (7, int(has_returned)), True
     assert Quarantine(str(tmp_path), alone=False).avoid_rebuild(lambda: log) != has_returned
+
+
+def lack_descriptors(monkeypatch):
+    """The next file that is written cannot be opened."""
+
+    def write_bytes(path, data, real=Path.write_bytes):
+        monkeypatch.setattr(Path, "write_bytes", real)
+        raise OSError(errno.ENFILE, os.strerror(errno.ENFILE))
+
+    monkeypatch.setattr(Path, "write_bytes", write_bytes)
+
+
+def test_a_lack_of_descriptors_causes_no_rebuild(tmp_path, monkeypatch):
+    spoil_last_change(tmp_path)
+    quarantine = Quarantine(str(tmp_path), alone=False)
+    lack_descriptors(monkeypatch)
+    with suppress(Shortage):
+        assert quarantine.avoid_rebuild(lambda: log_with(20))
+        return
+    assert quarantine.avoid_rebuild(lambda: log_with(20))
+
+
+def test_a_rescue_does_not_take_a_lack_of_descriptors_for_damage(tmp_path, monkeypatch):
+    """It would advise to leave the directory out."""
+    spoil_last_change(tmp_path)
+    lack_descriptors(monkeypatch)
+    reading = newest_tables.before_torn_record(tmp_path / "data", lambda: log_with(20))
+    with suppress(Shortage), reading as engine:
+        assert engine is not None
