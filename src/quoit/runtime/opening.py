@@ -103,10 +103,12 @@ class DataDirectory:
         Raises RuntimeError if the system allows too few threads for the engine."""
         if self._options.engine != "memory":
             check_threads(THREADS)
+        # After a failed read, a file's copy takes its place, and the copy may be outdated.
+        patient = PatientDisk(str(self.lock.place))
         for file in (IDENTITY_FILE, NODES_FILE, RECORD_FILE):
-            if reason := file.replaced(self.files):
+            if reason := file.replaced(patient):
                 logger.warning("copy_used", file=file.name, reason=survived(reason))
-        view = read_view(self.files)
+        view = read_view(patient)
         node = completed(self._options.node, view)
         if view is None:
             check_founders(self.lock.place, node)
@@ -119,7 +121,6 @@ class DataDirectory:
             node.lease_us,
             node.drift_ppm,
         )
-        patient = PatientDisk(str(self.lock.place))
         # The peers would take a directory with a new number for an emptied one, and refuse the node for good.
         if matching(self.lock.place / "log", "*.log") and restore(patient, identity):
             logger.warning("copy_used", file=IDENTITY_FILE.name, reason="the file is missing")
@@ -131,7 +132,7 @@ class DataDirectory:
         # A node that joins has been told the directories of the members.
         if self._options.restores or any(one.directory > RESTORED for one in marks.marks.values()):
             fresh += RESTORED
-        number = claim(self.files, identity, fresh)
+        number = claim(patient, identity, fresh)
         is_new = number == fresh
         self._options.node = node = msgspec.structs.replace(
             node,
@@ -142,14 +143,14 @@ class DataDirectory:
         )
         if marks.refused:
             raise BadRequest(f"the cluster refused this node: {marks.refused}")
-        record = read_record(self.files)
+        record = read_record(patient)
         if record is not None:
             self._options.node = node = with_recorded_moves(node, record)
         if view is not None and record is not None:
             self._options.node = node = without_removed(node, view, record)
         with _unless_full(is_new=is_new):
             write_view(self.files, view_of(node, node.nodes))
-        RECORD_FILE.mend(self.files)
+        RECORD_FILE.mend(patient)
         alone = min(len(node.nodes), node.replication_factor) < 2
         # Build 6bffdb3 leaves the old entry in the expiry index when a key gets another time or none.
         self.quarantine = Quarantine(

@@ -5,15 +5,18 @@ import os
 from contextlib import closing
 from pathlib import Path
 
+import msgspec
 import pytest
 
 from quoit.base.errors import BadRequest, DiskFault, EngineDamaged
+from quoit.cluster.state import ClusterState
 from quoit.runtime import spares
 from quoit.runtime.directory import DirectoryLock
 from quoit.runtime.lost import open_engine
 from quoit.runtime.manifest import check_manifest
 from quoit.runtime.opening import DataDirectory
 from quoit.runtime.quarantine import Quarantine
+from quoit.runtime.record_file import read_record, write_record
 from quoit.runtime.seams import RealClock
 from quoit.runtime.spares import SparedEngine, mend
 from quoit.storage import rocks
@@ -193,3 +196,22 @@ def test_a_salvage_does_without_an_identity_that_stays_unreadable(
     assert_whole(data)
     kept = data.with_name("data.damaged-1").glob("*IDENTITY*")
     assert {path.name: path.read_text() for path in kept} == {name: identity}
+
+
+def test_a_failed_read_does_not_put_an_outdated_copy_in_the_place_of_the_record(
+    tmp_path, outage, monkeypatch
+):
+    place = tmp_path / "n1"
+    directory = DataDirectory(options(tmp_path), DirectoryLock(place), RealClock())
+    directory.open()
+    directory.log.close()
+    write_record(directory.files, ClusterState(version=1))
+    # The oldest releases write neither a checksum nor the copy.
+    (place / "record.json").write_bytes(msgspec.json.encode(ClusterState(version=2)))
+    with monkeypatch.context() as patch:
+        fail_preads(place / "record.json", outage, patch)
+        directory.open()
+    directory.log.close()
+    record = read_record(directory.files)
+    directory.lock.release()
+    assert record.version == 2
