@@ -185,10 +185,10 @@ def _repair(
         check_manifest(data, must_be_newest=True)
         versions = _read_all(data) if read_data and exists(data / "CURRENT") else None
         missing = _search_index(data) if read_data or accept_loss else {}
-        has_readers = accept_loss and read_wanted(RealDisk(str(directory / "log"))) > 0
+        has_readers = accept_loss and read_wanted(PatientDisk(str(directory / "log"))) > 0
         copy, outlook = None, "The node can be started."
         try:
-            copy = read_record(RealDisk(str(directory)))
+            copy = read_record(PatientDisk(str(directory)))
         except (Corruption, DiskFault):
             outlook = f"{RECORD_FILE.name} cannot be read; delete it, and the node can be started."
         kept = _keep(directory) if accept_loss else None

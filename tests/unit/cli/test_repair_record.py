@@ -1,6 +1,8 @@
 """`quoit repair --accept-loss` completes the cluster's record from a newer record.json."""
 
 import asyncio
+import errno
+import os
 import shutil
 from contextlib import closing
 from pathlib import Path
@@ -22,6 +24,7 @@ from quoit.runtime.options import NodeOptions
 from quoit.runtime.record_file import read_record, write_record
 from quoit.storage.engine import RocksEngine
 from tests.real.nodes import PATIENCE_S
+from tests.sleeping import replace_sleep
 from tests.unit.runtime.test_driver import OK, Client, until
 
 pytestmark = pytest.mark.slow
@@ -160,3 +163,22 @@ def test_an_unreadable_file_does_not_stop_the_repair(restored: Path) -> None:
     for path in restored.glob("record.json*"):
         path.write_bytes(b"{")
     repair_without(restored, ["data"])
+
+
+@pytest.mark.parametrize("code", [errno.EIO, errno.ENOMEM])
+def test_a_read_error_that_passes_costs_no_user(
+    restored: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], code: int
+) -> None:
+    def pread(fd, size, offset, real=os.pread):
+        if "record.json" in os.readlink(f"/proc/self/fd/{fd}") and not pauses:
+            raise OSError(code, os.strerror(code))
+        return real(fd, size, offset)
+
+    pauses: list[float] = []
+    with monkeypatch.context() as patch:
+        replace_sleep(patch, pauses.append)
+        patch.setattr(os, "pread", pread)
+        repair_without(restored, ["data"])
+    if "record.json cannot be read; delete it" in capsys.readouterr().out:
+        (restored / "record.json").unlink()
+    assert "alice" in change_record(restored, 77).users
