@@ -38,6 +38,7 @@ from quoit.storage.peer_marks import PeerMarks, read_peer_marks
 __all__ = ["Rescued", "Share", "rescue"]
 
 _SHOWN = 8
+_MARKS = "peers.json"
 
 
 class Share(msgspec.Struct):
@@ -79,15 +80,19 @@ def rescue(
     raise_limit()  # The engine of each directory keeps hundreds of tables open.
     with ExitStack() as opened:
         survivors = [_open(*pair, opened) for pair in zip(paths, views, strict=True)]
-        _check_numbers({Path(node.name): _origins(node) for node in survivors if node.states})
-        remains = Remains(survivors, _witnesses(survivors))
+        # Only these files show that a directory is an older copy, so a failed read is repeated.
+        read = {node: read_peer_marks(PatientDisk(node.name)) for node in survivors}
+        notes = {node: marks or PeerMarks() for node, marks in read.items()}
+        _check_numbers(notes)
+        remains = Remains(survivors, _witnesses(notes))
         if not remains.claims:
             raise BackupError("no directory has the whole data of any shard; restore a backup")
         sound = [node for node in survivors if node not in remains.forked]
         records = _records(sound) or _records(survivors)
         saved = max(records, key=lambda one: one.version, default=ClusterState())
         record = newest_record(sound, saved)
-        losses = list(dict.fromkeys(_losses(remains, has_record=bool(records or record.nodes))))
+        found = _losses(remains, has_record=bool(records or record.nodes))
+        losses = list(dict.fromkeys([*found, *_refusals(remains, read)]))
         if losses and not accept_loss:
             raise Incomplete("; ".join(losses))
         # The replacement of the first lost node may have switched this off. New nodes would get no data.
@@ -120,27 +125,24 @@ def _view(path: Path) -> ClusterView:
     return view
 
 
-def _peer_marks(directory: str) -> PeerMarks:
-    """Only these show that a directory is an older copy, so a failed read is repeated."""
-    return read_peer_marks(PatientDisk(directory)) or PeerMarks()
-
-
 def _origins(node: Survivor) -> set[int]:
     """The origins of the users' shards, as far as the engine has them."""
     return {one.origin for shard, one in node.states.items() if one.origin and shard != META_SHARD}
 
 
-def _check_numbers(origins: dict[Path, set[int]]) -> None:
+def _check_numbers(notes: dict[Survivor, PeerMarks]) -> None:
     """Raise Conflict if one directory knows the node of another by a different directory's number, as
     node/rollback_guard.py would. A node that has lost its disk may have begun a store with the same
     `cluster_id`, and the origins of shards show that only after writes and a flush.
 
     Two directories with a common origin pass. One may have got a new number after losing `node.json`."""
+    nodes = {Path(one.name): one for one in notes if one.states}
+    origins = {path: _origins(one) for path, one in nodes.items()}
     owners: dict[Path, int] = {}
     numbers: dict[Path, dict[int, int]] = {}
     for path in origins:
         if stored := IDENTITY_FILE.read(RealDisk(str(path))):
-            marks = _peer_marks(str(path)).marks
+            marks = notes[nodes[path]].marks
             owners[path] = stored.identity.node_id
             numbers[path] = {node: mark.directory for node, mark in marks.items()}
             numbers[path][owners[path]] = stored.directory
@@ -188,11 +190,10 @@ def _check_newest(data: Path, log: PatientDisk) -> None:
             raise
 
 
-def _witnesses(survivors: list[Survivor]) -> dict[Survivor, list[Survivor]]:
+def _witnesses(notes: dict[Survivor, PeerMarks]) -> dict[Survivor, list[Survivor]]:
     """Each survivor that was refused for a shorter log -> the unrefused ones that know of a longer one."""
-    notes = {node: _peer_marks(node.name) for node in survivors}
     found = {}
-    for node in survivors:
+    for node in notes:
         if point := set_back_to(notes[node].refused):
             number, last = point
             found[node] = [
@@ -228,8 +229,17 @@ def _losses(remains: Remains, *, has_record: bool) -> Iterator[str]:
         kept = matching(Path(replica.node.name), "data.damaged-*")
         if any(may_exist(one / "lost.json") for one in kept):
             yield f"{replica.node.name} has lost keys to earlier damage"
-        # The refused start has left a sound log, so only the refusal shows this.
-        if HAD_REACHED in _peer_marks(replica.node.name).refused:
-            yield f"{replica.node.name} was refused because it has lost the end of its log"
     if not has_record:
         yield "no directory has record.json, with the users and the settings"
+
+
+def _refusals(remains: Remains, read: dict[Survivor, PeerMarks | None]) -> Iterator[str]:
+    """The losses that only the peers' marks show, because a refused start leaves a sound log. `read` has None
+    for a file that is missing or damaged."""
+    for node, marks in read.items():
+        file = Path(node.name, _MARKS)
+        if marks is None and may_exist(file):
+            yield f"{file} cannot be read, so an older copy of a directory may pass for the newest"
+    for node in (claim.replica.node for claim in remains.claims):
+        if HAD_REACHED in (read[node] or PeerMarks()).refused:
+            yield f"{node.name} was refused because it has lost the end of its log"

@@ -153,6 +153,23 @@ def test_a_read_error_that_passes_does_not_hide_a_refusal(cluster, rescued, monk
     assert rescued(noted) == {b"new"}
 
 
+@pytest.mark.parametrize("fault", ["damaged", "unreadable"])
+def test_a_rescue_says_if_it_cannot_know_of_refusals(cluster, rescued, monkeypatch, fault):
+    def pread(fd, size, offset, real=os.pread):
+        if not os.readlink(f"/proc/self/fd/{fd}").endswith("n1/peers.json"):
+            return real(fd, size, offset)
+        if fault == "unreadable":
+            raise OSError(errno.EIO, os.strerror(errno.EIO))
+        return bytes(size)
+
+    noted = stop_all(cluster, restore_two_copies(cluster) | {2: PeerMarks()})
+    replace_sleep(monkeypatch, lambda _: None)
+    monkeypatch.setattr(os, "pread", pread)
+    with pytest.raises(Incomplete, match=r"n1/peers.json cannot be read"):
+        rescued(noted, accept_loss=False)
+    assert rescued(noted) == {b"old"}
+
+
 def test_copies_that_reach_the_same_term_do_not_displace_an_intact_directory(cluster, rescued):
     marks = restore_two_copies(cluster, is_stopped=True)
     for _ in range(30):
