@@ -385,8 +385,10 @@ class Channels(Service):
                 self._miss()
             self.queue.deliver_some()
         elif isinstance(message, Heard):
-            known.heard = max(known.heard, message.number)
-            self._confirm(now_us)
+            # A higher number answers an earlier process of this node. No later subscription would wait.
+            if message.number <= self._changes:
+                known.heard = max(known.heard, message.number)
+                self._confirm(now_us)
         else:
             if message.life:
                 if self._has_missed(known, message):

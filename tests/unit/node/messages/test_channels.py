@@ -74,6 +74,28 @@ def test_a_subscription_is_confirmed_when_the_other_nodes_know_of_it(cluster):
     assert publish(cluster, 2, b"cnews") == 1
 
 
+def test_a_late_answer_to_an_earlier_process_confirms_no_subscriptions(cluster):
+    cluster.slow = {(1, 2)}
+    for _ in range(5):
+        Subscriber(cluster, 1, b"cold")
+    cluster.run()
+    late = cluster.waiting
+    cluster.stop(1)
+    cluster.start(1)
+    # Node 2 reads the old connection until the new one has ended its handshake.
+    for _, _, payload in late:
+        cluster.nodes[2].on_frame(1, payload)
+    cluster.release()
+    cluster.pass_s(2)
+    cluster.slow = {(1, 2)}
+    client = Subscriber(cluster, 1, b"cnews")
+    cluster.run()
+    assert not client.confirmed
+    cluster.release()
+    cluster.run()
+    assert client.confirmed and publish(cluster, 2, b"cnews") == 1
+
+
 def test_a_subscription_does_not_wait_for_ever(cluster):
     cluster.cut = {(1, 2)}
     client = Subscriber(cluster, 1, b"cnews")
