@@ -571,3 +571,20 @@ def test_a_write_keeps_its_reply_if_a_new_token_cannot_be_sent(connect: Connect)
     node.unlucky = 1
     assert db.set("k", "v") is True
     assert db.get("k") == b"OK"
+
+
+@pytest.mark.skipif(redis.VERSION < (5, 3), reason="redis-py 5.3 has introduced this")
+def test_a_command_that_has_its_reply_does_not_wait_for_a_login(connect: Connect) -> None:
+    """A node that freezes at that moment would take the command beyond `wait`."""
+    from redis.auth.token import SimpleToken
+
+    node = FakeNode()
+    db = connect(f"redis://{node.address}")
+    db.get("k")
+    (connection,) = db.connection_pool._available_connections
+    connection.set_re_auth_token(SimpleToken("new", -1, 0, {"oid": "default"}))
+    node.greetings.clear()
+    assert db.set("k", "v") is True
+    assert node.greetings == []
+    assert db.get("k") == b"OK"
+    assert len(node.open) == 2

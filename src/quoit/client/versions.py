@@ -292,9 +292,10 @@ _MISSES_DEATHS = not hasattr(redis.utils, "is_os_level_timeout")  # since 8.2
 would get None at once from each read, and a blocking command would seem too old to be sent again."""
 
 
-_RENEWALS_RAISE = redis.VERSION < (8, 2)
-"""Whether a failed AUTH with a new token may replace the result of the command that has released the
-connection. So the connection closes instead, and asks its provider at the next login."""
+_RENEWS_AT_RELEASE = hasattr(AbstractConnection, "re_auth")  # since 5.3
+"""Whether a connection sends AUTH with a new token when a command releases it. The command would wait for
+that beyond its deadline, and before 8.2, a failure may replace its result. So the connection closes instead,
+and asks its provider at the next login."""
 
 
 _SUBSCRIBERS_WAIT_FOR_THEMSELVES = (5, 3) <= redis.VERSION < (6, 4)
@@ -409,7 +410,7 @@ class ConnectionBase(_Rules, _Sync):
                 listener.on_connect(self)
             return super().read_response(*args, **options)
 
-    if not TYPE_CHECKING and _RENEWALS_RAISE:
+    if not TYPE_CHECKING and _RENEWS_AT_RELEASE:
 
         def re_auth(self) -> None:
             if self._re_auth_token is not None:
@@ -503,7 +504,7 @@ class AsyncConnectionBase(_Rules, _Async):
                 await listener.on_connect(self)
             return await super().read_response(disable_decoding, *args, **options)
 
-    if not TYPE_CHECKING and _RENEWALS_RAISE:
+    if not TYPE_CHECKING and _RENEWS_AT_RELEASE:
 
         async def re_auth(self) -> None:
             if self._re_auth_token is not None:
