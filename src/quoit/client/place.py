@@ -73,6 +73,9 @@ def parse(url: str) -> Place:
             raise ValueError(
                 f"{shown} does not name a directory on this machine; write file:./data or file:/srv/data"
             )
+        if ".." in name.split("/"):
+            # Connections do not follow a symbolic link before `..`, so nobody else may look there.
+            name = os.path.normpath(name)
         return Place(DIRECTORY, name, options=options)
     if colon and scheme in ("redis", "rediss") and rest.startswith("//"):
         return _nodes(url, scheme)

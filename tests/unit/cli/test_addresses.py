@@ -13,6 +13,7 @@ from quoit.cli import clients, server
 from quoit.cli.clients import connect_carefully, connect_url
 from quoit.cli.main import dispatch
 from quoit.client.place import parse
+from quoit.copying.store import Store
 from tests.contracts.shop import STOCK
 
 
@@ -121,6 +122,30 @@ def test_a_backup_of_a_directory_ignores_the_options_of_programs(tmp_path: Path)
     url = f"file:{tmp_path / 'data'}?idle_s=1&decode_responses=true"
     assert dispatch(["kv", "put", "k", "v", "--url", url]) == 0
     assert dispatch(["backup", "create", str(tmp_path / "backups"), "--url", url]) == 0
+
+
+@pytest.fixture
+def behind_a_link(tmp_path: Path) -> str:
+    """An address of the missing store ./data. The system takes its path for the store releases/data."""
+    (tmp_path / "releases" / "one").mkdir(parents=True)
+    (tmp_path / "releases" / "data" / "log").mkdir(parents=True)
+    (tmp_path / "current").symlink_to("releases/one")
+    return f"file:{tmp_path}/current/../data?idle_s=1"
+
+
+def test_a_backup_looks_for_the_store_where_the_client_would_open_it(
+    behind_a_link: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    """It would otherwise create an empty store, and its backups would look fine."""
+    assert dispatch(["backup", "create", str(tmp_path / "backups"), "--url", behind_a_link]) != 0
+    assert f"there is no store in {tmp_path / 'data'}" in capsys.readouterr().err
+    assert not (tmp_path / "data").exists()
+
+
+def test_a_copy_checks_and_names_the_store_that_the_client_would_open(
+    behind_a_link: str, tmp_path: Path
+) -> None:
+    assert Store(behind_a_link, "target").directory == str(tmp_path.resolve() / "data")
 
 
 @pytest.mark.parametrize("option", ["x=1", "ssl_ca_certs=ca.pem"])
