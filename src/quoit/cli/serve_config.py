@@ -37,7 +37,8 @@ class ServeConfig(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
     """The node's share of the data, relative to the weights of the other nodes. It does not count when the
     cluster is created."""
     data_dir: Annotated[str, Option(help="[default: quoit-data]")] = "quoit-data"
-    """The directory for the node's data. It always belongs to the same node of the same cluster."""
+    """The directory for the node's data. It always belongs to the same node of the same cluster. Do not put
+    `..` after a symbolic link, or some files end up in another place."""
     if_empty: Annotated[
         Literal["check", "create", "refuse"],
         Option(help="Without data and --join: check, create or refuse. [default: check]"),
