@@ -501,6 +501,8 @@ class RespConnection(Ending):
             self._kept.release(ticket)
         if self._following.total:
             self._following.release(ticket)
+        if self._phase == LINGERING:
+            reply = b""  # It would never be sent, and no limit for unread replies would count it.
         self._slots[ticket - self._base] = reply
         self._waiting -= 1
         self._held += len(reply)
