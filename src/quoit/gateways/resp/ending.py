@@ -216,7 +216,9 @@ class Ending(Footprint):
             self.abort()
             return
         # Further input would reset a closed socket, and the kernel would drop these replies.
-        lingers = self._left_in_kernel() > 0
+        has_tcp = not self.trusted and self.descriptor() >= 0
+        is_buffered = has_tcp and self._transport.get_write_buffer_size() > 0
+        lingers = is_buffered or self._left_in_kernel() > 0
         if lingers:
             self._end()
             if self._ordered:
