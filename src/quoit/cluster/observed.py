@@ -116,9 +116,19 @@ def members_now(state: ClusterState, shard: ShardRange, seen: Observed) -> Membe
     for step in job.steps if job is not None else ():
         if step.shard == shard.id:
             replicas = [node for node in replicas if node != step.add]
-            if step.remove and step.remove not in replicas:
+            if step.remove and step.remove not in replicas and not _removes_leftover(state, step):
                 replicas.append(step.remove)
     return Members(tuple(replicas))
+
+
+def _removes_leftover(state: ClusterState, step: Step) -> bool:
+    """Whether this step of the running job only removes what an interrupted move has left, usually a learner.
+    A plan that took it for a voter would drop another replica without a replacement. False after a split or
+    a merge, because the job then no longer knows the voters with which it began."""
+    job = state.running()
+    if job is None or step.add:
+        return False
+    return any(one.id == step.shard and step.remove not in one.replicas for one in job.before)
 
 
 def current_shards(state: ClusterState, seen: Observed) -> tuple[ShardRange, ...]:

@@ -3,7 +3,8 @@
 import pytest
 
 from quoit.base.slots import META_SHARD
-from tests.unit.cluster.site import Site
+from quoit.gateways.admin.ring import RingRoutes
+from tests.unit.cluster.site import Request, Site
 
 pytestmark = pytest.mark.slow
 
@@ -29,4 +30,39 @@ def test_a_job_is_planned_anew_if_it_has_overlooked_a_voter_on_a_lost_node():
     assert [step.remove for step in site.state.running().steps if step.shard == 0] == [2]
     cluster.start(6)
     site.until(lambda: not site.unrest(), 30)
+    site.check_whole()
+
+
+def test_a_learner_that_a_cancelled_job_was_to_remove_does_not_replace_a_lost_voter():
+    site = Site(6, founders=(1, 2, 3, 4, 5, 6), shards=3)
+    cluster = site.cluster
+    site.settings(split=False, rebalance=False)
+    site.wait(3)
+    core = cluster.nodes[cluster.leader(0)].replicas[0].core
+    assert set(core.members.voters) == {2, 5, 6}
+    core.change(core.members.with_learner(4), cluster.clock.us)  # as after an interrupted move
+    site.wait(1.5)
+    cluster.stop(5)
+    cluster.stop(6)
+    site.wait(3)
+    site.insist("decommission", "n6")
+    site.wait(6)
+    job = site.state.running()
+    assert [(step.add, step.remove) for step in job.steps] == [(0, 4), (3, 6)]
+
+    cluster.move_leader(META_SHARD)  # The new leader gets no report about shard 0.
+    site.wait(1)
+    site._ask(RingRoutes, "cancel", cluster.leader(META_SHARD), Request({}, job=job.id))
+    recorded = site.state.shard(0).replicas
+    # The next plan avoids node 3, and prefers a node that seems to have the shard already.
+    cluster.stop(3)
+    site.wait(4)
+    site.insist("decommission", "n6")
+    site.until(lambda: site.state.running())
+    cluster.start(3)
+    cluster.start(5)
+    site.until(lambda: site.state.node(6).state == "removed")
+    site.wait(6)
+    assert len(cluster.nodes[cluster.leader(0)].replicas[0].core.members.voters) == 3
+    assert set(recorded) == {2, 5, 6}
     site.check_whole()
