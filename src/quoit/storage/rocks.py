@@ -182,8 +182,10 @@ def translated(error: Exception, what: str) -> WorldFault:
     text = str(error)
     # Most disks have checksums of their own, so decay usually shows as a failed read.
     unreadable = "Input/output error" in text and ("While pread" in text or "While read" in text)
+    # RocksDB also speaks of corruption if it cannot find out the size of a table.
+    is_corrupt = "Corruption" in text and "Cannot allocate memory" not in text
     # Treat a missing file like a damaged one.
-    if unreadable or "Corruption" in text or "No such file" in text:
+    if unreadable or is_corrupt or "No such file" in text:
         return EngineDamaged(f"{what}: {' '.join(text.split())}")
     if "No space left" in text:
         return DiskFull(f"{what}: the disk is full; make room, then start the node again")

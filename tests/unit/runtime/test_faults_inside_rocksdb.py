@@ -13,7 +13,14 @@ from quoit.runtime.disk import RealDisk, Shortage
 from quoit.runtime.quarantine import Quarantine
 from quoit.storage import rocks
 from quoit.storage.log import Log
-from tests.unit.runtime.test_each_failed_operation import STEPS, flush, hurry, outcome, started
+from tests.unit.runtime.test_each_failed_operation import (
+    STEPS,
+    flush,
+    hurry,
+    intact,
+    outcome,
+    started,
+)
 from tests.unit.runtime.test_salvage import spoil
 from tests.unit.storage.helpers import SEGMENT_BYTES, entries, update, write
 
@@ -77,3 +84,13 @@ def test_an_older_log_does_not_replace_an_engine_that_can_be_read_later(tmp_path
     older_log(tmp_path / "n1")
     found = start_despite(tmp_path / "n1", text, failing)
     assert all(found[key] in (value, "lost") for key, value in STEPS[1].items())
+
+
+def test_a_lack_of_memory_while_rocksdb_checks_its_tables_is_no_damage(tmp_path):
+    text = (
+        "Corruption: Can't access /000020.sst: IO error: while stat a file for size: data/000020.sst: "
+        + os.strerror(errno.ENOMEM)
+    )
+    intact(tmp_path / "n1")
+    found = start_despite(tmp_path / "n1", text, range(1))
+    assert all(found[key] == value for key, value in STEPS[1].items())
