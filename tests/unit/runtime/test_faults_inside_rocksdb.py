@@ -13,6 +13,7 @@ from quoit.runtime.disk import RealDisk, Shortage
 from quoit.runtime.quarantine import Quarantine
 from quoit.storage import rocks
 from quoit.storage.log import Log
+from tests.known_limits import beyond
 from tests.unit.runtime.test_each_failed_operation import (
     STEPS,
     flush,
@@ -83,6 +84,17 @@ def older_log(place):
 def test_an_older_log_does_not_replace_an_engine_that_can_be_read_later(tmp_path, text, failing):
     older_log(tmp_path / "n1")
     found = start_despite(tmp_path / "n1", text, failing)
+    assert all(found[key] in (value, "lost") for key, value in STEPS[1].items())
+
+
+@pytest.mark.parametrize(
+    "is_damaged", [False, beyond("a damaged CURRENT and an outdated spare hide an older log", True)]
+)
+def test_an_older_log_does_not_replace_an_engine_whose_current_is_damaged(tmp_path, is_damaged):
+    older_log(tmp_path / "n1")
+    if is_damaged:
+        (tmp_path / "n1" / "data" / "CURRENT").write_bytes(bytes(16))
+    found = start(tmp_path / "n1")
     assert all(found[key] in (value, "lost") for key, value in STEPS[1].items())
 
 
