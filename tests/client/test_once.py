@@ -3,7 +3,7 @@
 import asyncio
 import sys
 import uuid
-from contextlib import nullcontext, suppress
+from contextlib import closing, nullcontext, suppress
 from pathlib import Path
 from typing import Any
 
@@ -20,6 +20,7 @@ from quoit.client.simulated import SimulatedCluster
 from quoit.client.simulated_lines import _Channel
 from quoit.client.testing import MemoryStore
 from quoit.sim.options import Options
+from tests.client.fake import FakeNode
 from tests.known_limits import beyond
 
 _LOST_CANCEL = "before Python 3.13, a failing TaskGroup discards a cancellation"
@@ -597,6 +598,26 @@ def test_a_task_does_not_give_up_if_it_was_committed_during_its_last_attempt() -
         tx.get("count")
 
     assert not quoit.once(cluster.client(), 1, writes, "count")
+
+
+@pytest.mark.parametrize("is_async", [False, True])
+def test_a_task_gives_up_if_its_key_can_be_watched_but_never_read(is_async: bool) -> None:
+    """A Redis server answers so while it loads its data."""
+
+    async def main(url: str) -> None:
+        async with quoit.connect_async(url) as db:
+            await quoit.once(db, 1, lambda tx: tx.incr("count"))
+
+    # After these answers, the node claims that the task is done.
+    with closing(FakeNode(*[b"+OK\r\n", b"-LOADING not yet\r\n"] * 20)) as node:
+        url = f"redis://{node.address}"
+        with pytest.raises(redis.ConnectionError, match="10 attempts in a row"):
+            if is_async:
+                asyncio.run(main(url))
+            else:
+                with quoit.connect(url) as db:
+                    quoit.once(db, 1, lambda tx: tx.incr("count"))
+        assert node.names == [b"WATCH", b"GET"] * 10
 
 
 async def _fail() -> None:

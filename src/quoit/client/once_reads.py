@@ -41,6 +41,7 @@ class Attempts:
               that the connection was closed; or that of the commit; or None
     _breaks   how many attempts have lost their connection after such a failure
     _commit   the error of the latest commit that has failed without a conflict, or None
+    _begun    the number of the latest attempt that has read the task's key, or 0
     """
 
     def __init__(self) -> None:
@@ -49,6 +50,7 @@ class Attempts:
         self._failure: BaseException | None = None
         self._breaks = 0
         self._commit: BaseException | None = None
+        self._begun = 0
 
     def watches_late(self, *, has_watches: bool) -> bool:
         """Whether this attempt watches the task's key only for the commit. The watch of a missing key also
@@ -58,6 +60,7 @@ class Attempts:
     def begin(self) -> None:
         """Raise redis.ConnectionError if there were too many. Call this after reading the task's key, which
         proves that none of them has committed."""
+        self._begun = self._number
         if self._breaks >= _BREAKS_MAX:
             if self._commit is not None:
                 # With plain redis-py, an EXEC may still be on its way.
@@ -97,7 +100,15 @@ class Attempts:
         return self._breaks + 1 >= _BREAKS_MAX
 
     def end(self, reason: redis.WatchError) -> None:
-        """End an attempt that has not committed. It counts for the limit unless a conflict was the reason."""
+        """End an attempt that has not committed. It counts for the limit unless a conflict was the reason.
+        Raises redis.ConnectionError if too many in a row have not even reached `begin`."""
+        if self._number - self._begun >= _BREAKS_MAX:
+            # A Redis server that is loading, or has lost its master, accepts WATCH and refuses GET.
+            cause = reason.__context__ or reason
+            raise redis.ConnectionError(
+                f"the task's key could not be read in {_BREAKS_MAX} attempts in a row, and it is safe to try "
+                f"again later: {cause}"
+            ) from cause
         self._number += 1
         self._breaks += self._failure is not None and _CONFLICT not in str(reason)
 
