@@ -1,5 +1,6 @@
 """The limits of `memory:` and of the fixtures that docs/how-to/test-your-application.md states."""
 
+import os
 import signal
 import subprocess
 import sys
@@ -133,3 +134,15 @@ def test_emptying_real_nodes_keeps_scripts_settings_and_connections(
             assert [int(one) for one in db.config_get("slowlog-max-len").values()] == [5]
         finally:
             db.config_set("slowlog-max-len", usual)
+
+
+def test_a_forked_child_pops_from_its_own_copy_of_a_simulated_cluster(quoit_cluster):
+    db = quoit_cluster.client()
+    db.rpush("jobs", "job")
+    if not (child := os.fork()):
+        try:
+            os._exit(db.lpop("jobs") != b"job")
+        finally:
+            os._exit(2)
+    assert os.waitpid(child, 0)[1] == 0
+    assert db.lpop("jobs") == b"job"
