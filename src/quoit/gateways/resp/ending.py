@@ -145,12 +145,13 @@ class Ending(Footprint):
         """Whether commands or replies are waiting, or the client has not received all replies."""
         if self._phase == CLOSED:
             return False
-        if self._slots or self._backlog or self._postponed:
-            return True
         if self._transport.get_write_buffer_size():
             return True
-        # The kernel would drop these replies if the client sent anything after the end of the process.
-        return self._phase == LINGERING and self._left_in_kernel() > 0
+        if self._phase < LINGERING:
+            return bool(self._slots or self._backlog or self._postponed)
+        # The replies in the slots are never sent, but messages may have yet to be published. The kernel would
+        # drop its replies if the client sent anything after the end of the process.
+        return bool(self._ordered) or self._left_in_kernel() > 0
 
     @property
     def is_blocked(self) -> bool:
