@@ -114,6 +114,7 @@ class Ending(Footprint):
             return
         self._phase = LINGERING
         self._backlog.clear()
+        self._postponed = b""  # It could count as too much late input, and abort the transport.
         is_early = self._parser.error or self._transport.get_write_buffer_size()
         is_early = is_early or (not self._eof and self._left_in_kernel())
         lingers = (is_early and not self.guest) or self._linger_bytes > 0
@@ -216,20 +217,14 @@ class Ending(Footprint):
         if self._congested:
             self.abort()
             return
-        # Further input would reset a closed socket, and the kernel would drop these replies.
-        has_tcp = not self.trusted and self.descriptor() >= 0
-        is_buffered = has_tcp and self._transport.get_write_buffer_size() > 0
-        lingers = is_buffered or self._left_in_kernel() > 0
-        if lingers:
-            self._end()
-            if self._ordered:
-                # No further reply may come that would publish these messages.
-                self.gateway.intake.once(self.flush)
-        else:
-            self._postponed = b""  # It would count as too much late input, and abort the transport.
+        if not (self._transport.get_write_buffer_size() or self._left_in_kernel()):
             self.close()
-        if lingers or self._transport.get_write_buffer_size():
-            self.gateway.events.later(_KILLED_S, self.abort)
+            return
+        self._end()
+        self.gateway.events.later(_KILLED_S, self.abort)
+        if self._ordered:
+            # No further reply may come that would publish these messages.
+            self.gateway.intake.once(self.flush)
 
     def abort(self) -> None:
         """Disconnect at once and discard what is in the transport's buffer."""
