@@ -22,6 +22,7 @@ from quoit.cluster.state import (
     DECOMMISSIONING,
     ClusterState,
     holders,
+    wanted_replicas,
 )
 from quoit.placement.assign import assign
 from quoit.placement.full import avoid_full
@@ -85,7 +86,9 @@ def begin_steps(state: ClusterState, seen: Observed, left: list[Step], out: Deci
         ):
             outdated += _is_outdated(state, seen, step.shard, left)
             if outdated == len(left) and not under_way:
-                reason = f"{SUPERSEDED}: shard {step.shard} has lost another replica since the plan was made"
+                reason = (
+                    f"{SUPERSEDED}: shard {step.shard} has fewer replicas than the plan assumed"
+                )
                 out.propose(state, cancel_job(state, seen, state.jobs[-1].id, reason))
                 return
             out.why.append(f"shard {step.shard} {_TOO_FEW}")
@@ -174,12 +177,16 @@ def _health(state: ClusterState, seen: Observed, node: int) -> int:
 def _is_outdated(state: ClusterState, seen: Observed, shard: int, left: list[Step]) -> bool:
     """Whether a replica that one of the last steps of a job should remove has to stay for good. An operation
     of an earlier job may have removed another one after this job was planned. And if the shard had no leader
-    then, the job may have overlooked a voter on a lost node, which a new plan would replace."""
-    away = set(seen.shards[shard].members.voters) - seen.connected
+    then, the job may have counted a voter that does not exist, or overlooked one on a lost node, which a new
+    plan would replace."""
+    voters = seen.shards[shard].members.voters
+    away = set(voters) - seen.connected
+    planned = {step.remove for step in left if step.shard == shard}
+    if away & planned and len(voters) <= wanted_replicas(state):
+        return True
     allowed = {node.id for node in holders(state)}
     if len(allowed) < state.settings.replication_factor:
         return not away  # A new plan might keep the lost voter, too.
-    planned = {step.remove for step in left if step.shard == shard}
     return away.isdisjoint(allowed | planned)
 
 
@@ -212,11 +219,14 @@ def _paused(
 
 def _can_lose(state: ClusterState, seen: Observed, node: int, members: Members) -> bool:
     """Whether the shard keeps enough reachable replicas without the one on `node`: as many as it should
-    have, and a majority of the remaining voters."""
-    if node not in seen.connected or node in members.learners:
+    have, and a majority of the remaining voters. An unreachable voter may go as soon as enough others exist.
+    A plan does not ensure that, because it may have started from voters that the shard no longer had."""
+    if node in members.learners:
         return True
+    wanted = wanted_replicas(state)
+    if node not in seen.connected:
+        return len(members.voters) > wanted
     left = sum(voter in seen.connected for voter in members.voters if voter != node)
-    wanted = min(state.settings.replication_factor, len(holders(state)))
     return left >= wanted and 2 * left > len(members.voters) - 1
 
 

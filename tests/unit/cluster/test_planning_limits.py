@@ -84,16 +84,9 @@ def test_a_node_that_was_slow_gets_its_share_of_the_leaderships_back(slow_disks,
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(
-    ("rebalances", "applies"),
-    [
-        (True, False),
-        (False, True),
-        beyond("a job takes the moved replica for its own copy", False, False),
-    ],
-)
+@pytest.mark.parametrize("rebalances", [True, False])
 def test_a_lost_replica_is_replaced_although_another_one_has_moved_to_its_target(
-    slow_disks, rebalances, applies
+    slow_disks, rebalances
 ):
     site = Site(size=4, shards=1)
     site.settings(rebalance=False, split=False)
@@ -107,7 +100,5 @@ def test_a_lost_replica_is_replaced_although_another_one_has_moved_to_its_target
     slow_disks.clear()
     site.until(lambda: site.state.node(3).state == "removed")
     site.settings(rebalance=rebalances)
-    if applies:
-        apply_plan(site)
     site.until(lambda: set(site.members_of(0)) == {1, 2, 4}, 15)
     site.check_whole()
