@@ -119,6 +119,18 @@ def _lack_of_room(status: dict[str, Any], late: list[str]) -> str:
     return f"{text} Writes are failing, or about to fail." if failing else text
 
 
+def _lack_of_replicas(status: dict[str, Any]) -> str:
+    """A sentence, with a space before it, if a shard has fewer voters than it should and could have. Older
+    releases do not say how many that is."""
+    wanted = status.get("wanted_replicas", 0)
+    known = [len(shard["replicas"]) for shard in status["shards"] if shard["replicas"]]
+    fewest = min(known, default=wanted)
+    if fewest >= wanted:
+        return ""
+    advice = "" if status.get("job") else " If no job begins, run `quoit ring apply`."
+    return f" A shard has only {fewest} of {wanted} replicas.{advice}"
+
+
 def _with_room(status: dict[str, Any]) -> dict[str, Any]:
     """The status without the nodes whose disks are full."""
     return {**status, "peers": [peer for peer in voting(status) if not peer.get("full")]}
@@ -227,7 +239,8 @@ def sentence(status: dict[str, Any]) -> tuple[bool, str]:
             " Replicas of a removed node have not been replaced yet. That needs as many nodes as "
             "`replication_factor`, and `rebalance` on. If their job was cancelled, run `quoit ring apply`."
         )
-    text += _lack_of_room(status, late)
+    too_few = _lack_of_replicas(status)
+    text += too_few + _lack_of_room(status, late)
     if status.get("rebuilding"):
         text += " This node's data were damaged; it is copying them again from the other replicas."
     if status.get("lost"):
@@ -246,6 +259,7 @@ def sentence(status: dict[str, Any]) -> tuple[bool, str]:
         damaged,
         late,
         lacks_room,
+        too_few,
         status.get("rebuilding"),
         status.get("lost"),
     )

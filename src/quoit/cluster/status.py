@@ -174,6 +174,9 @@ class NodeStatus(msgspec.Struct):
     """The shards to which those slots belong; -1 for slots without a shard."""
     reads_stopped: bool = False
     """With write-all, whether open writes keep this node from reading any shard."""
+    wanted_replicas: int = 0
+    """How many voters each shard should have: `replication_factor`, or the number of nodes that can hold
+    replicas if that is lower. 0 if there is no record."""
 
     @property
     def every_shard(self) -> list[ShardStatus]:

@@ -136,7 +136,8 @@ def test_no_removed_replica_is_restored_while_the_newest_job_is_a_cancelled_one(
     assert "nothing to move" in quoit("ring apply")
     quoit(f"shard remove-replica 0 {min(served.voters(0) - {served.leader(0)})}")
     served.sleep(10)
-    quoit("job wait", "status --check")
+    quoit("job wait")
+    assert dispatch(["status", "--check", "--admin", served.admins[1]]) == 6
     assert len(served.voters(0)) == 2
     quoit("ring apply")
     assert len(served.voters(0)) == 3

@@ -2,8 +2,10 @@
 
 from pathlib import Path
 
+import msgspec
 import pytest
 
+from quoit.cli.health import sentence
 from quoit.cluster.changes import SetState
 from quoit.cluster.state import DEAD, REMOVED
 from quoit.gateways.admin.metrics import StatusCollector
@@ -57,3 +59,26 @@ def test_the_replicas_of_a_node_that_dies_during_its_decommission_are_missing():
 def test_an_alert_wakes_somebody_if_replicas_stay_missing():
     alerts = ALERTS.read_text().split("- alert: ")
     assert any(METRIC in one and "severity: page" in one for one in alerts)
+
+
+@pytest.mark.slow
+def test_the_check_fails_while_a_shard_has_fewer_replicas_than_the_nodes_could_hold():
+    site = Site(size=3, shards=1)
+    site.settings(rebalance=False, split=False)
+    site.until(site.all_well)
+    site.operate("remove-replica", 0, 1 if site.cluster.leader(0) == 3 else 3)
+    site.wait(6)
+    for member in site.cluster.members.values():
+        is_healthy, text = sentence(msgspec.to_builtins(member.status()))
+        assert not is_healthy
+        assert "A shard has only 2 of 3 replicas." in text
+    site.settings(rebalance=True)
+    site.until(site.all_well, 20)
+
+
+@pytest.mark.slow
+def test_the_check_asks_for_no_more_replicas_than_there_are_nodes():
+    site = Site(size=3, shards=1)
+    site.settings(replication_factor=5)
+    site.wait(3)
+    assert site.all_well()
