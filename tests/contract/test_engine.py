@@ -203,6 +203,10 @@ def test_a_flipped_bit_in_a_table_is_an_error_and_never_wrong_data(
         ("IO error: While reading file sequentially: MANIFEST-000005: Input/output error", True),
         ("IO error: While appending to file: data/000008.sst: Input/output error", False),
         ("IO error: While fsync: data/000008.sst: Input/output error", False),
+        # These are the words of musl.
+        ("IO error: While pread offset 0 len 4118: data/000008.sst: I/O error", True),
+        ("IO error: While fsync: data/000008.sst: I/O error", False),
+        ("Corruption: Can't access /000008.sst: IO error: while stat a file: Out of memory", False),
     ],
 )
 def test_a_sector_that_cannot_be_read_is_damage(

@@ -44,6 +44,9 @@ STEP_TABLES = 5
 """How many tables RocksDB compacts at a time on a small disk, besides those of which it needs only a part."""
 _LARGE_STEP_TABLES = 25
 """The same on a large disk. This is RocksDB's default."""
+_EIO_TEXTS = ("Input/output error", "I/O error")
+"""RocksDB reports errors in the words of the C library. These are those of glibc and of musl."""
+_ENOMEM_TEXTS = ("Cannot allocate memory", "Out of memory")
 
 
 class Rocks:
@@ -181,9 +184,10 @@ def translated(error: Exception, what: str) -> WorldFault:
     """Our error for one of RocksDB."""
     text = str(error)
     # Most disks have checksums of their own, so decay usually shows as a failed read.
-    unreadable = "Input/output error" in text and ("While pread" in text or "While read" in text)
+    is_read = "While pread" in text or "While read" in text
+    unreadable = is_read and any(words in text for words in _EIO_TEXTS)
     # RocksDB also speaks of corruption if it cannot find out the size of a table.
-    is_corrupt = "Corruption" in text and "Cannot allocate memory" not in text
+    is_corrupt = "Corruption" in text and not any(words in text for words in _ENOMEM_TEXTS)
     # Treat a missing file like a damaged one.
     if unreadable or is_corrupt or "No such file" in text:
         return EngineDamaged(f"{what}: {' '.join(text.split())}")
