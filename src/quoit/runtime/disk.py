@@ -21,6 +21,7 @@ __all__ = [
     "Shortage",
     "fault",
     "is_io_error",
+    "lacks_room",
     "may_pass",
     "patiently",
     "stop_if_shortage",
@@ -91,6 +92,11 @@ def survived(error: Exception | str) -> str:
 def is_io_error(error: Exception) -> bool:
     """Whether the disk has reported EIO. RocksDB says that only in the text of its errors."""
     return os.strerror(errno.EIO) in str(error)
+
+
+def lacks_room(error: Exception) -> bool:
+    """Whether the disk is full or a limit is reached. RocksDB names limits only in the text of its errors."""
+    return isinstance(error, DiskFull) or any(os.strerror(code) in str(error) for code in _NO_ROOM)
 
 
 def _is_shortage(error: Exception) -> bool:

@@ -10,13 +10,13 @@ from pathlib import Path
 
 import structlog
 
-from quoit.base.errors import DiskFault, DiskFull, EngineDamaged
+from quoit.base.errors import DiskFault, EngineDamaged
 from quoit.base.seams import Disk
 from quoit.base.slots import META_SHARD
 from quoit.data.keys import shard_ranges
 from quoit.quorum.agreement import CONFIG, SPLIT
 from quoit.quorum.members import Members, decode_members
-from quoit.runtime.disk import patiently
+from quoit.runtime.disk import lacks_room, patiently
 from quoit.runtime.gaps import Gap, overlap, without
 from quoit.runtime.manifest import check_manifest
 from quoit.runtime.old_states import are_held, has_ended, held_slots, latest_voters
@@ -49,8 +49,8 @@ logger = structlog.get_logger("quoit")
 
 def newest_own(data: Path) -> dict[bytes, bytes]:
     """The node's own records from the spare copy, with the state records of the damaged engine where these
-    are newer. The copy is not renewed while the disk is nearly full. Raises Shortage and DiskFull, because
-    an outdated copy would let an older log pass for complete."""
+    are newer. The copy is not renewed while the disk is nearly full. Raises Shortage, and DiskFault for a
+    lack of room, because an outdated copy would let an older log pass for complete."""
     own = read_own(data)
 
     def read() -> None:
@@ -63,9 +63,10 @@ def newest_own(data: Path) -> dict[bytes, bytes]:
     try:
         check_manifest(data)
         patiently(read)
-    except DiskFull:
-        raise
-    except (EngineDamaged, DiskFault, OSError):
+    except DiskFault as error:
+        if lacks_room(error):
+            raise
+    except (EngineDamaged, OSError):
         pass
     return own
 

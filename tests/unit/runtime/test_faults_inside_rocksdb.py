@@ -79,6 +79,7 @@ def older_log(place):
         (OPENING + os.strerror(errno.EMFILE), range(100)),
         (READING + os.strerror(errno.EIO), range(1)),
         (os.strerror(errno.ENOSPC), range(1)),
+        (os.strerror(errno.EDQUOT), range(1)),
     ],
 )
 def test_an_older_log_does_not_replace_an_engine_that_can_be_read_later(tmp_path, text, failing):
