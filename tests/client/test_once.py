@@ -20,7 +20,7 @@ from quoit.client.simulated import SimulatedCluster
 from quoit.client.simulated_lines import _Channel
 from quoit.client.testing import MemoryStore
 from quoit.sim.options import Options
-from tests.client.fake import FakeNode
+from tests.client.fake import HANG_UP, FakeNode
 from tests.known_limits import beyond
 
 _LOST_CANCEL = "before Python 3.13, a failing TaskGroup discards a cancellation"
@@ -618,6 +618,26 @@ def test_a_task_gives_up_if_its_key_can_be_watched_but_never_read(is_async: bool
                 with quoit.connect(url) as db:
                     quoit.once(db, 1, lambda tx: tx.incr("count"))
         assert node.names == [b"WATCH", b"GET"] * 10
+
+
+@pytest.mark.parametrize("is_async", [False, True])
+def test_a_task_gives_up_if_each_read_of_a_watched_key_loses_the_connection(is_async: bool) -> None:
+    """That happens if the value is too large for the time-out. The last attempt begins with its DUMP."""
+
+    async def main(url: str) -> None:
+        async with quoit.connect_async(url) as db:
+            await quoit.once(db, 1, lambda tx: tx.get("large"), "large")
+
+    # After these answers, the node claims that the task is done.
+    with closing(FakeNode(*[b"+OK\r\n", b"$-1\r\n", HANG_UP] * 30)) as node:
+        url = f"redis://{node.address}"
+        with pytest.raises(redis.ConnectionError, match="in 10 attempts, a read from tx failed"):
+            if is_async:
+                asyncio.run(main(url))
+            else:
+                with quoit.connect(url) as db:
+                    quoit.once(db, 1, lambda tx: tx.get("large"), "large")
+        assert node.names.count(b"DUMP") == 1
 
 
 async def _fail() -> None:

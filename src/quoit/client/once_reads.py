@@ -21,6 +21,7 @@ from quoit.client.versions import without_decoding
 __all__ = ["Attempts", "Reads", "Turns"]
 
 _logger = logging.getLogger("quoit")
+_DUMP = ("DUMP",)
 _INFO = ("CLIENT", "INFO")
 _RAW = {NEVER_DECODE: True}
 _BREAKS_MAX = 10
@@ -155,8 +156,9 @@ class Reads:
             self._tx.explicit_transaction = has_begun
 
     def dump(self, keys: tuple[str | bytes, ...]) -> list[Any] | None:
-        """The values of keys of any type, or None if the user lacks the right."""
-        with suppress(redis.ResponseError):
+        """The values of keys of any type, or None if the user lacks the right. A lost connection counts for
+        the limit of attempts, because a large value may cause that every time."""
+        with suppress(redis.ResponseError), self._observing(_DUMP):
             return [self.now("DUMP", key, **_RAW) for key in keys]
         return None
 
@@ -307,7 +309,11 @@ class Turns(Reads):
 
     async def dump_async(self, keys: tuple[str | bytes, ...]) -> list[Any] | None:
         """Like `dump`."""
-        with suppress(redis.ResponseError), without_decoding(self._tx.connection):
+        with (
+            suppress(redis.ResponseError),
+            self._observing(_DUMP),
+            without_decoding(self._tx.connection),
+        ):
             return [await self.now("DUMP", key, **_RAW) for key in keys]
         return None
 
