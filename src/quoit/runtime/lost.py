@@ -90,7 +90,8 @@ class Loss:
 
     number  the N of its directory
     gaps    in order. They do not overlap
-    old     the damaged engine; None if it cannot be opened. Then everything in the gaps counts as lost
+    old     the damaged engine; None if it cannot be opened. Then everything in the gaps counts as lost. So
+            does a key whose read fails, for example because RocksDB cannot open a table that it now needs
     marks   keys in the gaps that were deleted since
     newest  (first slot, last slot, newest generation at that time) of each shard
     """
@@ -119,7 +120,7 @@ class Loss:
             return True
         try:
             return self.old.get(key) is not None and can_seek(self.old, key)
-        except Corruption:
+        except (Corruption, DiskFault):
             return True
 
     def needs_mark(self, key: bytes) -> bool:
@@ -150,7 +151,7 @@ class Loss:
             return True
         try:
             return any(self.covers(page) and can_seek(old, page) for page, _ in old.scan(low, high))
-        except Corruption:
+        except (Corruption, DiskFault):
             return True
 
     def cut(self, low: bytes, high: bytes) -> bool:

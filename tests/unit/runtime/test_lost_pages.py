@@ -1,5 +1,6 @@
 """Which missing pages of large values count as lost after a salvage."""
 
+import random
 import shutil
 from contextlib import closing
 from pathlib import Path
@@ -175,3 +176,32 @@ def test_erasure_removes_the_names_of_keys_that_were_created_after_a_loss(tmp_pa
     with opened(tmp_path) as engine:
         engine.erase()
         assert not [key for key, _ in engine.scan(b"", b"z") if b"session:" in key]
+
+
+@pytest.mark.slow
+def test_a_kept_table_that_cannot_be_opened_does_not_stop_the_node(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """RocksDB opens about 36 tables at the start, and the others when a read needs them. A link to itself
+    stands for a bad inode or a lack of descriptors."""
+    for name in ("_SMALL_TABLE_BYTES", "_TABLE_BYTES"):
+        monkeypatch.setattr(f"quoit.storage.rocks.{name}", 4096)
+    prefix, value = generation_prefix(KEY, 10), random.Random(1).randbytes(5000)
+    pages = [prefix + number.to_bytes(5, "big") for number in range(160)]
+    with opened(tmp_path) as engine:
+        state = encode_state(ShardState(seq=11, slot_high=16383))
+        engine.fill({state_key(0): state, **dict.fromkeys(pages, value)})
+        engine.erase()
+    table = sorted((tmp_path / "data").glob("*.sst"))[40]
+    lose_first_block(tmp_path, table)
+    with opened(tmp_path) as engine:
+        (page,) = [one for one in pages if engine.get(one) is None]
+        kept = kept_at(tmp_path, 1) / table.name
+        kept.unlink()
+        kept.symlink_to(kept)
+        with pytest.raises(CommandError, match="LOST"):
+            engine.read(page)
+        with pytest.raises(CommandError, match="LOST"):
+            engine.walk(prefix, prefix_end(prefix))
+        engine.write([([], {page: None})])
+        assert engine.read(page) is None
