@@ -9,13 +9,18 @@ from quoit.backup.place import open_place
 from quoit.base.errors import DiskFault
 from quoit.cluster.state import ClusterState
 from quoit.runtime.alone import open_log
+from quoit.runtime.own_records import log_has_all, read_log
+from quoit.runtime.spares import OWN_RANGES
 from quoit.storage.log import Log
+from quoit.storage.memory import MemoryEngine
+from tests.known_limits import beyond
 from tests.unit.node.backups.test_feed import Consumer
 from tests.unit.node.backups.test_history import back_up, end, restorable, state, values, write
 from tests.unit.node.backups.test_old_segments import restart
 from tests.unit.node.backups.test_restored_feed import compact
 from tests.unit.node.damage.test_later_writes import Store
 from tests.unit.node.damage.test_unserved import LOWER, UPPER
+from tests.unit.node.harness import Client
 from tests.unit.node.splits.test_splitting import merge, split
 
 
@@ -78,6 +83,29 @@ def test_the_id_of_a_lost_tail_is_gone_although_the_clock_is_behind() -> None:
     consumer.read_all()
     store.repair(lost)
     store.ask("SET", "new", "1")
+    assert is_gone(consumer)
+
+
+@pytest.mark.parametrize(
+    "back_ms", [0, beyond("only the engine has the moment at which the old history ended", 60_000)]
+)
+def test_an_old_id_is_gone_if_the_first_start_replays_the_whole_repaired_log(back_ms: int) -> None:
+    """A salvage begins with an empty engine if the log has everything (runtime/quarantine.py)."""
+    store = Store()
+    cluster, disk = store.cluster, store.cluster.disks[1]
+    lost = store.lose("SET", "undone", "1")
+    store.ask("SET", "later", "1")
+    consumer = Consumer(cluster)
+    consumer.read_all()
+    store.damage(lost)
+    open_log(disk, store.config, store.engine, "here", 1 << 22, accept_loss=True)[0].close()
+    disk.kill()
+    if log_has_all(read_log(disk), 1, dict(store.engine.scan(*OWN_RANGES[0]))):
+        cluster.engines[1] = MemoryEngine()
+    cluster.clock.wall_shift_ms -= back_ms
+    cluster.start(1)
+    cluster.settle()
+    Client(cluster, 1).ask("SET", "new", "1")
     assert is_gone(consumer)
 
 
