@@ -300,7 +300,7 @@ def find_losses(directory: Path) -> tuple[list[Loss], str]:
             continue  # Nothing was lost.
         reason, gaps = note
         old = None
-        with contextlib.suppress(Corruption, DiskFault, Shortage):
+        with contextlib.suppress(Corruption, DiskFault, OSError, Shortage):
             # These files stay on a disk that has damaged them once already. An earlier manifest may lack
             # the table with the bad block.
             check_manifest(kept, must_be_newest=True)

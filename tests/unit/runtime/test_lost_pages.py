@@ -1,5 +1,7 @@
 """Which missing pages of large values count as lost after a salvage."""
 
+import errno
+import os
 import random
 import shutil
 from contextlib import closing
@@ -205,3 +207,31 @@ def test_a_kept_table_that_cannot_be_opened_does_not_stop_the_node(
             engine.walk(prefix, prefix_end(prefix))
         engine.write([([], {page: None})])
         assert engine.read(page) is None
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("is_table", [True, False], ids=["table", "directory"])
+def test_a_bad_inode_among_the_kept_files_does_not_prevent_a_start(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_table: bool
+) -> None:
+    table = add_table(tmp_path, 0, ShardState(seq=11, slot_high=16383), PAGES)
+    add_table(tmp_path, 0, ShardState(seq=12, slot_high=16383), [KEY])
+    lose_first_block(tmp_path, table)
+    bad = kept_at(tmp_path, 1) / (table.name if is_table else "")
+
+    def failing(real):
+        def call(path, *args, **named):
+            if Path(path).is_relative_to(bad):
+                raise OSError(errno.EIO, os.strerror(errno.EIO))
+            return real(path, *args, **named)
+
+        return call
+
+    with monkeypatch.context() as patch:
+        patch.setattr("quoit.runtime.disk._READ_PAUSES_S", ())
+        for name in ("stat", "iterdir"):
+            patch.setattr(Path, name, failing(getattr(Path, name)))
+        with opened(tmp_path) as engine:
+            assert engine.read(KEY) == b"p"
+            with pytest.raises(CommandError, match="LOST"):
+                engine.read(PAGES[0])
