@@ -640,6 +640,38 @@ def test_a_task_gives_up_if_each_read_of_a_watched_key_loses_the_connection(is_a
         assert node.names.count(b"DUMP") == 1
 
 
+@pytest.mark.parametrize("is_async", [False, True])
+@pytest.mark.parametrize("watches", [(), ("count",)])
+def test_a_task_gives_up_if_each_commit_is_lost_on_its_way(
+    monkeypatch: pytest.MonkeyPatch, is_async: bool, watches: tuple[str, ...]
+) -> None:
+    """The client sends it again, and the node answers as after a conflict, because the WATCH is gone."""
+    cluster, send = SimulatedCluster(nodes=1), _Channel.sendall
+    calls: list[int] = []
+    lost: list[int] = []
+
+    def sendall(channel: _Channel, data: bytes) -> None:
+        if b"EXEC" in data and len(lost) < min(len(calls), 30):
+            lost.append(1)
+            channel.pipe.close()
+        else:
+            send(channel, data)
+
+    def writes(tx: Any) -> None:
+        calls.append(1)
+        if watches:
+            tx.multi()
+        tx.incr("count")
+
+    monkeypatch.setattr(_Channel, "sendall", sendall)
+    with pytest.raises(redis.ConnectionError, match="not committed in 10 attempts"):
+        if is_async:
+            asyncio.run(quoit.once(cluster.async_client(), 1, writes, *watches))
+        else:
+            quoit.once(cluster.client(), 1, writes, *watches)
+    assert (len(calls), cluster.client().exists("count", "once:1")) == (10, 0)
+
+
 async def _fail() -> None:
     raise KeyError
 

@@ -70,6 +70,7 @@ class Numbers:
     _began_s   when they were sent first; _age_ms: how long ago that was at the latest `claim`
     _lead_s    how far the wall clock was ahead of the monotonic one then. That grows while the machine sleeps
     _resent_s  when they were last sent again
+    repetitions  how often the connection has sent commands again that were in doubt
     waits      whether that is a blocking command; waited_s: how long it had waited when its connection broke
     _since_s   when that wait began: at the first attempt, or at the end of the previous wait
     blocks_s   how long they may block if they are a pipeline with writes. That also counts for `waited_s`,
@@ -86,12 +87,12 @@ class Numbers:
     __slots__ = (
         "_age_ms", "_began_s", "_count", "_depth", "_due_s", "_first", "_keeps_name", "_lead_s", "_left",
         "_name", "_next", "_pause_s", "_resent_s", "_since_s", "_used_s", "_was_idle", "_watched", "_writes",
-        "blocks_s", "busy", "doubt", "is_answered", "is_past_write", "is_shared", "known", "owed", "sends",
-        "skips", "wait_ms", "waited_s", "waits",
+        "blocks_s", "busy", "doubt", "is_answered", "is_past_write", "is_shared", "known", "owed",
+        "repetitions", "sends", "skips", "wait_ms", "waited_s", "waits",
     )  # fmt: skip
 
     def __init__(self) -> None:
-        self.wait_ms = 0
+        self.wait_ms = self.repetitions = 0
         self.blocks_s = 0.0
         self.is_answered = self.is_past_write = self.is_shared = False
         self.rename()
@@ -147,6 +148,7 @@ class Numbers:
             self._lead_s = self._used_s - self._began_s
         else:
             self._resent_s = real_s()
+            self.repetitions += 1
 
     def note_write(self, *, is_alone: bool) -> None:
         """The commands of `begin` include a write. It `is_alone` if it follows no unanswered command."""

@@ -118,7 +118,7 @@ def commit_if(
                             return False
                 if reads.has_new_socket and watches:
                     _check_unchanged(before, before and reads.watch_again(watches))
-                with attempts.committing():
+                with attempts.committing(tx):
                     tx.set(key, new, ex=keep_s).execute()
             except redis.WatchError as error:
                 attempts.end(error)
@@ -173,7 +173,7 @@ async def commit_if_async(
                 if turns.has_new_socket and watches:
                     _check_unchanged(before, before and await turns.watch_again_async(watches))
                 turns.queue_key(key, new, keep_s)
-                with attempts.committing():
+                with attempts.committing(tx):
                     await tx.execute()
             except redis.WatchError as error:
                 attempts.end(error)

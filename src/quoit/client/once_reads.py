@@ -82,18 +82,25 @@ class Attempts:
             self._failure = error
 
     @contextmanager
-    def committing(self) -> Iterator[None]:
+    def committing(self, tx: Any) -> Iterator[None]:
         """For the EXEC. redis-py raises WatchError as well if that loses the connection or finds no leader,
         which can happen every time although the watched keys can be read."""
+        connection = _unwrapped(tx.connection)
+        repetitions = _repetitions(connection)
         try:
             yield
         except redis.WatchError as error:
             if _CONFLICT not in str(error):
                 self._commit = error.__context__ or error
                 self.note_failure(error)
-            else:
-                self._had_conflict = True
-            raise
+                raise
+            self._had_conflict = True
+            if _repetitions(connection) == repetitions:
+                raise
+            # A repeated EXEC has no WATCH any more, so the node answers as after a conflict.
+            self._commit = lost = redis.WatchError("the commit lost its connection or its leader")
+            self.note_failure(lost)
+            raise lost from error
 
     @property
     def is_last(self) -> bool:
@@ -388,6 +395,11 @@ def _socket(connection: Any) -> object:
     """What a connection of either kind sends to, or None if it is closed."""
     connection = _unwrapped(connection)
     return getattr(connection, "_sock", None) or getattr(connection, "_writer", None)
+
+
+def _repetitions(connection: Any) -> int:
+    """How often the connection has repeated a write. Plain redis-py repeats no transaction with a WATCH."""
+    return connection.numbers.repetitions if isinstance(connection, Rule) else 0
 
 
 def _has_select(commands: list[Any]) -> bool:
