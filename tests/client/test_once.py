@@ -672,6 +672,43 @@ def test_a_task_gives_up_if_each_commit_is_lost_on_its_way(
     assert (len(calls), cluster.client().exists("count", "once:1")) == (10, 0)
 
 
+@pytest.mark.parametrize("is_async", [False, True])
+def test_a_task_gives_up_if_another_transaction_in_it_always_loses_its_connection(
+    is_async: bool,
+) -> None:
+    """redis-py raises WatchError for that, although there is no conflict."""
+    cluster = SimulatedCluster(nodes=1)
+
+    def writes(tx: Any) -> None:
+        with quoit.connect(url) as other, other.pipeline() as reads:
+            reads.watch("price")
+            reads.get("price")
+
+    async def writes_async(tx: Any) -> None:
+        async with quoit.connect_async(url) as other, other.pipeline() as reads:
+            await reads.watch("price")
+            await reads.get("price")
+
+    with closing(FakeNode(*[b"+OK\r\n", b"-LOADING not yet\r\n"] * 20)) as node:
+        url = f"redis://{node.address}"
+        with pytest.raises(redis.ConnectionError, match="in 10 attempts"):
+            if is_async:
+                asyncio.run(quoit.once(cluster.async_client(), 1, writes_async))
+            else:
+                quoit.once(cluster.client(), 1, writes)
+        assert node.names == [b"WATCH", b"GET"] * 10
+
+
+def test_a_task_may_ask_for_any_number_of_attempts(quoit_memory: MemoryStore) -> None:
+    refusals = [redis.WatchError("not yet") for _ in range(20)]
+
+    def writes(tx: Any) -> None:
+        if refusals:
+            raise refusals.pop()
+
+    assert quoit.once(quoit_memory.client(), 1, writes)
+
+
 async def _fail() -> None:
     raise KeyError
 

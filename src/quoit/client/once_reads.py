@@ -31,6 +31,8 @@ _LATE_EVERY = 4
 longer, so it loses against rivals for the same keys. It also raises no error if its key's shard is down."""
 _CONFLICT = "Watched variable changed"
 """What a WatchError of redis-py says if the connection is not its reason."""
+_LOST = re.compile("while watching one or more keys|; begin it again$")
+"""What it says, or one of rule.py, if the connection is the reason."""
 
 
 class Attempts:
@@ -117,6 +119,9 @@ class Attempts:
                 f"the task's key could not be read in {_BREAKS_MAX} attempts in a row, and it is safe to try "
                 f"again later: {cause}"
             ) from cause
+        if self._begun == self._number and _LOST.search(str(reason)):
+            # The task may have a transaction of its own, on another connection.
+            self.note_failure(reason)
         self._number += 1
         self._breaks += self._failure is not None and _CONFLICT not in str(reason)
 
