@@ -158,8 +158,11 @@ class Guard:
         if credentials is None and not self._logins.is_open:
             raise Wrong(_unauthenticated())
         name, password = credentials or (DEFAULT, b"")
-        await self._check(request, name, password, _unauthenticated())
-        return name
+        while True:
+            proven = await self._check(request, name, password, _unauthenticated())
+            # Another user may get the name between the end of the check and this coroutine's next turn.
+            if self._logins.user(name) == proven:
+                return name
 
     async def _check(
         self, request: web.Request, name: str, password: bytes, refusal: web.Response

@@ -1,6 +1,7 @@
 """The limits of sessions, and what the guard allows at a port that other machines can reach."""
 
 import asyncio
+import base64
 from types import SimpleNamespace
 
 import pytest
@@ -13,7 +14,7 @@ from quoit.gateways.admin.relay import Relay
 from quoit.gateways.admin.sessions import LIFE_S, Sessions
 from quoit.gateways.admin.trust import Trust
 from quoit.gateways.logins import Logins
-from quoit.gateways.passwords import at_once
+from quoit.gateways.passwords import at_once, hashed_modifiers
 
 
 def guard_of(logins):
@@ -74,3 +75,25 @@ def test_a_site_that_points_its_name_to_a_node_without_a_password_gets_nothing()
         assert status(guard, "POST", "/v1/settings", **page) == expected
         assert status(guard, "GET", "/v1/keys", Host=host) == expected
         assert status(guard, "POST", "/v1/settings", Host=host) == 200
+
+
+@pytest.mark.parametrize(("password", "expected"), [("new", 401), ("old", 200)])
+def test_a_password_does_not_count_for_a_user_who_is_replaced_as_its_check_ends(password, expected):
+    """A node that catches up can get the deletion and the new user in the same pass of its event loop."""
+
+    def shop(password):
+        (hashed,) = hashed_modifiers([f">{password}"], ())
+        return {"shop": User(True, False, (hashed[1:],), (EVERYTHING,))}
+
+    records = [{}, shop(password)]
+
+    def offload(work, done):
+        loop = asyncio.get_running_loop()
+        loop.call_soon(done, work())
+        while records:
+            loop.call_soon(logins.replace, records.pop(0))
+
+    logins = Logins(b"pw", offload)
+    logins.replace(shop("old"))
+    basic = f"Basic {base64.b64encode(b'shop:old').decode()}"
+    assert status(guard_of(logins), "GET", "/v1/keys", Authorization=basic) == expected
