@@ -1,11 +1,16 @@
 """A job gives up an unreachable voter only if the shard keeps enough others, whatever its plan assumed."""
 
+import pytest
+
 from quoit.cluster.changes import BeginJob, SetState
 from quoit.cluster.decide import cancel_job, decide
 from quoit.cluster.observed import fingerprint
 from quoit.cluster.state import DECOMMISSIONING, Job, Step
 from quoit.quorum.members import Members
+from tests.known_limits import beyond
+from tests.unit.cluster.site import Site
 from tests.unit.cluster.test_decide import after, look, record, replace, seen_as
+from tests.unit.node.harness import Client
 
 
 def without_node_3(state, voters):
@@ -56,3 +61,35 @@ def test_a_lost_voter_waits_for_a_later_step_that_brings_the_missing_replica():
     seen = without_node_3(state, (1, 2, 3))
     assert decide(state, seen).change is None
     assert requests(state, seen) == [("add-replica", 4, 0)]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "is_interrupted", [False, beyond("the lost voter stays until the full node has a copy", True)]
+)
+def test_a_shard_survives_another_failure_once_its_lost_voter_has_a_replacement(is_interrupted):
+    site = Site(5, shards=1, segment_bytes=1 << 18)
+    cluster = site.cluster
+    site.settings(rebalance=False, split=False)
+    site.join(4)
+    site.join(5)
+    site.wait(3)
+    cluster.disks[5].full()
+    site.wait(2)
+    site.settings(replication_factor=4)
+    site.wait(3)
+    cluster.stop(3)
+    site.wait(4)
+    site.insist("decommission", "n3")
+    site.until(lambda: 4 in cluster.nodes[cluster.leader(0)].replicas[0].core.members.voters, 20)
+    if is_interrupted:
+        leader = cluster.leader(0)
+        cluster.stop(leader)
+        cluster.start(leader)
+    site.wait(10)
+    cluster.stop(4)
+    site.wait(4)
+    client = Client(cluster, 1)
+    ticket = client.send("SET", "a", "1")
+    site.wait(3)
+    assert client.replies.get(ticket) == b"+OK\r\n"
