@@ -67,17 +67,14 @@ def test_a_task_counts_as_done_without_the_work_that_it_returns(quoit_memory: Me
         coroutine.close()
 
 
-def test_a_consumer_commits_nothing_while_its_offset_is_empty(
-    quoit_cluster: SimulatedCluster,
-) -> None:
+def test_an_empty_offset_counts_as_none(quoit_cluster: SimulatedCluster) -> None:
     db = quoit_cluster.client()
-    db.mset({"orders:1": 1, "changes:sum": ""})
+    db.mset({"orders:1": 1, "changes:sum": "", "changes:new": ""})
     consumer = quoit.changes(db, "orders:*", name="sum", block=False)
-    for _ in range(3):
-        assert not next(consumer).commit(lambda tx: tx.incr("sum"))
-    db.delete("changes:sum")
-    assert [one.commit(lambda tx: tx.incr("sum")) for one in consumer] == [True]
-    assert db.get("sum") == b"1"
+    assert next(consumer).commit(lambda tx: tx.incr("sum"))
+    assert not list(consumer) and db.get("sum") == b"1"
+    assert not list(quoit.changes(db, "orders:*", name="new", start="$", block=False))
+    assert db.get("changes:new")
 
 
 @pytest.mark.parametrize(("is_stopped", "total"), [(True, b"11"), (False, b"10")])

@@ -89,7 +89,7 @@ class Changes:
               never be empty
     _start    where to go on if the store has no offset. FLUSHDB deletes it, so this follows the offset
     _present  the ID that the node has given for `+`, or None. Asking again would skip the changes since then
-    _stored   the offset in the store, as far as this consumer knows
+    _stored   the offset in the store, as far as this consumer knows. An empty one counts as none
     _after    the ID behind which to read; None if the offset has to be read first
     _may_lag  whether the client's `max_age` could show an offset from before this consumer
     _entries  (ID, fields) that were read and not handed out yet. No fields if the filters refuse the key
@@ -240,9 +240,9 @@ class Changes:
     def _resume(self, stored: str | bytes | None) -> None:
         with self._lock:
             if self._after is None:  # Another thread or task may have been faster.
-                self._stored, self._handed = _text(stored) if stored else None, None
+                self._stored, self._handed = None if stored is None else _text(stored), None
                 self._after = self._start = self._stored or self._start
-                if self._stored is None and self._start == self._present:
+                if not self._stored and self._start == self._present:
                     # A successor with this name has to begin there, too.
                     self._entries.append((self._start, {"progress": ""}))
 
@@ -297,7 +297,7 @@ class Changes:
         """Raise the error, unless another consumer has got further meanwhile."""
         if not str(error).startswith("GONE"):
             raise error
-        if (_text(stored) if stored else None) == self._stored:
+        if _text(stored or "") == (self._stored or ""):
             advice = (
                 "; `start` counts only after you have deleted the key changes:NAME"
                 if stored

@@ -200,4 +200,4 @@ def _begin(tx: Any) -> None:
 
 
 def _equals(stored: str | bytes | None, value: str | None) -> bool:
-    return stored == (value.encode() if value and isinstance(stored, bytes) else value)
+    return stored == (value.encode() if value is not None and isinstance(stored, bytes) else value)
