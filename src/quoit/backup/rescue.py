@@ -1,6 +1,5 @@
 """Builds the directory of a new store from those of a cluster's remaining nodes, whose data it only reads."""
 
-import os
 from collections.abc import Iterator
 from contextlib import ExitStack, closing
 from itertools import permutations
@@ -27,7 +26,7 @@ from quoit.runtime.manifest import check_current, check_manifest
 from quoit.runtime.newest_tables import before_torn_record, has_marked_replica
 from quoit.runtime.nodes_file import ClusterView, config_of, read_view, view_file
 from quoit.runtime.own_records import is_behind, read_log
-from quoit.runtime.paths import matching, may_exist
+from quoit.runtime.paths import matching, may_exist, unambiguous
 from quoit.runtime.quarantine import lacks_salvaged_data
 from quoit.runtime.record_file import read_record
 from quoit.runtime.sealed_directory import is_encrypted, is_sealed
@@ -73,7 +72,7 @@ def rescue(
 ) -> Rescued:
     """Build the store in a directory that is empty or missing. Raises QuoitError or OSError, and then the
     directory is as it was, except after NotDurable."""
-    sources = [_unambiguous(one) for one in sources]
+    sources = [unambiguous(one) for one in sources]
     paths = list({path.resolve(): path for one in sources for path in _nodes_in(one)}.values())
     views = [_view(path) for path in paths]
     for path, view in zip(paths, views, strict=True):
@@ -108,13 +107,6 @@ def rescue(
         share.newest_ms = max(share.newest_ms, replica.stamp_ms)
     was_encrypted = any(map(is_encrypted, paths)) and not is_encrypted(directory)
     return Rescued(keys, list(shares.values()), losses, not record.settings.plain, was_encrypted)
-
-
-def _unambiguous(path: Path) -> Path:
-    """`path`, or its real form if `..` follows a symbolic link. RealDisk does not follow such a link, so the
-    log would come from another directory than the engine."""
-    real = os.path.realpath(path)
-    return path if os.path.realpath(os.path.abspath(path)) == real else Path(real)
 
 
 def _nodes_in(path: Path) -> list[Path]:

@@ -13,7 +13,7 @@ import typer
 
 from quoit.base.errors import BadRequest, Corruption, DataLost, DiskFault, EngineDamaged, QuoitError
 from quoit.cli.shared import CONFLICT, FAILED, NOT_FOUND, fail, new_app, print_json, run_app
-from quoit.runtime.paths import exists, expanded, may_exist
+from quoit.runtime.paths import exists, expanded, may_exist, unambiguous
 
 if TYPE_CHECKING:
     from quoit.runtime.partial_flush import Versions
@@ -63,7 +63,7 @@ def repair(
     A node with peers needs no repair. Start it, and the others bring it up to date."""
     from quoit.runtime.process import private_files
 
-    directory = Path(expanded(str(directory)))
+    directory = unambiguous(Path(expanded(str(directory))))
     owned = _view_file(directory)
     if owned is None:
         from quoit.runtime.sealed_directory import why_no_node

@@ -18,6 +18,7 @@ __all__ = [
     "matching",
     "may_exist",
     "status_of",
+    "unambiguous",
     "unused_path",
 ]
 
@@ -28,6 +29,13 @@ def expanded(path: str) -> str:
 
     Earlier releases created a directory called `~`, and what is stored there stays in use."""
     return path if os.path.exists(path) else os.path.expanduser(path)
+
+
+def unambiguous(path: Path) -> Path:
+    """`path`, or its real form if `..` follows a symbolic link. RealDisk does not follow such a link, so the
+    log would come from another directory than the engine."""
+    real = os.path.realpath(path)
+    return path if os.path.realpath(os.path.abspath(path)) == real else Path(real)
 
 
 def status_of(path: Path) -> os.stat_result | None:

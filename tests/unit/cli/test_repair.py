@@ -335,3 +335,13 @@ def test_the_old_files_are_durable_before_a_repair_changes_the_log(
     kept = directory / "before-repair"
     paths = [directory, kept, *kept.rglob("*")]
     assert [path for path in paths if path.stat().st_ino not in synced] == []
+
+
+@pytest.mark.slow
+def test_a_repair_follows_a_link_before_two_dots(
+    directory: Path, tmp_path_factory: pytest.TempPathFactory
+) -> None:
+    elsewhere = tmp_path_factory.mktemp("elsewhere")
+    (elsewhere / "link").symlink_to(directory / "log")
+    assert main.dispatch(["repair", f"{elsewhere}/link/.."]) == 0
+    assert [one.name for one in elsewhere.iterdir()] == ["link"]
