@@ -21,7 +21,7 @@ from quoit.gateways.admin.access import host_is_address, host_is_local
 from quoit.gateways.admin.answers import Wrong, error, not_from_a_page
 from quoit.gateways.admin.audit import USER
 from quoit.gateways.admin.browsers import is_browser, is_console, is_foreign
-from quoit.gateways.admin.log_in import await_users, checked
+from quoit.gateways.admin.log_in import await_users, checked_user
 from quoit.gateways.admin.nodes import proven_join
 from quoit.gateways.admin.relay import Relay
 from quoit.gateways.admin.sessions import Sessions, token_of
@@ -167,12 +167,12 @@ class Guard:
     async def _check(
         self, request: web.Request, name: str, password: bytes, refusal: web.Response
     ) -> User | None:
-        """The user as it was when the check that succeeded began. Raises Wrong."""
+        """The user as it was when the password proved right. Raises Wrong."""
         logins, address = self._logins, request.remote or ""
-        user, result = logins.user(name), await checked(logins, name, password, address)
+        user, result = await checked_user(logins, name, password, address)
         if result != RIGHT and logins.expects_news():
             await await_users(logins)
-            user, result = logins.user(name), await checked(logins, name, password, address)
+            user, result = await checked_user(logins, name, password, address)
         if result == FAILED:
             raise Wrong(error(503, "NOT_YET", "this node could not check the password; try again"))
         if result != RIGHT:

@@ -2,11 +2,11 @@
 
 import asyncio
 
-from quoit.data.users import DEFAULT
+from quoit.data.users import DEFAULT, User
 from quoit.gateways.logins import Logins
 from quoit.gateways.passwords import RIGHT
 
-__all__ = ["await_users", "checked", "setting_is_ignored"]
+__all__ = ["await_users", "checked", "checked_user", "setting_is_ignored"]
 
 _LOOK_S, _LOOKS = 0.05, 20
 """Together, half the time that the `quoit` command waits for an answer. It must still learn that its
@@ -15,10 +15,21 @@ password is wrong if the node has no quorum."""
 
 async def checked(logins: Logins, name: str, password: bytes, address: str) -> int:
     """A result of passwords.py."""
-    result: asyncio.Future[int] = asyncio.get_running_loop().create_future()
-    logins.check(name, password, address, result.set_result)
+    _, result = await checked_user(logins, name, password, address)
+    return result
+
+
+async def checked_user(
+    logins: Logins, name: str, password: bytes, address: str
+) -> tuple[User | None, int]:
+    """The user for whom a result of passwords.py holds, and that result. A check begins again if its user
+    changes, so this is the user at its end."""
+    found: asyncio.Future[tuple[User | None, int]] = asyncio.get_running_loop().create_future()
+    logins.check(
+        name, password, address, lambda result: found.set_result((logins.user(name), result))
+    )
     # A caller that is cancelled must leave the future to the check.
-    return await asyncio.shield(result)
+    return await asyncio.shield(found)
 
 
 async def await_users(logins: Logins) -> None:

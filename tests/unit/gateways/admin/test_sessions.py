@@ -97,3 +97,24 @@ def test_a_password_does_not_count_for_a_user_who_is_replaced_as_its_check_ends(
     logins.replace(shop("old"))
     basic = f"Basic {base64.b64encode(b'shop:old').decode()}"
     assert status(guard_of(logins), "GET", "/v1/keys", Authorization=basic) == expected
+
+
+def test_a_password_that_is_added_and_removed_during_its_check_opens_no_session():
+    """The check begins again with the added password. At its end, the user is as it was at the start."""
+    old, new = (one[1:] for one in hashed_modifiers([">old", ">new"], ()))
+    before = {"shop": User(True, False, (old,), (EVERYTHING,))}
+    between = {"shop": User(True, False, (old, new), (EVERYTHING,))}
+    records = [between, before]
+
+    def offload(work, done):
+        loop, record = asyncio.get_running_loop(), records.pop(0)
+        if record is between:
+            logins.replace(record)
+        loop.call_soon(done, work())
+        loop.call_soon(logins.replace, record)
+
+    logins = Logins(b"pw", offload)
+    logins.replace(before)
+    log_in = guard_of(logins).log_in(make_mocked_request("POST", "/v1/session"), "shop", b"new")
+    with pytest.raises(Wrong):
+        asyncio.run(log_in)
