@@ -61,6 +61,9 @@ def _gets_only_chosen(core: Core, peer: NodeId) -> bool:
     voters = core.members.voters
     if core.config.quorum != "all" or peer in voters:
         return False
+    if not core.is_voter(peer):
+        # A voter that an open change adds may know that the change is chosen, and so may heal this leader.
+        voters = tuple(voter for group, _ in core.groups for voter in group)
     return any(core.reached(voter) < core.term_start for voter in voters if voter != core.id)
 
 
