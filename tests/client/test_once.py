@@ -2,6 +2,7 @@
 
 import asyncio
 import sys
+import time
 import uuid
 from contextlib import closing, nullcontext, suppress
 from pathlib import Path
@@ -601,23 +602,34 @@ def test_a_task_does_not_give_up_if_it_was_committed_during_its_last_attempt() -
 
 
 @pytest.mark.parametrize("is_async", [False, True])
-def test_a_task_gives_up_if_its_key_can_be_watched_but_never_read(is_async: bool) -> None:
+@pytest.mark.parametrize("has_wait", [False, True])
+def test_a_task_whose_key_can_be_watched_but_not_read_pauses_until_wait_is_over(
+    has_wait: bool, is_async: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """A Redis server answers so while it loads its data."""
 
-    async def main(url: str) -> None:
+    async def main(url: str) -> bool:
         async with quoit.connect_async(url) as db:
-            await quoit.once(db, 1, lambda tx: tx.incr("count"))
+            return await quoit.once(db, 1, lambda tx: tx.incr("count"))
+
+    def call(url: str) -> bool:
+        if is_async:
+            return asyncio.run(main(url))
+        with quoit.connect(url) as db:
+            return quoit.once(db, 1, lambda tx: tx.incr("count"))
 
     # After these answers, the node claims that the task is done.
-    with closing(FakeNode(*[b"+OK\r\n", b"-LOADING not yet\r\n"] * 20)) as node:
-        url = f"redis://{node.address}"
-        with pytest.raises(redis.ConnectionError, match="10 attempts in a row"):
-            if is_async:
-                asyncio.run(main(url))
-            else:
-                with quoit.connect(url) as db:
-                    quoit.once(db, 1, lambda tx: tx.incr("count"))
-        assert node.names == [b"WATCH", b"GET"] * 10
+    with closing(FakeNode(*[b"+OK\r\n", b"-LOADING not yet\r\n"] * 12)) as node:
+        # Each attempt takes six seconds.
+        monkeypatch.setattr("quoit.client.once_reads.real_s", lambda: 3 * len(node.names))
+        if has_wait:
+            with pytest.raises(redis.ConnectionError, match="could not be read for 60 s"):
+                call(f"redis://{node.address}?wait=60")
+            assert node.names == [b"WATCH", b"GET"] * 11
+        else:
+            began_s = time.monotonic()
+            assert not call(f"redis://{node.address}")
+            assert time.monotonic() - began_s >= 0.25
 
 
 @pytest.mark.parametrize("is_async", [False, True])

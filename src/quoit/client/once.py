@@ -1,8 +1,10 @@
 """Writes that take effect once, however often a task is delivered. They commit together with a key that has
 the task's id, in one MULTI that watches this key."""
 
+import asyncio
 import inspect
 import logging
+import time
 from collections.abc import Callable, Coroutine
 from typing import Any, overload
 
@@ -121,7 +123,8 @@ def commit_if(
                 with attempts.committing(tx):
                     tx.set(key, new, ex=keep_s).execute()
             except redis.WatchError as error:
-                attempts.end(error)
+                if pause_s := attempts.end(error, db):
+                    time.sleep(pause_s)
                 continue
             return True
 
@@ -176,7 +179,8 @@ async def commit_if_async(
                 with attempts.committing(tx):
                     await tx.execute()
             except redis.WatchError as error:
-                attempts.end(error)
+                if pause_s := attempts.end(error, db):
+                    await asyncio.sleep(pause_s)
                 continue
             return True
 

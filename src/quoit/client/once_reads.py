@@ -13,6 +13,8 @@ import redis
 import redis.asyncio
 from redis.client import NEVER_DECODE
 
+from quoit.client.clock import real_s
+from quoit.client.errors import in_seconds
 from quoit.client.kinds import name_of
 from quoit.client.plain_cache import uncached
 from quoit.client.rule import Rule
@@ -26,6 +28,8 @@ _INFO = ("CLIENT", "INFO")
 _RAW = {NEVER_DECODE: True}
 _BREAKS_MAX = 10
 """How many attempts may lose their connection. A task that causes this may do so every time."""
+_PAUSE_S = 0.1
+"""The time between attempts, once that many in a row could not read the task's key."""
 _LATE_EVERY = 4
 """A task with other watches watches its key late in only one of so many attempts. Such an attempt takes
 longer, so it loses against rivals for the same keys. It also raises no error if its key's shard is down."""
@@ -45,6 +49,7 @@ class Attempts:
     _breaks   how many attempts have lost their connection after such a failure
     _commit   the error of the latest commit that has failed without a conflict, or None
     _begun    the number of the latest attempt that has read the task's key, or 0
+    _unread_s  when the first attempt after that one ended
     """
 
     def __init__(self) -> None:
@@ -54,6 +59,7 @@ class Attempts:
         self._breaks = 0
         self._commit: BaseException | None = None
         self._begun = 0
+        self._unread_s = 0.0
 
     def watches_late(self, *, has_watches: bool) -> bool:
         """Whether this attempt watches the task's key only for the commit. The watch of a missing key also
@@ -109,21 +115,28 @@ class Attempts:
         """Whether no attempt follows if this one loses its connection."""
         return self._breaks + 1 >= _BREAKS_MAX
 
-    def end(self, reason: redis.WatchError) -> None:
-        """End an attempt that has not committed. It counts for the limit unless a conflict was the reason.
-        Raises redis.ConnectionError if too many in a row have not even reached `begin`."""
-        if self._number - self._begun >= _BREAKS_MAX:
+    def end(self, reason: redis.WatchError, db: Any) -> float:
+        """End an attempt that has not committed, and return the seconds to pause before the next one. It
+        counts for the limit unless a conflict was the reason. Raises redis.ConnectionError if no attempt has
+        reached `begin` for as long as the client's `wait`."""
+        unread = self._number - self._begun
+        if unread == 1:
+            self._unread_s = real_s()
+        if unread >= _BREAKS_MAX:
             # A Redis server that is loading, or has lost its master, accepts WATCH and refuses GET.
-            cause = reason.__context__ or reason
-            raise redis.ConnectionError(
-                f"the task's key could not be read in {_BREAKS_MAX} attempts in a row, and it is safe to try "
-                f"again later: {cause}"
-            ) from cause
+            wait_s = in_seconds("wait", db.connection_pool.connection_kwargs.get("wait") or 0)
+            if 0 < wait_s <= real_s() - self._unread_s:
+                cause = reason.__context__ or reason
+                raise redis.ConnectionError(
+                    f"the task's key could not be read for {wait_s:g} s, and it is safe to try again "
+                    f"later: {cause}"
+                ) from cause
         if self._begun == self._number and _LOST.search(str(reason)):
             # The task may have a transaction of its own, on another connection.
             self.note_failure(reason)
         self._number += 1
         self._breaks += self._failure is not None and _CONFLICT not in str(reason)
+        return _PAUSE_S if unread >= _BREAKS_MAX else 0.0
 
 
 class Reads:
