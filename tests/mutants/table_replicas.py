@@ -367,6 +367,16 @@ REPLICA_MUTANTS = [
         test="tests/unit/node/damage/test_a_ballot_that_only_a_learner_remembers.py",
     ),
     Mutant(
+        id="xW1Promoted",
+        what="a learner gets entries of a ballot that a write-all voter being added does not know",
+        module="quoit.paxos.replication",
+        function="_gets_only_chosen",
+        old="not core.is_voter(peer)",
+        new="False",
+        checks="test",
+        test="tests/agreement/test_a_second_write_all_voter.py",
+    ),
+    Mutant(
         id="xW1Again",
         what="a write-all leader misses the second damage of a voter that has healed unnoticed",
         module="quoit.quorum.core",
