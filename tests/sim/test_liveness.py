@@ -101,7 +101,7 @@ def test_a_process_that_was_stopped_accuses_nobody_when_it_goes_on() -> None:
     node = world.machines[3].member
     assert node is not None
     assert [event for event in node.liveness.recent if event.at_us > 0] == []
-    assert node.liveness.lag_us >= 3_900_000
+    assert node.liveness.lag_us >= 3_850_000  # Its clock may be 1 % slow.
     assert node.liveness.health > 0
 
 

@@ -26,6 +26,7 @@ import contextlib
 import time
 from bisect import bisect_right
 from collections.abc import Callable, Iterator
+from functools import partial
 from pathlib import Path
 
 import msgspec
@@ -37,7 +38,7 @@ from quoit.data.effects import WHOLE
 from quoit.data.errors import LOST, CommandError
 from quoit.data.keys import GENERATION_BYTES, MAIN, PAGE, is_library, split_index_key
 from quoit.data.record import STRING, encode_record
-from quoit.runtime.disk import RealDisk, Shortage, survived
+from quoit.runtime.disk import RealDisk, Shortage, patiently, survived
 from quoit.runtime.gaps import Gap, can_seek, without
 from quoit.runtime.manifest import check_manifest
 from quoit.runtime.paths import matching
@@ -304,7 +305,7 @@ def find_losses(directory: Path) -> tuple[list[Loss], str]:
             # These files stay on a disk that has damaged them once already. An earlier manifest may lack
             # the table with the bad block.
             check_manifest(kept, must_be_newest=True)
-            old = RocksEngine(str(kept), read_only=True)
+            old = patiently(partial(RocksEngine, str(kept), read_only=True))
         losses.append(Loss(number, gaps, old))
         texts.append(f"{_places(gaps)} ({reason}; the damaged files are in {kept})")
     return losses, "; ".join(texts)
