@@ -9,8 +9,9 @@ middle of a command. Each minute it prints what every node has used on average.
 The exit status is 1 if a command failed, or if a node used more in the last third of the time than in the
 third before. The log is counted apart from the other files, because it grows and shrinks by whole segments.
 It must stay below a fixed size, as must RocksDB's file of messages, which the node cuts off at 4 MiB.
-The log entries in memory and the chronicle have fixed limits, too, and do not count as growth. The size of
-the entries depends on how many shards have the busy keys, and the chronicle takes hours to fill.
+The log entries in memory have a fixed limit, too, and do not count as growth, because their size depends on
+how many shards have the busy keys. A node's chronicle would take hours to reach its limit, so the first three
+nodes begin with a full one.
 
 With --faults, every 30 seconds a node is killed, joins or is removed, or a shard splits or merges: faults.py.
 All clients then come from `quoit.connect`, and three more of them know what the store must hold: ledger.py.
@@ -44,13 +45,19 @@ from faults import NODES, PATIENCE_S, SHARDS, EventFailed, Faults, Node, events
 from ledger import Ledger
 from quoit.base.errors import BadRequest
 from quoit.base.limits import (
+    CHRONICLE_EVENTS_MAX,
     CHRONICLE_FILE_BYTES_MAX,
+    CHRONICLE_LEADERS_MAX,
+    CHRONICLE_SAMPLES_MAX,
     CHRONICLE_SCENE_BYTES_MAX,
     LOG_CACHE_BYTES_MAX,
     LOG_SEGMENT_BYTES,
 )
 from quoit.cli.admin_client import fetch_status
 from quoit.cli.cluster import LocalCluster
+from quoit.cluster.chronicle import Record, Sample, Scene
+from quoit.cluster.narrator import Event
+from quoit.runtime.chronicle_files import ChronicleFiles
 
 KEYS = 500
 ELEMENTS = 50
@@ -155,6 +162,36 @@ def _fill(client: Client) -> None:
             for session in range(key, SESSIONS, KEYS):
                 pipe.set(f"session:{session}", "user" * 20, ex=MONTH_S)
             pipe.eval(f"return {key}", 0).execute()
+
+
+def _fill_chronicle(data: Path) -> None:
+    """Give a stopped node as many records of each kind as it keeps. They are a month old, so new ones
+    displace them first. The console cannot show these scenes."""
+    began = time.time() - MONTH_S
+    text = "n10 does not answer, and its shards get other leaders"
+    half = bytes(2048)
+    records: list[Record] = [
+        *(Sample(began + n, 1.0, 9.0, 9.0, 1.0, 9.0, 0, 0) for n in range(CHRONICLE_SAMPLES_MAX)),
+        *(Event(began + n, "seen", "warn", text, 10) for n in range(CHRONICLE_EVENTS_MAX)),
+        *(Event(began + n, "leader", "info", "", 1, 1, 1) for n in range(CHRONICLE_LEADERS_MAX)),
+        *(Scene(began + 30 * n, half, half) for n in range(CHRONICLE_SCENE_BYTES_MAX // 4096)),
+    ]
+    directory = os.open(data, os.O_RDONLY | os.O_DIRECTORY)
+    try:
+        # One write keeps at most a file's worth.
+        for at in range(0, len(records), 100):
+            ChronicleFiles(directory).append(records[at : at + 100])
+    finally:
+        os.close(directory)
+
+
+def _start(cluster: LocalCluster) -> None:
+    """Start a new cluster whose chronicles are full."""
+    cluster.start()
+    cluster.stop_all()
+    for node in cluster.nodes:
+        _fill_chronicle(Path(node["data"]))
+    cluster.start()
 
 
 def _used(node: dict[str, Any]) -> dict[str, float]:
@@ -305,7 +342,7 @@ def _disturb(faults: Faults, options: argparse.Namespace, over: threading.Event)
 def _with_faults(cluster: LocalCluster, options: argparse.Namespace) -> list[str]:
     logging.getLogger("quoit").setLevel(logging.ERROR)  # Each client would warn of each kill.
     cluster.create(NODES, shards=SHARDS)
-    cluster.start()
+    _start(cluster)
     faults = Faults(cluster, random.Random(options.seed))
     ledgers = [Ledger(f"ledger{n}", random.Random(f"{options.seed}:{n}")) for n in range(LEDGERS)]
     over = threading.Event()
@@ -332,17 +369,10 @@ def _with_faults(cluster: LocalCluster, options: argparse.Namespace) -> list[str
 
 def _without_faults(cluster: LocalCluster, options: argparse.Namespace) -> list[str]:
     cluster.create(NODES)
-    cluster.start()
+    _start(cluster)
     clients = [redis.Redis.from_url(f"redis://{node['resp']}") for node in cluster.nodes]
     end = time.monotonic() + 60 * options.minutes
     return soak(lambda: clients, cluster.nodes, lambda: time.monotonic() > end, options.rate or 300)
-
-
-def _rest_of_memory(used: dict[str, float]) -> float:
-    """The memory without log entries and the chronicle. The size of the chronicle's files is an estimate
-    of its size in memory."""
-    chronicle = min(used["chronicle MB"], CHRONICLE_SCENE_BYTES_MAX / 1e6)
-    return used["memory MB"] - used["entries MB"] - chronicle
 
 
 def _grown(samples: list[list[dict[str, float]]]) -> list[str]:
@@ -353,7 +383,7 @@ def _grown(samples: list[list[dict[str, float]]]) -> list[str]:
         for what, bound in BOUNDS.items():
             if (peak := max(one[what] for one in own)) > bound:
                 found.append(f"node {number + 1}: {what} reached {peak:.0f}")
-        own = [one | {"memory MB": _rest_of_memory(one)} for one in own]
+        own = [one | {"memory MB": one["memory MB"] - one["entries MB"]} for one in own]
         for what, most in GROWTH.items():
             before, after = (
                 mean(one[what] for one in some) for some in (own[-2 * third : -third], own[-third:])

@@ -1,9 +1,11 @@
-"""The soak fills its keys first, so that it does not take growing data for a leak."""
+"""The soak fills its keys and chronicles first, so that it does not take growing data for a leak."""
 
 import importlib
+import os
 import random
 import sys
 from collections.abc import Iterator
+from pathlib import Path
 from types import ModuleType
 
 import pytest
@@ -11,6 +13,8 @@ import redis
 from benchmarks import faults, ledger
 
 import quoit
+from quoit.base import limits
+from quoit.runtime.chronicle_files import ChronicleFiles
 
 
 @pytest.fixture
@@ -60,3 +64,23 @@ def test_the_steps_add_no_lasting_keys_or_members_except_streams(
             if step is not soak._vanish:  # It needs a socket, and completes no command.
                 step(db, rng, turn)
                 assert contents() <= filled
+
+
+def test_a_filled_chronicle_has_reached_all_its_limits(soak: ModuleType, tmp_path: Path) -> None:
+    soak._fill_chronicle(tmp_path)
+    directory = os.open(tmp_path, os.O_RDONLY)
+    chronicle = ChronicleFiles(directory).read()
+    os.close(directory)
+    assert len(chronicle._samples) == limits.CHRONICLE_SAMPLES_MAX
+    assert len(chronicle._events) == limits.CHRONICLE_EVENTS_MAX
+    assert len(chronicle._leaders) == limits.CHRONICLE_LEADERS_MAX
+    assert chronicle._scenes.size > 0.99 * limits.CHRONICLE_SCENE_BYTES_MAX
+
+
+@pytest.mark.parametrize(("what", "has_grown"), [("memory MB", True), ("entries MB", False)])
+def test_memory_counts_as_growth_unless_log_entries_take_it(
+    soak: ModuleType, what: str, has_grown: bool
+) -> None:
+    calm = dict.fromkeys([*soak.GROWTH, *soak.BOUNDS], 1.0) | {"memory MB": 100.0}
+    last = calm | {"memory MB": 104.0, "entries MB": 5.0 if what == "entries MB" else 1.0}
+    assert bool(soak._grown([[calm], [calm], [last]])) == has_grown
