@@ -29,14 +29,14 @@ _RAW = {NEVER_DECODE: True}
 _BREAKS_MAX = 10
 """How many attempts may lose their connection. A task that causes this may do so every time."""
 _PAUSE_S = 0.1
-"""The time between attempts, once that many in a row could not read the task's key."""
+"""The time between attempts, once _BREAKS_MAX in a row could not read the task's key."""
 _LATE_EVERY = 4
 """A task with other watches watches its key late in only one of so many attempts. Such an attempt takes
 longer, so it loses against rivals for the same keys. It also raises no error if its key's shard is down."""
 _CONFLICT = "Watched variable changed"
 """What a WatchError of redis-py says if the connection is not its reason."""
 _LOST = re.compile("while watching one or more keys|; begin it again$")
-"""What it says, or one of rule.py, if the connection is the reason."""
+"""Matches the WatchErrors with which redis-py and rule.py report a lost connection."""
 
 
 class Attempts:

@@ -9,9 +9,9 @@ A reply may have the only copy of a popped element. So the ways differ mainly in
     `abort`   are not answered          are dropped       limits of memory, bugs
     `drop`    are not answered          are dropped       clients that must run nothing more
 
-The first three close through `_end`, which waits for the client if closing could cost it a reply. The node
-and the driver hold some replies until a later turn, so call `RespGateway.fill_ready` before `leave` and
-`kill`.
+The first three wait for the client if closing at once could cost it a reply. The node and the driver hold
+some replies until a later turn, so call `RespGateway.fill_ready` before `leave` and `kill`.
+docs/explanation/what-acknowledged-means.md lists the cases in which a client still misses a reply.
 """
 
 import os
