@@ -21,7 +21,7 @@ from quoit.gateways.admin.routes import Handler, Route, errors
 from quoit.gateways.logins import Logins
 from quoit.runtime.audit import Audit, NotAudited
 
-__all__ = ["REFUSAL", "USER", "audit_routes", "audited"]
+__all__ = ["REFUSAL", "USER", "audit_routes", "audited", "unless_revoked"]
 
 USER = web.RequestKey("user", str)
 """The key under which a request has the name of the user who has logged in."""
@@ -72,7 +72,7 @@ def audit_routes(host: Host) -> list[Route]:
 
         return handle
 
-    @_unless_revoked
+    @unless_revoked
     @unless_closed
     async def audit_files(request: web.Request) -> web.Response:
         try:
@@ -80,7 +80,7 @@ def audit_routes(host: Host) -> list[Route]:
         except OSError as reason:
             return _unreadable(reason)
 
-    @_unless_revoked
+    @unless_revoked
     @unless_closed
     async def audit_file(request: web.Request) -> web.Response:
         name = request.match_info["file"]
@@ -101,13 +101,14 @@ def audit_routes(host: Host) -> list[Route]:
     ]  # fmt: skip
 
 
-def _unless_revoked(read: Handler) -> Handler:
-    """A read can wait long for the disk, and would then show lines from after its user has lost the right."""
+def unless_revoked(read: Handler) -> Handler:
+    """A read can wait long for the disk or for other nodes, and would then show what was written after its
+    user has lost the right."""
 
     @functools.wraps(read)
     async def handle(request: web.Request) -> web.StreamResponse:
         response = await read(request)
-        refusal = await request[REFUSAL](request)
+        refusal = await request[REFUSAL](request) if REFUSAL in request else None
         return response if refusal is None else refusal
 
     return handle

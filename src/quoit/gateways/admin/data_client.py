@@ -16,7 +16,7 @@ from aiohttp import web
 from quoit.base.slots import DATABASES
 from quoit.data.table import COMMANDS
 from quoit.gateways.admin.answers import Wrong, as_json, error
-from quoit.gateways.admin.audit import USER
+from quoit.gateways.admin.audit import USER, unless_revoked
 from quoit.gateways.admin.browsers import is_console
 from quoit.gateways.admin.guard import Guard
 from quoit.gateways.admin.routes import Handler
@@ -212,6 +212,7 @@ class DataClients:
     def handler(self, read: Callable[[web.Request, DataClient], Awaitable[object]]) -> Handler:
         """The handler that answers with the result of `read`, as JSON."""
 
+        @unless_revoked
         @wraps(read)
         async def handle(request: web.Request) -> web.Response:
             try:
