@@ -32,3 +32,13 @@ def test_the_option_directory_names_one_store_only_with_an_absolute_path(
     first = pool.make_connection()
     monkeypatch.chdir(tmp_path.parent)
     assert pool.make_connection().directory == first.directory
+
+
+@pytest.mark.parametrize(
+    "names",
+    [("%C3%BC", "%C3%A4"), beyond("escapes that are not UTF-8 become U+FFFD", ("%FF", "%FE"))],
+)
+def test_different_escapes_name_different_directories(tmp_path: Path, names: Any) -> None:
+    pools = [quoit.connect(f"file:{tmp_path}/a{name}").connection_pool for name in names]
+    first, second = (pool.make_connection().directory for pool in pools)
+    assert first != second
