@@ -33,6 +33,13 @@ groups:
         labels: {severity: page}
         annotations:
           summary: "Replicas of a dead or removed node have not been replaced. Check `quoit status`."
+      # QuoitReplicasMissing misses a replica that was removed without a replacement, or was never added.
+      - alert: QuoitTooFewReplicas
+        expr: max by (job) (quoit_shard_voter_shortfall) > 0
+        for: 15m
+        labels: {severity: page}
+        annotations:
+          summary: "A shard has fewer replicas than it should and could have. Check `quoit status`."
       - alert: QuoitUnknownOutcomes
         expr: rate(quoit_unknown_outcomes_total[5m]) > 0
         labels: {severity: page}

@@ -13,17 +13,18 @@ from tests.unit.cluster.site import Site
 from tests.unit.cluster.test_interruptions import with_spare_node
 
 METRIC = "quoit_shard_missing_replicas"
+SHORTFALL = "quoit_shard_voter_shortfall"
 ALERTS = Path(__file__).resolve().parents[3] / "deploy" / "alerts.yaml"
 
 
-def missing(site):
+def missing(site, metric=METRIC):
     """(shard, number of missing replicas) for each value above 0 that some node exports."""
     return {
         (sample.labels["shard"], sample.value)
         for member in site.cluster.members.values()
         for family in StatusCollector(member.status).collect()
         for sample in family.samples
-        if sample.name == METRIC and sample.value
+        if sample.name == metric and sample.value
     }
 
 
@@ -56,9 +57,24 @@ def test_the_replicas_of_a_node_that_dies_during_its_decommission_are_missing():
     assert site.state.node(3).state == "decommissioning"
 
 
-def test_an_alert_wakes_somebody_if_replicas_stay_missing():
+@pytest.mark.slow
+def test_a_gauge_shows_a_replica_that_was_removed_without_a_replacement():
+    site = Site(size=3, shards=1)
+    site.settings(rebalance=False, split=False)
+    site.until(site.all_well)
+    site.operate("remove-replica", 0, 1 if site.cluster.leader(0) == 3 else 3)
+    site.wait(1)
+    assert missing(site, SHORTFALL) == {("0", 1)}
+    assert not missing(site), "no voter is on a dead or removed node"
+    site.settings(rebalance=True, replication_factor=5)
+    site.until(site.all_well, 20)
+    assert not missing(site, SHORTFALL), "three nodes can hold only three replicas"
+
+
+@pytest.mark.parametrize("metric", [METRIC, SHORTFALL])
+def test_an_alert_wakes_somebody_if_replicas_stay_missing(metric):
     alerts = ALERTS.read_text().split("- alert: ")
-    assert any(METRIC in one and "severity: page" in one for one in alerts)
+    assert any(metric in one and "severity: page" in one for one in alerts)
 
 
 @pytest.mark.slow

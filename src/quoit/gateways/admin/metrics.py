@@ -153,6 +153,7 @@ class StatusCollector(Collector):
         yield from _liveness(status)
         yield from _record(status)
         yield _missing_replicas(status)
+        yield _voter_shortfall(status)
         yield from _vitals(status)
         yield from _encryption(status)
         for name, text, value in _SHARD_GAUGES:
@@ -265,6 +266,20 @@ def _missing_replicas(status: NodeStatus) -> Metric:
             name = "record" if shard is status.record else str(shard.id)
             missing.add_metric([name], sum(node not in alive for node in shard.replicas))
     return missing
+
+
+def _voter_shortfall(status: NodeStatus) -> Metric:
+    shortfall = GaugeMetricFamily(
+        "quoit_shard_voter_shortfall",
+        "How many voters must be added to reach `replication_factor`, as far as nodes can hold them",
+        labels=["shard"],
+    )
+    for shard in status.every_shard:
+        # A replica that is still being created may not know the voters.
+        if shard.role != "none" and shard.replicas:
+            name = "record" if shard is status.record else str(shard.id)
+            shortfall.add_metric([name], max(0, status.wanted_replicas - len(shard.replicas)))
+    return shortfall
 
 
 def _encryption(status: NodeStatus) -> Iterator[Metric]:
