@@ -125,10 +125,14 @@ def _lack_of_replicas(status: dict[str, Any]) -> str:
     wanted = status.get("wanted_replicas", 0)
     known = [len(shard["replicas"]) for shard in status["shards"] if shard["replicas"]]
     fewest = min(known, default=wanted)
-    if fewest >= wanted:
-        return ""
-    advice = "" if status.get("job") else " If no job begins, run `quoit ring apply`."
-    return f" A shard has only {fewest} of {wanted} replicas.{advice}"
+    if fewest < wanted:
+        advice = "" if status.get("job") else " If no job begins, run `quoit ring apply`."
+        return f" A shard has only {fewest} of {wanted} replicas.{advice}"
+    # The record gets its replicas without a job, even if `rebalance` is off.
+    keepers = len((status.get("record") or {}).get("replicas", ()))
+    if 0 < keepers < wanted:
+        return f" The cluster's record has only {keepers} of {wanted} replicas."
+    return ""
 
 
 def _with_room(status: dict[str, Any]) -> dict[str, Any]:
