@@ -54,7 +54,7 @@ _END_REPLICA_US = 1_000
 _WAIT_US = 1_000_000
 """How long an applied proposal waits until this node's copy shows it."""
 _HEARD_US = 5_000_000
-"""A dead node that has returned is taken in only if it was heard within this time."""
+"""A node that is joining or dead is taken in only if it was heard within this time."""
 UNKNOWN = "unknown"
 _NAMES_US = 3_000_000
 """How long the first record waits for a founder to say its name."""
@@ -487,7 +487,7 @@ class ClusterRecord(Service):
             return Found(first, self._first_shards(), settings)
         for number in sorted({*self.links.connected, config.node_id}):
             node = nodes.get(number)
-            if node is None:
+            if node is None or self._must_be_heard_first(number):
                 continue
             known = self.state.node(number)
             if known is not None and known.state == REMOVED:
@@ -512,7 +512,7 @@ class ClusterRecord(Service):
             if node is None or not has_spoken or known is None or known.state == REMOVED:
                 continue
             current = _record_of(node, self._version_of(number))
-            if _moved(known, current):
+            if _moved(known, current) and not self._must_be_heard_first(number):
                 return Guarded(self.state.version, NodeSeen(current))
         return None
 
@@ -527,11 +527,20 @@ class ClusterRecord(Service):
         """Whether the node was declared dead but has been heard again, or is this node itself."""
         if node is None or node.state != DEAD:
             return False
-        if node.id == self.config.node_id:
-            return True
-        # It may have returned long before this node began to lead, and be frozen with an open connection.
-        silent_us = self.clock.now_us() - self.links.heard_us.get(node.id, -_HEARD_US)
-        return node.id in self.liveness.returned() and silent_us < _HEARD_US
+        return node.id == self.config.node_id or node.id in self.liveness.returned()
+
+    def _must_be_heard_first(self, number: int) -> bool:
+        """Whether any report about this connected node would make it live, although it has been silent. It
+        may have come long before this node could tell the record, and be frozen with an open connection."""
+        known = self.state.node(number)
+        state = JOINING if known is None else known.state
+        if number == self.config.node_id or state not in (JOINING, DEAD):
+            return False
+        heard_us = self.links.heard_us.get(number, -_HEARD_US)
+        if state == JOINING:
+            # Its handshake is enough, or a node that cannot dial the others yet would be removed.
+            heard_us = max(heard_us, self.links.connected[number])
+        return self.clock.now_us() - heard_us >= _HEARD_US
 
 
 def _moved(known: NodeRecord | None, current: NodeRecord) -> bool:
