@@ -387,6 +387,16 @@ REPLICA_MUTANTS = [
         test="tests/unit/node/damage/test_a_voter_that_heals_unnoticed.py",
     ),
     Mutant(
+        id="xW1Queued",
+        what="an Accept from before a new connection heals a write-all voter that is damaged again",
+        module="quoit.paxos.paxos",
+        function="Paxos.reconnected",
+        old="to == peer",
+        new="False",
+        checks="test",
+        test="tests/unit/node/damage/test_a_voter_that_heals_unnoticed.py",
+    ),
+    Mutant(
         id="xW1Begun",
         what="a new write-all replica does not adopt the ballot that has begun it",
         module="quoit.node.shards",

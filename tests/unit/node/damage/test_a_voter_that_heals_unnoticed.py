@@ -3,6 +3,7 @@ another voter, and loses its log a second time."""
 
 import pytest
 
+from quoit.paxos.messages import Accepted
 from tests.unit.node.damage.test_forgotten_halves import OK, ruin
 from tests.unit.node.harness import Client, Cluster
 
@@ -13,8 +14,17 @@ def core_of(cluster, node):
     return cluster.nodes[node].replicas[0].core
 
 
+def answer_probe(cluster, leader, voter):
+    """The damaged voter says that its empty log matches. The leader's entries wait for its next turn."""
+    core = core_of(cluster, leader)
+    reply = Accepted(core.term, core.progress[voter].round, True, 0, 0, 0, False)
+    core.step(voter, reply, cluster.clock.now_us())
+    assert any(peer == voter and accept.heal for peer, accept in core.messages)
+
+
+@pytest.mark.parametrize("is_queued", [False, True])
 @pytest.mark.parametrize("size", [3, 5])
-def test_an_answer_from_before_the_second_damage_does_not_heal_a_write_all_voter(size):
+def test_an_answer_from_before_the_second_damage_does_not_heal_a_write_all_voter(size, is_queued):
     cluster = Cluster(size, quorum="all", replication_factor=size)
     leader, (ruined, absent, *others) = cluster.leader(), cluster.followers()
     client = Client(cluster, leader)
@@ -43,6 +53,8 @@ def test_an_answer_from_before_the_second_damage_does_not_heal_a_write_all_voter
     cluster.connect(ruined, absent)
     while core_of(cluster, absent).log.last_term != core_of(cluster, ruined).term:
         cluster.pass_ms(10)
+    if is_queued:
+        answer_probe(cluster, leader, ruined)
     ruin(cluster, ruined)
     cluster.disconnect(ruined, absent)
     cluster.pass_s(2)
