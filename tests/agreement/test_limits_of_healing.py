@@ -1,4 +1,4 @@
-"""A replica has lost its log and its mark, and a replaced leader counts an acknowledgement from before that.
+"""A replica has lost its log and its mark, and a leader counts an acknowledgement from before that.
 docs/explanation/storage-and-damage.md states this limit."""
 
 import pytest
@@ -94,3 +94,47 @@ def test_a_removed_write_all_leader_heals_no_replica_that_lacks_an_acknowledged_
         cluster.deliver(message)
     beat(cluster, 1, 3)
     assert cluster.core(3).damaged or cluster.core(3).term_at(index) == term
+
+
+@pytest.mark.parametrize(
+    "arrives", [False, beyond("a probe sets a goal below a late acknowledgement", True)]
+)
+def test_one_of_three_raft_voters_heals_only_with_the_entries_that_it_has_acknowledged(arrives):
+    cluster = Cluster(3, lease_enabled=False, append_bytes_max=1000)
+    leader = cluster.elect(1)
+    cluster.propose(1, b"old" * 100)
+    cluster.settle()
+    cluster.lost = lambda message: {*message[:2]} == {1, 3}
+    cluster.propose(1, b"first" * 80)
+    second, _ = cluster.propose(1, b"second" * 80)
+    cluster.bus = []
+
+    # The leader finds out that 2 lacks both entries, and sends them in one append.
+    cluster.now_us += 60_000
+    cluster.tick(1)
+    for _ in range(4):
+        exchange(cluster, 1, 2)
+    cluster.now_us += 60_000
+    leader.send_heartbeats(cluster.now_us)
+    cluster.drain(1)
+    alive, acknowledgement = hold_acknowledgements(cluster, 1, 2)
+
+    lose(cluster, 2, "all")
+    leader.reconnected(2)
+    for message in (alive, acknowledgement) if arrives else ():
+        cluster.deliver(message)
+
+    def is_lost(message):
+        """The leader fails before the second entry reaches 2 again."""
+        entries = getattr(message[2], "entries", ())
+        return {*message[:2]} == {1, 3} or any(entry.index == second for entry in entries)
+
+    cluster.lost = is_lost
+    for _ in range(2):
+        beat(cluster, 1, 2, 3)
+    cluster.crash(1)
+    cluster.lost = lambda message: False
+    cluster.run(6 * T)  # The harness checks that a new leader has every committed entry.
+    cluster.start(1)
+    cluster.run(6 * T)
+    assert cluster.leader().applied_index == cluster.last_committed
