@@ -23,7 +23,7 @@ from quoit.node.first_placement import first_shards
 from quoit.node.rollback_guard import RESTORED
 from quoit.runtime.alone import open_log
 from quoit.runtime.directory import DirectoryLock
-from quoit.runtime.disk import PatientDisk, RealDisk, survived, sync_parents
+from quoit.runtime.disk import PatientDisk, RealDisk, fault, survived, sync_parents
 from quoit.runtime.former_peers import check_founders
 from quoit.runtime.manifest import check_manifest
 from quoit.runtime.nodes_file import (
@@ -197,10 +197,13 @@ class DataDirectory:
         path = str(self.lock.place / "data")
         # RocksDB would create the directory without syncing its parent, and a power cut could remove it.
         disk = RealDisk(path)
-        check_manifest(Path(path), must_be_newest=True)
-        engine, self.keep_spares, lost = open_engine(
-            path, self._options.cache_bytes, _BUFFER_BYTES, disk.free_bytes
-        )
+        try:
+            check_manifest(Path(path), must_be_newest=True)
+            engine, self.keep_spares, lost = open_engine(
+                path, self._options.cache_bytes, _BUFFER_BYTES, disk.free_bytes
+            )
+        except OSError as error:
+            raise fault(f"opening the data at {error.filename or path}", error) from error
         self.lost = self.named(lost)
         return engine
 

@@ -119,6 +119,10 @@ class SparedEngine(RocksEngine):
             super().close()
             raise
 
+    def _size_of_tables(self, data: Path) -> int:
+        # Do not skip a table after a fault. RocksDB would take it for damaged, although the fault may pass.
+        return patiently(partial(super()._size_of_tables, data))
+
     def _read_own(self) -> dict[bytes, bytes]:
         return {key: value for low, high in OWN_RANGES for key, value in self.scan(low, high)}
 

@@ -96,7 +96,7 @@ class RocksEngine:
         changes then, but rocksdict still writes its settings into the directory. With `is_paced`, writes do
         not wait for a slow disk, so the caller has to limit how much it writes between two flushes. About
         `open_max` tables stay open at most, besides those that cursors use."""
-        room = free_bytes() + sum(one.stat().st_size for one in Path(path).glob("*.sst"))
+        room = free_bytes() + self._size_of_tables(Path(path))
         self._rocks = Rocks(path, room, read_only=read_only, is_paced=is_paced, open_max=open_max)
         self._room = Room(self._rocks, free_bytes, room)
         self._compactor = Compactor(self._rocks, self._room, now_s)
@@ -108,6 +108,10 @@ class RocksEngine:
             self._room.look_ahead()
             self._choose_uncaching()
             self._room.hold_back(0)
+
+    def _size_of_tables(self, data: Path) -> int:
+        """Raises OSError."""
+        return sum(one.stat().st_size for one in data.glob("*.sst"))
 
     def _choose_uncaching(self) -> None:
         """Tell RocksDB how hard to look for the cached blocks of a table that compaction has replaced. If
