@@ -32,7 +32,7 @@ import structlog
 from quoit.base.errors import DiskFault, QuoitError
 from quoit.cluster.member import Member
 from quoit.node.runner import Runner
-from quoit.runtime.disk import survived
+from quoit.runtime.disk import patiently, survived
 from quoit.runtime.opening import DataDirectory
 from quoit.runtime.paths import exists, matching
 from quoit.runtime.upkeep import Upkeep
@@ -140,7 +140,8 @@ class Erasure:
 
     def _read(self) -> int:
         try:
-            data = read_file(self._directory.files, _NAME)
+            # Without this time, the next round would take all changes in the log for too old to keep.
+            data = patiently(partial(read_file, self._directory.files, _NAME))
             if data is not None:
                 return int(json.loads(data)["begun_ms"])
         except (DiskFault, ValueError, TypeError, KeyError, OverflowError):

@@ -1,6 +1,7 @@
 """Deleted values leave all files of a node. The tests set the clock ahead, and search the files."""
 
 import asyncio
+import errno
 import json
 import os
 import re
@@ -690,6 +691,38 @@ def test_an_overdue_round_costs_even_the_newest_history(tmp_path, later, monkeyp
         reply = await log_after(driver, index)
         await driver.stop()
         assert (b"just written" if cause == "none" else b"-GONE") in reply
+
+    asyncio.run(main())
+
+
+@pytest.mark.slow
+def test_a_failed_read_of_the_time_of_the_last_round_costs_no_history(tmp_path, monkeypatch):
+    monkeypatch.setattr(erasure.Erasure, "tick", lambda self: None)  # The test runs the round.
+    faults = []
+
+    def pread(file, *args, real=os.pread):
+        if faults and os.path.samestat(os.fstat(file), (tmp_path / "n1/erased.json").stat()):
+            raise faults.pop()
+        return real(file, *args)
+
+    monkeypatch.setattr(os, "pread", pread)
+
+    async def main():
+        driver = Driver(options(tmp_path, engine="rocks"))
+        await driver.start()
+        await log_after(driver, 0)
+        index = driver.node.replicas[0].state.applied_index
+        assert await Client(driver).ask("SET", "a", "just written") == b"+OK\r\n"
+        await driver.stop()
+        faults.append(OSError(errno.EIO, os.strerror(errno.EIO)))
+        driver = Driver(options(tmp_path, engine="rocks"))
+        await driver.start()
+        await driver.erasure._try(driver.clock.wall_ms())
+        driver.member.retention.tick(driver.clock.now_us())
+        reply = await log_after(driver, index)
+        await driver.stop()
+        assert not faults
+        assert b"just written" in reply
 
     asyncio.run(main())
 
