@@ -112,6 +112,8 @@ class Digests(Service):
     found    (shard, index) -> node -> digest, for shards that this node leads
     agreed   shard -> the last entry of this leadership at which all voters had equal digests
     copies   shard -> the nodes in its `found` that may have got a snapshot since that comparison
+    removed  a key of `found` -> the nodes in it that have lost their replicas since. Their digests still show
+             who is right, but they get no verdict: after a restart, a new replica would take it for its own
     next_us  shard -> when to compare the data next, for shards that this node leads
     look_us  when to look next whether a comparison is due
     """
@@ -135,6 +137,7 @@ class Digests(Service):
         self.found: dict[tuple[int, int], dict[int, bytes]] = {}
         self.agreed: dict[int, int] = {}
         self.copies: dict[int, set[int]] = {}
+        self.removed: dict[tuple[int, int], set[int]] = {}
         self.next_us: dict[int, int] = {}
         self.look_us = 0
 
@@ -159,10 +162,20 @@ class Digests(Service):
             self._continue(now_us)
 
     def replica_changed(self, shard: int, now_us: int) -> None:
-        """Another leader may send snapshots whose index is before the last agreement."""
+        """Note the members that were removed, and the end of a leadership."""
         replica = self.shards.replicas.get(shard)
         if replica is None or not replica.core.is_leader:
+            # Another leader may send snapshots whose index is before the last agreement.
             self.agreed.pop(shard, None)
+        if replica is not None:
+            for found_shard, index in self.found:
+                if found_shard == shard:
+                    self._note_removed(replica, index)
+
+    def _note_removed(self, replica: Replica, index: int) -> None:
+        key, everyone = (replica.id, index), replica.core.members.everyone
+        if nodes := [node for node in self.found[key] if node not in everyone]:
+            self.removed.setdefault(key, set()).update(nodes)
 
     def _begin(self, now_us: int) -> None:
         interval = self.config.digest_interval_us
@@ -175,6 +188,7 @@ class Digests(Service):
                 self.next_us[shard] = now_us + interval
                 # Digests that are still missing from the last comparison will not come any more.
                 self.found = {key: found for key, found in self.found.items() if key[0] != shard}
+                self.removed = {key: one for key, one in self.removed.items() if key[0] != shard}
                 self.copies.pop(shard, None)
                 index, _ = replica.core.propose(b"", now_us, DIGEST)
                 replica.digest_at = index
@@ -239,6 +253,7 @@ class Digests(Service):
             return
         found = self.found.setdefault((shard, index), {})
         found[node] = digest
+        self._note_removed(replica, index)
         copies = self.copies.setdefault(shard, set())
         if copied_index >= self.agreed.get(shard, 1):
             copies.add(node)
@@ -279,7 +294,8 @@ class Digests(Service):
                 del found[peer]  # A second verdict could arrive after its data were replaced.
             self.counters["digests_differ"] += 1
             self.trace("digest_differs", shard=shard, index=index, node=peer)
-            self.links.send(peer, self.number, DigestVerdict(shard, index, is_confirmed))
+            if peer not in self.removed.get((shard, index), ()):
+                self.links.send(peer, self.number, DigestVerdict(shard, index, is_confirmed))
 
     def _stop(self, replica: Replica, index: int, *, is_confirmed: bool) -> NoReturn:
         """Raise Diverged. The runtime then flushes the engine, so that the mark of the data survives."""

@@ -3,7 +3,7 @@
 import pytest
 
 from quoit.base.errors import Diverged
-from tests.unit.node.damage.test_differing_replicas import with_a_key
+from tests.unit.node.damage.test_differing_replicas import restart, with_a_key
 from tests.unit.node.damage.test_digests import corrupt
 from tests.unit.node.members.test_membership import begin, finish
 from tests.unit.node.splits.test_merging import lead
@@ -34,6 +34,23 @@ def test_a_replica_that_is_rebuilt_during_a_comparison_goes_on(slow, monkeypatch
     hold_back(cluster, leader if slow == "leader" else wrong, monkeypatch)
     compare(cluster)
     rebuild(cluster, wrong)
+    monkeypatch.undo()
+    cluster.pass_ms(200)
+    compare(cluster)
+    corrupt(cluster, wrong)
+    with pytest.raises(Diverged, match=f"node {wrong} replaces"):
+        compare(cluster)
+
+
+def test_a_rebuilt_replica_that_has_restarted_does_not_stop_for_its_old_data(monkeypatch):
+    cluster, leader = with_a_key()
+    wrong = cluster.follower()
+    corrupt(cluster, wrong)
+    hold_back(cluster, leader, monkeypatch)
+    compare(cluster)
+    rebuild(cluster, wrong)
+    restart(cluster, wrong)
+    cluster.pass_s(1)
     monkeypatch.undo()
     cluster.pass_ms(200)
     compare(cluster)
