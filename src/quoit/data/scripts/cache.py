@@ -10,7 +10,7 @@ their sources to the transactions that it forwards, and to an EVALSHA that could
 script (node/session.py).
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from hashlib import sha1
 from itertools import count
 from typing import Any
@@ -27,6 +27,8 @@ TURN_US = 30_000
 _CLOCK_ERROR_US = 1_000_000
 _OVERHEAD_BYTES = 256
 """What a script takes besides its source. Some programs send a new short one each time."""
+_COUNTERS_MIN = 1024
+"""With fewer counters of contracts than this, a node keeps those of deleted ones."""
 
 
 def digest(source: bytes) -> bytes:
@@ -83,12 +85,14 @@ class ScriptCache:
     relied_on   is told of each script that a client has loaded or found, and `flushed` of SCRIPT FLUSH
     take_spare  adds the script with this digest, if a leader has said that a client has loaded it
     usage       (first slot of a shard, name of a contract) -> what this node has counted as its leader
+    _counters_max  with so many entries in `usage`, those of deleted contracts are dropped
     randrange   draws the first state of math.random, which differs from node to node
     slow        the latest commands that took long
     size        about how much memory the sources take; Invariant: <= limits.SCRIPTS_BYTES_MAX
     """
 
     __slots__ = (
+        "_counters_max",
         "_moments",
         "_newest_us",
         "_spanning_us",
@@ -129,6 +133,7 @@ class ScriptCache:
         self.flushed: Callable[[], None] = lambda: None
         self.take_spare: Callable[[bytes], None] = lambda name: None
         self.usage: dict[tuple[int, bytes], Usage] = {}
+        self._counters_max = _COUNTERS_MIN
         self.interpreter: Any = None
         self._tokens = count()
         self.renew_libraries()
@@ -195,6 +200,16 @@ class ScriptCache:
         if self._remembered(now_ms, first_slot) < moment_us < now_ms * 1000 + _CLOCK_ERROR_US:
             self._moments[first_slot] = moment_us
             self._newest_us = max(self._newest_us, moment_us)
+
+    def new_usage(self, first_slot: int, name: bytes, existing: Iterable[bytes]) -> Usage:
+        """Begin to count a contract's calls in a shard. `existing` are the names of all contracts, which are
+        the same in every shard."""
+        if len(self.usage) >= self._counters_max:
+            names = set(existing)
+            self.usage = {key: usage for key, usage in self.usage.items() if key[1] in names}
+            self._counters_max = max(_COUNTERS_MIN, 2 * len(self.usage))
+        usage = self.usage[first_slot, name] = Usage()
+        return usage
 
     def usage_in(self, slot_low: int, slot_high: int) -> dict[bytes, Usage]:
         """Add up each contract's usage in all shards whose first slot is in this range, including those that

@@ -17,7 +17,6 @@ from quoit.data.errors import BatchFull, CommandError, KeyElsewhere
 from quoit.data.glob import Glob
 from quoit.data.keys import HEAD_BYTES, split_physical
 from quoit.data.scripts import library
-from quoit.data.scripts.cache import Usage
 from quoit.data.scripts.interpreter import interpreter
 from quoit.data.scripts.library import Contract
 from quoit.data.table import Context, Spec
@@ -182,7 +181,8 @@ class Contracts:
         first_slot = view.slot_low if self.first_slot is None else self.first_slot
         usage = scripts.usage.get((first_slot, contract.name))
         if usage is None:
-            usage = scripts.usage[first_slot, contract.name] = Usage()
+            existing = (one.name for _, one in self._read(view))
+            usage = scripts.new_usage(first_slot, contract.name, existing)
         began_us = scripts.now_us()
         try:
             loaded = library.loaded(view, contract.library, contract.digest, context)
