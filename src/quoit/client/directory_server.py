@@ -131,6 +131,8 @@ def _options(directory: Path) -> NodeOptions:
     view = read_view(RealDisk(str(directory)))
     if view is not None:
         if len(view.nodes) > 1:
+            # A worker that is started by hand lacks the password and the secret of its machine.
+            _refuse_worker(directory)
             raise BadRequest(
                 "it belongs to a node of a cluster; start that node, and clients can use the directory: "
                 f"quoit serve --data-dir {directory}"
@@ -138,18 +140,24 @@ def _options(directory: Path) -> NodeOptions:
         config = config_of(view, view.nodes[0])
     elif exists(directory / "workers.json"):
         raise BadRequest("it belongs to `quoit serve --workers`; connect to the workers' ports")
-    elif _is_of_a_worker(directory) or _is_of_a_worker(directory.resolve()):
+    else:
         # The worker would take a new store for its own, and serve it in place of the cluster's data.
-        raise BadRequest(
-            "it belongs to a worker of `quoit serve --workers` that does not run; connect to the other "
-            "workers' ports"
-        )
+        _refuse_worker(directory)
     # Nobody can undo a seal, so an unclear value holds the level.
     holds_level = os.environ.get("QUOIT_HOLD_LEVEL", "").strip().lower() not in _NO
     # A new directory has no older release to go back to.
     if holds_level and exists(directory / "node.json"):
         config = msgspec.structs.replace(config, hold_level=True)
     return NodeOptions(node=config, secret=b"", data_dir=str(directory), peer_port=0)
+
+
+def _refuse_worker(directory: Path) -> None:
+    """Raise BadRequest if this is the directory of a worker."""
+    if _is_of_a_worker(directory) or _is_of_a_worker(directory.resolve()):
+        raise BadRequest(
+            "it belongs to a worker of `quoit serve --workers` that does not run; connect to the other "
+            "workers' ports, or restart that command"
+        )
 
 
 def _is_of_a_worker(directory: Path) -> bool:

@@ -18,7 +18,8 @@ from quoit.cli.shared import FAILED
 from quoit.cli.worker_settings import remember_workers
 from quoit.client.errors import DirectoryUnusable
 from quoit.node.config import NodeConfig, PeerAddress
-from quoit.runtime.nodes_file import view_of
+from quoit.runtime.disk import RealDisk
+from quoit.runtime.nodes_file import view_of, write_view
 from tests.known_limits import beyond
 
 
@@ -33,6 +34,18 @@ def test_it_creates_no_store_that_a_restarted_worker_would_serve(tmp_path: Path)
     with pytest.raises(DirectoryUnusable, match="belongs to a worker"):
         write_to(tmp_path / "worker-2")
     assert not (tmp_path / "worker-2" / "node.json").exists()
+
+
+@pytest.mark.slow
+def test_it_does_not_advise_to_start_a_worker_without_its_supervisor(tmp_path: Path) -> None:
+    """That node would serve its keys without the password and the TLS of the machine's directory."""
+    remember_workers(ServeConfig(data_dir=str(tmp_path), workers=2))
+    directory, nodes = tmp_path / "worker-2", (PeerAddress(1, "n1"), PeerAddress(2, "n2"))
+    config = NodeConfig(node_id=2, cluster_id="local", nodes=nodes)
+    write_view(RealDisk(str(directory)), view_of(config, nodes))
+    with pytest.raises(DirectoryUnusable, match="belongs to a worker") as refusal:
+        write_to(directory)
+    assert f"--data-dir {directory}" not in str(refusal.value)
 
 
 @pytest.mark.slow
