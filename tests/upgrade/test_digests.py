@@ -61,6 +61,7 @@ def test_an_older_follower_keeps_its_data_if_it_has_missed_the_removal_of_the_th
     """Build fe5ef154 gives its data up after any verdict, as long as it counts three voters."""
     cluster = led_by_node_1([new, old, new])
     digests, core = cluster.members[1].digests, cluster.nodes[1].replicas[0].core
+    cluster.nodes[1].replicas[0].frozen_at = 1
     digests._compare(0, 1, 2, b"right")
     cluster.disconnect(1, 2)
     core.change(core.members.without(3), cluster.clock.us)

@@ -88,7 +88,7 @@ class StateMachine:
     splitting  a split is on its way into the log, so no write may run
     digest_at  index of the DIGEST entry at which the digest service wants the data
     frozen     (index, records): the data as they were at that entry
-    is_replaced  whether the data that were last frozen are gone, so that no digest describes the present ones
+    frozen_at  index of the last entry at which this process has frozen the data; 0 if a snapshot came since
     wanted     engine key -> the nodes that want to know when it changes (node/services/wanted_keys.py)
     woken      those of these keys that have changed
     changes    the latest changes, or None if nobody wants to know them (node/services/tracking.py)
@@ -97,7 +97,7 @@ class StateMachine:
 
     __slots__ = (
         "_make_free", "census", "changes", "children", "config_changed", "core", "deletions", "digest_at",
-        "due", "engine", "frozen", "held", "id", "is_counted", "is_replaced", "locks", "range", "ranges",
+        "due", "engine", "frozen", "frozen_at", "held", "id", "is_counted", "locks", "range", "ranges",
         "receipts", "splitting", "state", "state_key", "view", "wanted", "woken",
     )  # fmt: skip
 
@@ -142,7 +142,7 @@ class StateMachine:
         self.woken: list[bytes] = []
         self.digest_at = 0
         self.frozen: tuple[int, Iterator[tuple[bytes, bytes]]] | None = None
-        self.is_replaced = self.state.incomplete
+        self.frozen_at = 0
 
     def wake(self) -> None:
         """There is, or may be, something to do in the next round of the node's turn."""
@@ -238,7 +238,7 @@ class StateMachine:
                 groups.clear()
                 if entry.index == self.digest_at:
                     self.frozen = (entry.index, self.records())
-                    self.is_replaced = False
+                    self.frozen_at = entry.index
             elif entry.kind == SPLIT:
                 require_known(self.id, entry, _FIELDS[SPLIT])
                 self.engine.write(groups)
@@ -409,7 +409,7 @@ class StateMachine:
         """A snapshot begins to replace the data. The shard has its slots since `epoch`. From now on, this
         replica has them and no others."""
         state = self.state
-        self.is_replaced = True
+        self.frozen_at = 0
         state.incomplete = True
         state.epoch = epoch
         # A snapshot without slots comes from a shard that has given them away. This replica may still have

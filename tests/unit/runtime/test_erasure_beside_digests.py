@@ -67,7 +67,8 @@ def test_a_round_keeps_no_tables_of_a_digest_that_was_given_up(tmp_path, monkeyp
             async def replace_digests(end_s, *_):
                 if end_s == math.inf:
                     rounds._pause = pause
-                    replica.frozen = (replica.state.applied_index + 1, replica.records())
+                    replica.frozen_at = replica.state.applied_index + 1
+                    replica.frozen = (replica.frozen_at, replica.records())
                     del digests._continue
                 return await pause(end_s)
 

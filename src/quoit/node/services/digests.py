@@ -12,7 +12,10 @@ data, but it keeps its own. So does a replica that stops although no majority of
 A snapshot repeats its sender's faults, so its receiver confirms nothing until all voters have agreed again.
 Neither does a replica after a restart or a split, because it may have received one before.
 A missing digest means nothing: the replica may be down, or may have received a snapshot instead.
-A comparison can take minutes. It does not stop a replica whose data were replaced meanwhile.
+
+A comparison can take minutes, and a replica's data may be replaced meanwhile. So a replica stops only for the
+last digest that its present process has begun for its present data (`frozen_at`). If wrong data outlast a
+restart, the next comparison finds them.
 
 A replica computes a digest only if the leader asked it since its process started, and since its last
 snapshot. When it applies the entry again after a crash, its engine may already contain newer records
@@ -112,8 +115,6 @@ class Digests(Service):
     found    (shard, index) -> node -> digest, for shards that this node leads
     agreed   shard -> the last entry of this leadership at which all voters had equal digests
     copies   shard -> the nodes in its `found` that may have got a snapshot since that comparison
-    removed  a key of `found` -> the nodes in it that have lost their replicas since. Their digests still show
-             who is right, but they get no verdict: after a restart, a new replica would take it for its own
     next_us  shard -> when to compare the data next, for shards that this node leads
     look_us  when to look next whether a comparison is due
     """
@@ -137,7 +138,6 @@ class Digests(Service):
         self.found: dict[tuple[int, int], dict[int, bytes]] = {}
         self.agreed: dict[int, int] = {}
         self.copies: dict[int, set[int]] = {}
-        self.removed: dict[tuple[int, int], set[int]] = {}
         self.next_us: dict[int, int] = {}
         self.look_us = 0
 
@@ -155,27 +155,23 @@ class Digests(Service):
                 index, pairs = replica.frozen
                 replica.frozen = None
                 self.running[shard] = _Running(index, pairs, blake2b(digest_size=16), now_us)
-        for shard in list(self.running):
-            if shard not in self.shards.replicas or self.shards.replicas[shard].is_replaced:
+        for shard, running in list(self.running.items()):
+            if not self._is_present(shard, running.index):
                 del self.running[shard]
         if self.running:
             self._continue(now_us)
 
     def replica_changed(self, shard: int, now_us: int) -> None:
-        """Note the members that were removed, and the end of a leadership."""
+        """Note the end of a leadership."""
         replica = self.shards.replicas.get(shard)
         if replica is None or not replica.core.is_leader:
             # Another leader may send snapshots whose index is before the last agreement.
             self.agreed.pop(shard, None)
-        if replica is not None:
-            for found_shard, index in self.found:
-                if found_shard == shard:
-                    self._note_removed(replica, index)
 
-    def _note_removed(self, replica: Replica, index: int) -> None:
-        key, everyone = (replica.id, index), replica.core.members.everyone
-        if nodes := [node for node in self.found[key] if node not in everyone]:
-            self.removed.setdefault(key, set()).update(nodes)
+    def _is_present(self, shard: int, index: int) -> bool:
+        """Whether this node's digest at `index` describes the data that it has now."""
+        replica = self.shards.replicas.get(shard)
+        return replica is not None and replica.frozen_at == index
 
     def _begin(self, now_us: int) -> None:
         interval = self.config.digest_interval_us
@@ -188,7 +184,6 @@ class Digests(Service):
                 self.next_us[shard] = now_us + interval
                 # Digests that are still missing from the last comparison will not come any more.
                 self.found = {key: found for key, found in self.found.items() if key[0] != shard}
-                self.removed = {key: one for key, one in self.removed.items() if key[0] != shard}
                 self.copies.pop(shard, None)
                 index, _ = replica.core.propose(b"", now_us, DIGEST)
                 replica.digest_at = index
@@ -233,7 +228,7 @@ class Digests(Service):
         """Handle a leader's or follower's message. Raises Diverged if this node's data are wrong."""
         message = _read(payload)
         replica = self.shards.replicas.get(message.shard)
-        if replica is None or (replica.is_replaced and not isinstance(message, DigestAsk)):
+        if replica is None:
             return
         if isinstance(message, DigestAsk):
             # This message arrives before the replica applies the entry. That of an earlier leader may even
@@ -242,7 +237,7 @@ class Digests(Service):
                 replica.digest_at = message.index
         elif isinstance(message, DigestReply):
             self._compare(message.shard, message.index, peer, message.digest, message.copied_index)
-        elif replica.core.leader == peer:
+        elif replica.core.leader == peer and self._is_present(message.shard, message.index):
             self._stop(replica, message.index, is_confirmed=message.is_confirmed)
 
     def _compare(
@@ -253,7 +248,6 @@ class Digests(Service):
             return
         found = self.found.setdefault((shard, index), {})
         found[node] = digest
-        self._note_removed(replica, index)
         copies = self.copies.setdefault(shard, set())
         if copied_index >= self.agreed.get(shard, 1):
             copies.add(node)
@@ -261,6 +255,8 @@ class Digests(Service):
         own = self.config.node_id
         everyone = replica.core.members.everyone
         if own not in found or len(found) < min(2, len(everyone)):
+            return
+        if not self._is_present(shard, index):
             return
         different = [node for node, other in found.items() if other != found[own]]
         voters, observers = replica.core.members.voters, replica.core.members.observers
@@ -291,11 +287,10 @@ class Digests(Service):
             return  # A verdict could stop half of the voters, whose data may be the right ones.
         for peer in different:
             if has_majority:
-                del found[peer]  # A second verdict could arrive after its data were replaced.
+                del found[peer]  # Older releases would stop again for a second verdict.
             self.counters["digests_differ"] += 1
             self.trace("digest_differs", shard=shard, index=index, node=peer)
-            if peer not in self.removed.get((shard, index), ()):
-                self.links.send(peer, self.number, DigestVerdict(shard, index, is_confirmed))
+            self.links.send(peer, self.number, DigestVerdict(shard, index, is_confirmed))
 
     def _stop(self, replica: Replica, index: int, *, is_confirmed: bool) -> NoReturn:
         """Raise Diverged. The runtime then flushes the engine, so that the mark of the data survives."""

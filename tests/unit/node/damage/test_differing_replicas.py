@@ -36,6 +36,7 @@ def with_a_learner(voters):
 
 def hear(cluster, leader, digests):
     for node, digest in digests.items():
+        cluster.nodes[node].replicas[0].frozen_at = 1
         cluster.members[leader].digests._compare(0, 1, node, digest)
 
 

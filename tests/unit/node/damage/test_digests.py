@@ -182,6 +182,7 @@ def test_a_learner_with_the_wrong_data_of_the_leader_does_not_outvote_the_others
     core.change(core.members.with_learner(learner), cluster.clock.us)
     cluster.run()
     digests = cluster.members[leader].digests
+    cluster.nodes[leader].replicas[0].frozen_at = 1
     others = [voter for voter in core.members.voters if voter != leader]
     with pytest.raises(Diverged, match=f"node {leader} replaces"):
         for node in (leader, learner, *others):
