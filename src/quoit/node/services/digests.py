@@ -162,11 +162,18 @@ class Digests(Service):
             self._continue(now_us)
 
     def replica_changed(self, shard: int, now_us: int) -> None:
-        """Note the end of a leadership."""
+        """Note the end of a leadership, and forget a removed replica."""
         replica = self.shards.replicas.get(shard)
         if replica is None or not replica.core.is_leader:
             # Another leader may send snapshots whose index is before the last agreement.
             self.agreed.pop(shard, None)
+        if replica is None:
+            self._forget_comparison(shard)
+            self.next_us.pop(shard, None)
+
+    def _forget_comparison(self, shard: int) -> None:
+        self.found = {key: found for key, found in self.found.items() if key[0] != shard}
+        self.copies.pop(shard, None)
 
     def _is_present(self, shard: int, index: int) -> bool:
         """Whether this node's digest at `index` describes the data that it has now."""
@@ -183,8 +190,7 @@ class Digests(Service):
             if now_us >= due and shard not in self.running and replica.core.takes_proposals():
                 self.next_us[shard] = now_us + interval
                 # Digests that are still missing from the last comparison will not come any more.
-                self.found = {key: found for key, found in self.found.items() if key[0] != shard}
-                self.copies.pop(shard, None)
+                self._forget_comparison(shard)
                 index, _ = replica.core.propose(b"", now_us, DIGEST)
                 replica.digest_at = index
                 for peer in replica.core.members.everyone:
