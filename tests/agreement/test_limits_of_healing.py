@@ -96,9 +96,7 @@ def test_a_removed_write_all_leader_heals_no_replica_that_lacks_an_acknowledged_
     assert cluster.core(3).damaged or cluster.core(3).term_at(index) == term
 
 
-@pytest.mark.parametrize(
-    "arrives", [False, beyond("a probe sets a goal below a late acknowledgement", True)]
-)
+@pytest.mark.parametrize("arrives", [False, True])
 def test_one_of_three_raft_voters_heals_only_with_the_entries_that_it_has_acknowledged(arrives):
     cluster = Cluster(3, lease_enabled=False, append_bytes_max=1000)
     leader = cluster.elect(1)
@@ -136,5 +134,54 @@ def test_one_of_three_raft_voters_heals_only_with_the_entries_that_it_has_acknow
     cluster.lost = lambda message: False
     cluster.run(6 * T)  # The harness checks that a new leader has every committed entry.
     cluster.start(1)
+    cluster.run(6 * T)
+    assert cluster.leader().applied_index == cluster.last_committed
+
+
+@pytest.mark.parametrize(
+    ("protocol", "arrives"),
+    [
+        ("paxos", True),
+        ("raft", False),
+        beyond("the other voters' answers suffice for a goal that is too low", "raft", True),
+    ],
+)
+def test_one_of_five_voters_heals_only_with_the_entries_that_it_has_acknowledged(protocol, arrives):
+    cluster = Cluster(5, protocol=protocol, lease_enabled=False, append_bytes_max=1000)
+    leader = cluster.elect(1)
+    cluster.propose(1, b"old" * 100)
+    cluster.settle()
+    cluster.propose(1, b"first" * 80)
+    second, _ = cluster.propose(1, b"second" * 80)
+
+    def is_lost(message):
+        entries = getattr(message[2], "entries", ())
+        return any(entry.index == second for entry in entries)
+
+    # 4 and 5 store the first entry, but the leader does not hear of that yet.
+    cluster.lost = lambda message: message[0] > 3 or (message[1] > 3 and is_lost(message))
+    cluster.settle(1, 3, 4, 5)
+    cluster.now_us += 60_000
+    cluster.tick(1)
+    for _ in range(4):
+        exchange(cluster, 1, 2)
+    cluster.now_us += 60_000
+    leader.send_heartbeats(cluster.now_us)
+    cluster.drain(1)
+    replies = hold_acknowledgements(cluster, 1, 2)
+
+    lose(cluster, 2, "all")
+    leader.reconnected(2)
+    for message in replies if arrives else ():
+        cluster.deliver(message)
+    cluster.lost = is_lost
+    for _ in range(2):
+        beat(cluster, 1, 2, 3, 4, 5)
+    cluster.crash(1)
+    cluster.crash(3)
+    cluster.lost = lambda message: False
+    cluster.run(6 * T)  # The harness checks that a new leader has every committed entry.
+    cluster.start(1)
+    cluster.start(3)
     cluster.run(6 * T)
     assert cluster.leader().applied_index == cluster.last_committed

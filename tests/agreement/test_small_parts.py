@@ -82,7 +82,7 @@ def test_a_follower_under_snapshot_gets_nothing_until_it_ends() -> None:
 
 def test_a_damaged_follower_starts_over_as_often_as_it_says_so() -> None:
     progress = replicating(30)
-    progress.distrust(31)
+    progress.distrust(31, 30)
     assert (progress.match_index, progress.voting) == (0, False)
     assert progress.rejected(30, 12)
     progress.matched(20)

@@ -119,6 +119,8 @@ def _heal(core: Core, peer: NodeId, follower: Progress) -> Index:
         if others:
             reached.append(agreed_value(matches, min(sizes.write, len(others))))
     index = min(reached, default=0)
+    if core.config.quorum != "all" and index < follower.relied_index:
+        return 0  # With write-all, the other voters have every chosen entry anyway.
     return index if index >= core.term_start else 0
 
 
@@ -161,7 +163,7 @@ def heard(
         follower.note_damage(core.rounds.current)
         if follower.voting:
             core.trace("distrust", node=core.id, term=term, follower=sender)
-            follower.distrust(core.log.last_index + 1)
+            follower.distrust(core.log.last_index + 1, core.commit_index)
             core.woken()  # A silent leader must speak, or it would never ask the follower again.
         if core.config.quorum != "all":
             return follower

@@ -7,7 +7,8 @@ Replication:
 
 - Its term. It may have helped to replace the leader that it hears first. So it asks the other voters for
   their terms, and adopts the greatest. Each quorum that it was part of must include one that has answered.
-- Its goal. The leader says how many entries may rely on it.
+- Its goal. The leader says how many entries may rely on it. If a late acknowledgement adds to them, the
+  leader holds the replica back until it has those, too (`Progress.relied_index`).
 
 A voter that has not answered may still be a candidate that counts this replica's vote, or may lead other
 members. A replica that remembers no term at all may also have forgotten whom to ask. In both cases, the

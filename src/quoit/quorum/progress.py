@@ -55,6 +55,9 @@ class Progress:
     voting       whether the follower counts, because it is not damaged
     damage_round the leader's newest round when it last learned that the follower is damaged
     doubt_round  the leader's newest round when it stopped counting the follower or reconnected to it
+    sent_index   the last entry that was ever sent
+    resent_index what `sent_index` was when an append last began below it
+    owed_index   the committed part of `relied_index` when the leader stopped counting the follower
     heard_us     when the follower last replied as a voter; long ago if it never did
     empties      how many empty entries the leader added for it last time
     is_asking    it has asked for terms since the leader last considered adding some (see healing.py)
@@ -74,9 +77,9 @@ class Progress:
 
     __slots__ = (
         "damage_round", "doubt_round", "empties", "heard_us", "inflight", "is_asking", "lap_index",
-        "lap_us", "lost", "match_index", "missed_us", "mode", "next_index", "paced_us", "paused",
-        "probing", "pushed", "retry_us", "round", "timed_index", "timed_us", "took_us", "voting",
-        "window",
+        "lap_us", "lost", "match_index", "missed_us", "mode", "next_index", "owed_index", "paced_us",
+        "paused", "probing", "pushed", "resent_index", "retry_us", "round", "sent_index",
+        "timed_index", "timed_us", "took_us", "voting", "window",
     )  # fmt: skip
 
     def __init__(self, next_index: Index, window: int) -> None:
@@ -88,6 +91,9 @@ class Progress:
         self.round = 0
         self.voting = True
         self.damage_round = self.doubt_round = 0
+        self.sent_index: Index = 0
+        self.resent_index: Index = 0
+        self.owed_index: Index = 0
         self.heard_us = _NEVER
         self.empties = self.paused = 0
         self.is_asking = self.pushed = False
@@ -114,6 +120,10 @@ class Progress:
     def sent(self, last: Index, count: int, weight: int = 1) -> None:
         """An append of `count` entries up to `last` was sent. A large one has the weight of several."""
         self.pushed = self.pushed or count > 0
+        if last - count < self.sent_index:
+            self.resent_index = self.sent_index
+        if last > self.sent_index:
+            self.sent_index = last
         if self.mode is REPLICATE:
             if count:
                 self.next_index = last + 1
@@ -220,14 +230,22 @@ class Progress:
         """The transfer of a snapshot has ended, and the follower may have the data at `index`."""
         self._probe_from(index + 1)
 
-    def distrust(self, next_index: Index) -> None:
+    def distrust(self, next_index: Index, commit_index: Index) -> None:
         """The follower's disk lost entries that it had acknowledged. Find out again what it has, and do not
         count it until it is healed."""
+        self.owed_index = min(self.relied_index, commit_index)
         self.voting = False
         self.empties = 0
         self.paced_us = _NEVER
         self.match_index = 0
         self._probe_from(next_index)
+
+    @property
+    def relied_index(self) -> Index:
+        """The last entry that a damaged follower must have although its goal may be lower. An append that
+        goes back can set that goal, while an acknowledgement from before the damage is still on its way."""
+        counted = self.match_index if self.voting else 0
+        return max(self.owed_index, min(counted, self.resent_index))
 
     def note_damage(self, round_number: int) -> None:
         """The follower says that it is damaged, and `round_number` is the leader's newest round. Each such

@@ -125,9 +125,20 @@ def _may_be_replaced_unnoticed(core: Core, asker: NodeId, question: PreVote) -> 
     return is_adding or lacks_change or voters == (asker,)
 
 
+def _lacks_acknowledged(core: Core, asker: NodeId, question: PreVote) -> bool:
+    """Whether a damaged `asker` lacks entries for which this leader has counted it. With up to three voters,
+    it cannot heal without this leader's answer. A log that ends in an earlier term gets none anyway."""
+    progress = core.progress.get(asker)
+    if progress is None:
+        return False
+    return question.last_term == core.term and question.last_index < progress.relied_index
+
+
 def on_pre_vote(core: Core, sender: NodeId, message: PreVote, now_us: int) -> None:
     """Say whether this replica would vote for the sender. Its state does not change, not even the term."""
     if message.term == healing.QUESTION:
+        if _lacks_acknowledged(core, sender, message):
+            return
         if not _may_be_replaced_unnoticed(core, sender, message):
             healing.answer(core, sender, PreVoteReply(core.term, False))
         return
