@@ -138,8 +138,8 @@ class DataDirectory:
             node,
             directory=number,
             version=VERSION,
-            sealed=sealed_at(self.files),
-            upgraded_us=self._upgraded_us(is_new=is_new),
+            sealed=sealed_at(patient),
+            upgraded_us=self._upgraded_us(patient, is_new=is_new),
         )
         if marks.refused:
             raise BadRequest(f"the cluster refused this node: {marks.refused}")
@@ -207,10 +207,10 @@ class DataDirectory:
         self.lost = self.named(lost)
         return engine
 
-    def _upgraded_us(self, *, is_new: bool) -> int:
+    def _upgraded_us(self, disk: PatientDisk, *, is_new: bool) -> int:
         """For how long no older release has used the directory."""
         now_ms = self._clock.wall_ms()
-        since_ms = 0 if is_new else read_upgraded(self.files, self.lock.found_ns, now_ms)
+        since_ms = 0 if is_new else read_upgraded(disk, self.lock.found_ns, now_ms)
         self.lock.mark_used()
         self.note_upgraded(since_ms, is_new=is_new)
         # The clock may say 1970, so it does not tell how long ago "never" is.
