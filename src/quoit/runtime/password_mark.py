@@ -6,8 +6,10 @@ would let everybody in after going back. The server of 6c6ca3e6 needs the file, 
 """
 
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 
+from quoit.runtime.disk import patiently
 from quoit.runtime.paths import is_file
 
 __all__ = ["had_password", "mark_password"]
@@ -16,12 +18,11 @@ _NAME = "has-password"
 
 
 def mark_password(directory: Path, *, has_one: bool) -> None:
-    """Create or delete the file, if the disk allows that. A node with a full disk must still start."""
+    """Create or delete the file, if the disk allows that. A node with a full disk must still start. Raises
+    Shortage."""
+    file = directory / _NAME
     with suppress(OSError):
-        if has_one:
-            (directory / _NAME).touch(0o600, exist_ok=False)
-        else:
-            (directory / _NAME).unlink()
+        patiently(partial(file.touch, 0o600, exist_ok=False) if has_one else file.unlink)
 
 
 def had_password(directory: Path) -> bool:
