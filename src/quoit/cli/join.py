@@ -24,7 +24,7 @@ from quoit.cluster.record import WAS_REMOVED
 from quoit.cluster.state import DEAD, JOINING, OBSERVERS_LEVEL, REMOVED, ClusterState
 from quoit.node.config import PeerAddress
 from quoit.runtime.directory import take_over
-from quoit.runtime.disk import RealDisk
+from quoit.runtime.disk import PatientDisk, RealDisk
 from quoit.runtime.former_peers import has_served
 from quoit.runtime.nodes_file import ClusterView, view_file, write_view
 from quoit.runtime.output import write_now
@@ -250,7 +250,7 @@ def _return_if_recommissioned(config: ServeConfig, view: ClusterView) -> None:
 
     The directory remembers a removal, because the other nodes refuse a removed node. If none of them answers
     here, or none knows that the node was taken back, the start fails as before."""
-    disk, own = RealDisk(config.data_dir), config.node_id
+    disk, own = PatientDisk(config.data_dir), config.node_id
     if not _knows_removal(disk, own):
         return
     record, marks = read_record(disk), read_peer_marks(disk)

@@ -16,7 +16,7 @@ from quoit.base.errors import BadRequest, QuoitError
 from quoit.cli.config import STRIDE, ServeConfig, is_exposed
 from quoit.gateways.admin.access import is_loopback
 from quoit.runtime.directory import check_unused
-from quoit.runtime.disk import RealDisk
+from quoit.runtime.disk import PatientDisk
 from quoit.runtime.former_peers import has_log
 from quoit.runtime.nodes_file import ClusterView, read_view, view_file
 from quoit.runtime.paths import exists
@@ -47,7 +47,8 @@ def known_cluster(data_dir: str | Path) -> ClusterView | None:
     """The cluster to which the node with this data directory belongs, or None if the directory is new."""
     if view_file(data_dir) is None:
         return None
-    view = read_view(RealDisk(str(data_dir)))
+    # After a failed read, the copy would count, and it may be outdated.
+    view = read_view(PatientDisk(str(data_dir)))
     with suppress(QuoitError):  # The node reports that when it opens the directory.
         # Somebody may have replaced a lost file with that of another node.
         if view is not None and view.own:
@@ -67,7 +68,7 @@ def known_name(data_dir: str | Path, number: int) -> str:
 
 def _owner(directory: Path) -> int:
     """The number of the node in `node.json`, or in its copy if the node would restore that; otherwise 0."""
-    disk = RealDisk(str(directory))
+    disk = PatientDisk(str(directory))
     if stored := IDENTITY_FILE.read(disk):
         return stored.identity.node_id
     copy = IDENTITY_FILE.left_behind(disk) if has_log(directory) else None

@@ -34,11 +34,11 @@ from quoit.data.users import DEFAULT, is_undecided
 from quoit.gateways.admin.access import is_loopback
 from quoit.gateways.admin.keys import key_of
 from quoit.runtime import pem
-from quoit.runtime.disk import RealDisk
+from quoit.runtime.disk import PatientDisk, RealDisk
 from quoit.runtime.encryption import write_ca
 from quoit.runtime.nodes_file import ClusterView, view_file
 from quoit.runtime.options import NodeOptions, TlsOptions
-from quoit.runtime.paths import is_file, matching
+from quoit.runtime.paths import is_file, matching, may_exist
 from quoit.runtime.record_file import read_record
 from quoit.storage.small_file import replace_file
 from quoit.wire.handshake import STRONG_SECRET_BYTES
@@ -134,11 +134,12 @@ class Protection(msgspec.Struct, kw_only=True):
         why = "" if strong else f"it needs a secret of at least {STRONG_SECRET_BYTES} characters"
         if not strong and not config.tls_cert_file:
             return None, why
-        stored = str(self.home / "secret") if self.secured else ""
+        stored = self.home / "secret"
         return TlsOptions(
             ca_file=str(self.home / "ca.pem"),
             authority=strong,
-            secret_file=config.secret_file or (stored if os.path.exists(stored) else ""),
+            secret_file=config.secret_file
+            or (str(stored) if self.secured and may_exist(stored) else ""),
             cert_file=config.tls_cert_file,
             key_file=config.tls_key_file,
             names=tuple(config.tls_names),
@@ -251,7 +252,7 @@ def stored_record(data_dir: str | Path) -> ClusterState | None:
     if view_file(data_dir) is None:
         return None
     with suppress(QuoitError):  # The node reports that when it opens the directory.
-        return read_record(RealDisk(str(data_dir)))
+        return read_record(PatientDisk(str(data_dir)))
     return None
 
 
