@@ -697,8 +697,14 @@ def test_with_write_all_one_sound_voter_heals_all_others(voters: int, leads: boo
         assert held(cluster, core.id, index) == cluster.committed[index]
 
 
-def test_with_write_all_an_old_leader_heals_nobody_beside_a_voter_that_it_has_healed() -> None:
-    """That voter may lead by now. The damaged one has accepted its entry, and has lost its mark, too."""
+@pytest.mark.parametrize("awaits_answers", [True, False])
+def test_with_write_all_an_old_leader_heals_nobody_beside_a_voter_that_it_has_healed(
+    awaits_answers: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """That voter may lead by now. The damaged one has accepted its entry, and has lost its mark, too. The
+    wait for fresh answers prevents this as well, and would hide a fault in the other rule."""
+    if not awaits_answers:
+        monkeypatch.setattr("quoit.paxos.replication._may_be_deposed_by", lambda *_: False)
     cluster = Cluster(5, protocol="paxos", quorum="all")
     old = cluster.elect(1)
     cluster.replicas[2].disk.damaged = (old.last_index + 1, old.term)
