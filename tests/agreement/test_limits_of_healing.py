@@ -185,3 +185,60 @@ def test_one_of_five_voters_heals_only_with_the_entries_that_it_has_acknowledged
     cluster.start(3)
     cluster.run(6 * T)
     assert cluster.leader().applied_index == cluster.last_committed
+
+
+@pytest.mark.parametrize("probe", ["none", "in order", "overtaken"])
+@pytest.mark.parametrize("protocol", ["raft", "paxos"])
+def test_a_voter_that_is_damaged_again_while_it_heals_counts_for_no_entry_that_it_has_lost(
+    protocol, probe
+):
+    cluster = Cluster(3, protocol=protocol, lease_enabled=False)
+    leader = cluster.elect(1)
+    kept, _ = cluster.propose(1, b"old")
+    cluster.settle()
+
+    def brings_entries(message, *receivers):
+        return message[1] in receivers and bool(getattr(message[2], "entries", ()))
+
+    # 2 gets its log back, but stays damaged because it does not reach 3.
+    lose(cluster, 2, "entries")
+    cluster.lost = lambda message: {*message[:2]} == {2, 3} or brings_entries(message, 3)
+    beat(cluster, 1, 2, 3)
+    assert cluster.core(2).damaged and cluster.core(2).commit_index == kept
+    cluster.propose(1, b"first")
+    cluster.propose(1, b"second")
+    cluster.bus = []
+
+    # The leader finds out that 2 lacks both entries, and sends them in one append.
+    cluster.now_us += 60_000
+    cluster.tick(1)
+    for _ in range(4):
+        exchange(cluster, 1, 2)
+    cluster.now_us += 60_000
+    leader.send_heartbeats(cluster.now_us)
+    cluster.drain(1)
+    replies = hold_acknowledgements(cluster, 1, 2)
+
+    cluster.forget(2, 2)
+    cluster.replicas[2].disk.damaged = (kept, leader.term)  # The mark is lost, too.
+    cluster.start(2)
+    leader.reconnected(2)
+    for message in replies if probe != "none" else ():
+        cluster.deliver(message)  # The leader answers the first with a probe that goes back.
+    cluster.lost = lambda message: brings_entries(message, 2, 3)
+    if probe == "overtaken":
+        waiting, cluster.bus = cluster.bus, []
+        cluster.now_us += 60_000
+        cluster.tick(1)
+        exchange(cluster, 1, 2, 3)
+        cluster.now_us += 1000
+        exchange(cluster, 1, 2, 3)
+        answers = [one for one in cluster.bus if not hasattr(one[2], "entries")]
+        cluster.bus = answers + waiting + [one for one in cluster.bus if one not in answers]
+    beat(cluster, 1, 2, 3)
+    assert cluster.last_committed == kept, "an entry is committed that only the leader has"
+
+    cluster.lost = lambda message: False
+    cluster.run(6 * T)
+    assert not cluster.core(2).damaged
+    assert cluster.core(2).applied_index == leader.last_index

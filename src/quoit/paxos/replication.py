@@ -170,9 +170,7 @@ def heard(
     else:
         follower.heard_us = now_us
         if not follower.voting:
-            follower.voting = True
-            # What the follower acknowledged while it was damaged counts from now on.
-            maybe_choose(core)
+            follower.trust()
     if round_number > follower.round:
         follower.round = min(round_number, core.rounds.current)
         count_rounds(core)

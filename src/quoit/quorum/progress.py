@@ -44,7 +44,7 @@ PROBE, REPLICATE, SNAPSHOT = Mode.PROBE, Mode.REPLICATE, Mode.SNAPSHOT
 
 
 class Progress:
-    """Invariant: match_index < next_index, and match_index never falls unless the follower is damaged.
+    """Invariant: match_index < next_index, and match_index falls only when the follower is damaged or heals.
 
     match_index  the follower has the leader's entries up to here on disk
     next_index   the next entry to send
@@ -239,6 +239,12 @@ class Progress:
         self.paced_us = _NEVER
         self.match_index = 0
         self._probe_from(next_index)
+
+    def trust(self) -> None:
+        """The follower is healed, and counts for what it acknowledges from now on. It may have lost what it
+        acknowledged before, because a second damage does not show in its replies."""
+        self.voting = True
+        self.match_index = 0
 
     @property
     def relied_index(self) -> Index:
