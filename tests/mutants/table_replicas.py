@@ -427,6 +427,17 @@ REPLICA_MUTANTS = [
         test="tests/unit/node/damage/test_late_acknowledgements.py",
     ),
     Mutant(
+        id="xW1Trusted",
+        what="a healed voter counts for entries that a second damage has taken from it",
+        module="quoit.quorum.progress",
+        function="Progress.trust",
+        old="self.match_index = 0",
+        new="pass",
+        checks="test",
+        test="tests/agreement/test_limits_of_healing.py"
+        "::test_a_voter_that_is_damaged_again_while_it_heals_counts_for_no_entry_that_it_has_lost",
+    ),
+    Mutant(
         id="xW1Resent",
         what="a leader does not note that an append goes back behind entries that it has sent",
         module="quoit.quorum.progress",
