@@ -11,7 +11,7 @@ from typing import Annotated, Any, Literal, get_args, get_origin, get_type_hints
 
 import typer
 
-from quoit.base.errors import BadRequest, QuoitError
+from quoit.base.errors import BadRequest, DiskFault, QuoitError
 from quoit.cli.auto_join import placed
 from quoit.cli.config import (
     JOINER,
@@ -31,6 +31,7 @@ from quoit.cli.shared import CONNECT, FAILED, USAGE, new_app, run_app
 from quoit.cli.shown_settings import shown_settings
 from quoit.cli.worker_settings import check_directory, check_files, check_free, workers_of
 from quoit.runtime.directory import has_only_backups
+from quoit.runtime.disk import Shortage
 from quoit.runtime.foreign_data import keep_foreign_data
 from quoit.runtime.output import write_now
 from quoit.runtime.paths import expanded
@@ -132,7 +133,7 @@ def serve(
         write_now(sys.stderr, f"quoit: {error}\n")
         if isinstance(error, NotNow):
             return CONNECT  # A supervisor or a script may try again.
-        return FAILED if isinstance(error, Unusable | OSError) else USAGE
+        return FAILED if isinstance(error, Unusable | OSError | DiskFault | Shortage) else USAGE
     if settings.workers > 1:
         from quoit.cli.workers import run_workers
 
