@@ -22,7 +22,7 @@ from quoit.node.config import NodeConfig
 from quoit.node.first_placement import first_places
 from quoit.quorum.agreement import CONFIG, EFFECTS
 from quoit.quorum.members import decode_members
-from quoit.runtime.disk import RealDisk
+from quoit.runtime.disk import PatientDisk, RealDisk
 from quoit.runtime.own_records import read_log, voters_of
 from quoit.runtime.paths import matching
 from quoit.runtime.record_file import RECORD_FILE, read_record
@@ -53,7 +53,7 @@ def check_founders(place: Path, config: NodeConfig) -> None:
     engine = read_own(place / "data")
     if not (has_log(place) or engine):
         return
-    files, log = RealDisk(str(place)), _log_in(place)
+    files, log = PatientDisk(str(place)), _log_in(place)
     records = _records(files, engine, log)
     if records and not any(record.node(config.node_id) for record in records):
         raise BadRequest(

@@ -19,7 +19,9 @@ from quoit.runtime.options import NodeOptions
 from quoit.runtime.record_file import write_record
 from quoit.runtime.seams import RealClock
 from quoit.storage.peer_marks import PeerMark, PeerMarks, write_peer_marks
+from tests.sleeping import replace_sleep
 from tests.unit.runtime.test_driver import free_ports, options, run, until
+from tests.unit.runtime.test_passing_read_errors import Outage, fail_preads
 
 
 def run_cluster(tmp_path: Path, count: int, **settings: Any) -> None:
@@ -151,3 +153,15 @@ def test_a_store_does_not_bring_its_data_to_a_founder_with_another_number(tmp_pa
     (tmp_path / "n1").rename(tmp_path / "n2")
     with pytest.raises(BadRequest, match="cluster without node 2"):
         open_directory(options(tmp_path, 2, ports=(0, 0, 0)))
+
+
+def test_a_failed_read_does_not_hide_a_peer_that_only_the_marks_show(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    run_cluster(tmp_path, 1)
+    write_peer_marks(RealDisk(str(tmp_path / "n1")), PeerMarks({3: PeerMark(1, 1, 1)}))
+    lose(tmp_path / "n1", "nodes.json*")
+    replace_sleep(monkeypatch, (outage := Outage()).sleep)
+    fail_preads(tmp_path / "n1" / "peers.json", outage, monkeypatch)
+    with pytest.raises(BadRequest, match="in a cluster with node 3"):
+        open_directory(options(tmp_path))
