@@ -20,7 +20,7 @@ from quoit.node.first_placement import first_places
 from quoit.node.rollback_guard import HAD_REACHED, set_back_to
 from quoit.runtime.descriptors import raise_limit
 from quoit.runtime.directory import DirectoryLock
-from quoit.runtime.disk import PatientDisk, RealDisk
+from quoit.runtime.disk import PatientDisk
 from quoit.runtime.linked_engine import linked_engine
 from quoit.runtime.manifest import check_current, check_manifest
 from quoit.runtime.newest_tables import before_torn_record, has_marked_replica
@@ -119,10 +119,10 @@ def _nodes_in(path: Path) -> list[Path]:
 
 
 def _view(path: Path) -> ClusterView:
-    view = read_view(RealDisk(str(path))) if view_file(path) else None
+    view = read_view(PatientDisk(str(path))) if view_file(path) else None
     if view is None:
         raise NoStore(f"{path} is not the data directory of a node")
-    IDENTITY_FILE.read(RealDisk(str(path)))  # This refuses the directory of a newer release.
+    IDENTITY_FILE.read(PatientDisk(str(path)))  # This refuses the directory of a newer release.
     return view
 
 
@@ -142,7 +142,7 @@ def _check_numbers(notes: dict[Survivor, PeerMarks]) -> None:
     owners: dict[Path, int] = {}
     numbers: dict[Path, dict[int, int]] = {}
     for path in origins:
-        if stored := IDENTITY_FILE.read(RealDisk(str(path))):
+        if stored := IDENTITY_FILE.read(PatientDisk(str(path))):
             marks = notes[nodes[path]].marks
             owners[path] = stored.identity.node_id
             numbers[path] = {node: mark.directory for node, mark in marks.items()}
@@ -206,7 +206,7 @@ def _witnesses(notes: dict[Survivor, PeerMarks]) -> dict[Survivor, list[Survivor
 
 
 def _records(survivors: list[Survivor]) -> list[ClusterState]:
-    return [record for node in survivors if (record := read_record(RealDisk(node.name)))]
+    return [record for node in survivors if (record := read_record(PatientDisk(node.name)))]
 
 
 def _losses(remains: Remains, *, has_record: bool) -> Iterator[str]:

@@ -164,8 +164,8 @@ def _repair(
     with take_over(directory) as lock:
         with suppress(Corruption):  # The node reports that. The log can be repaired all the same.
             # This refuses the directory of a newer release, whose records might pass for damage.
-            IDENTITY_FILE.read(RealDisk(str(directory)))
-        view = read_view(RealDisk(str(directory)))
+            IDENTITY_FILE.read(PatientDisk(str(directory)))
+        view = read_view(PatientDisk(str(directory)))
         if view is None or len(view.nodes) > 1:
             raise BadRequest(
                 "this command is only for a node without peers. If a majority of each shard's voters still "

@@ -25,7 +25,7 @@ from quoit.node.config import NodeConfig, PeerAddress
 from quoit.runtime.audit import OptionalAudit
 from quoit.runtime.chronicle_files import has_chronicle
 from quoit.runtime.directory import DirectoryLock, connected_socket
-from quoit.runtime.disk import RealDisk
+from quoit.runtime.disk import PatientDisk
 from quoit.runtime.driver import Driver
 from quoit.runtime.foreign_data import keep_foreign_data
 from quoit.runtime.memory import started
@@ -128,7 +128,8 @@ def _options(directory: Path) -> NodeOptions:
     serve`. The node listens on no port, so this raises BadRequest if it has peers."""
     own = PeerAddress(1, "n1")
     config = NodeConfig(node_id=1, cluster_id="local", nodes=(own,))
-    view = read_view(RealDisk(str(directory)))
+    # After a failed read, the copy would count, and it may lack the peers.
+    view = read_view(PatientDisk(str(directory)))
     if view is not None:
         if len(view.nodes) > 1:
             # A worker that is started by hand lacks the password and the secret of its machine.

@@ -14,7 +14,7 @@ from quoit.base.errors import BadRequest, Corruption
 from quoit.base.seams import Disk
 from quoit.cluster.state import REMOVED, ClusterState
 from quoit.node.config import NodeConfig, PeerAddress
-from quoit.runtime.disk import RealDisk
+from quoit.runtime.disk import PatientDisk
 from quoit.runtime.paths import exists, may_exist
 from quoit.runtime.record_file import RECORD_FILE
 from quoit.storage.identity import IDENTITY_FILE
@@ -169,7 +169,7 @@ def view_file(directory: str | Path) -> Path | None:
     file, copy = Path(directory, NODES_FILE.name), Path(directory, f"{NODES_FILE.name}.copy")
     if may_exist(file):
         return file
-    return copy if exists(copy) and _copy_that_counts(RealDisk(str(directory))) else None
+    return copy if exists(copy) and _copy_that_counts(PatientDisk(str(directory))) else None
 
 
 def _copy_that_counts(disk: Disk) -> bytes | None:
