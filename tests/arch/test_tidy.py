@@ -253,3 +253,10 @@ def test_nothing_is_left_for_later() -> None:
         if words.search(line)
     ]
     assert not found
+
+
+def test_the_commands_that_prepare_a_start_repeat_failed_reads():
+    """After one failed read, a file would count as missing, or its outdated copy would count instead."""
+    cli = Path(__file__).parents[2] / "src" / "quoit" / "cli"
+    for name in ("auto_join", "empty_directory", "join", "listening"):
+        assert "RealDisk" not in (cli / f"{name}.py").read_text(), f"{name}.py needs a PatientDisk"

@@ -40,7 +40,7 @@ from quoit.cluster.record import WAS_REMOVED
 from quoit.cluster.state import REMOVED
 from quoit.node.config import PeerAddress
 from quoit.runtime.directory import DirectoryLock
-from quoit.runtime.disk import RealDisk
+from quoit.runtime.disk import PatientDisk
 from quoit.runtime.former_peers import has_served
 from quoit.runtime.output import write_now
 from quoit.runtime.paths import matching
@@ -121,7 +121,7 @@ def replaces_lost_disk(config: ServeConfig) -> bool:
     directory = Path(config.data_dir)
     if not config.auto_join or not (directory / _MARKS).exists():
         return False
-    marks = read_peer_marks(RealDisk(config.data_dir))
+    marks = read_peer_marks(PatientDisk(config.data_dir))
     if marks is None or not marks.refused:
         return False
     # A node that has never met the lost disk may have sent entries, or the record, before the refusal came.

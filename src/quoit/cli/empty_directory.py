@@ -21,7 +21,7 @@ from quoit.base.errors import PeerFault, QuoitError
 from quoit.cli.config import ServeConfig, is_exposed, parse_peer
 from quoit.cli.listening import Unusable, bind_ports, close_all, known_cluster
 from quoit.node.rollback_guard import RESTORED
-from quoit.runtime.disk import RealDisk
+from quoit.runtime.disk import PatientDisk
 from quoit.runtime.former_peers import has_log, has_served
 from quoit.runtime.nodes_file import ClusterView
 from quoit.runtime.paths import may_exist
@@ -178,7 +178,7 @@ def _is_of_a_file_client(place: Path) -> bool:
     if not (may_exist(place / "server.log") and is_used(place)):
         return False
     with suppress(QuoitError):  # The node reports that when it opens the directory.
-        stored = IDENTITY_FILE.read(RealDisk(str(place)))
+        stored = IDENTITY_FILE.read(PatientDisk(str(place)))
         if stored and (stored.directory > RESTORED or stored.identity.node_id != 1):
             return False
     # That server may still be creating the store. It writes the log after the list of nodes.

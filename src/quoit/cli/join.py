@@ -24,7 +24,7 @@ from quoit.cluster.record import WAS_REMOVED
 from quoit.cluster.state import DEAD, JOINING, OBSERVERS_LEVEL, REMOVED, ClusterState
 from quoit.node.config import PeerAddress
 from quoit.runtime.directory import take_over
-from quoit.runtime.disk import PatientDisk, RealDisk
+from quoit.runtime.disk import PatientDisk
 from quoit.runtime.former_peers import has_served
 from quoit.runtime.nodes_file import ClusterView, view_file, write_view
 from quoit.runtime.output import write_now
@@ -159,7 +159,7 @@ def _check_observer(config: ServeConfig, view: ClusterView | None) -> None:
 def _has_joined_as_voter(config: ServeConfig, view: ClusterView) -> bool:
     """A node that has stopped before it got the cluster's record has to ask the others. If none answers, this
     warns and returns False, because an observer must be able to start before them."""
-    record = read_record(RealDisk(config.data_dir))
+    record = read_record(PatientDisk(config.data_dir))
     if record is not None and (node := record.node(view.own)):
         return not node.observer
     for known in _ask_about(view.own, config, view):
@@ -176,7 +176,7 @@ def _has_joined_as_voter(config: ServeConfig, view: ClusterView) -> bool:
 def _is_own_entry(entry: dict[str, Any], data_dir: str, view: ClusterView) -> bool:
     """Whether this entry of a cluster's record describes this node. `--join` may name another cluster, which
     has its own node with this number. An entry has the nonce until its node connects."""
-    nonce = read_file(RealDisk(data_dir), _NONCE)
+    nonce = read_file(PatientDisk(data_dir), _NONCE)
     if nonce and nonce.decode(errors="replace") == entry.get("request"):
         return True
     place = (entry["id"], entry["host"], entry["peer_port"])
@@ -202,7 +202,7 @@ def is_shut_out(data_dir: str, machine: Iterable[str]) -> bool:
         if view := known_cluster(data_dir):
             if is_removed(view.own, machine):
                 return True
-            disk = RealDisk(data_dir)
+            disk = PatientDisk(data_dir)
             marks = read_peer_marks(disk)
             return bool(marks and marks.refused) or _knows_removal(disk, view.own)
     return False
@@ -234,11 +234,11 @@ def _record_in(data_dir: str) -> ClusterState:
     """The directory's copy of the cluster's record; an empty one if it has none that can be read."""
     with suppress(QuoitError, OSError):
         if Path(data_dir, RECORD_FILE.name).exists():
-            return read_record(RealDisk(data_dir)) or ClusterState()
+            return read_record(PatientDisk(data_dir)) or ClusterState()
     return ClusterState()
 
 
-def _knows_removal(disk: RealDisk, own: int) -> bool:
+def _knows_removal(disk: PatientDisk, own: int) -> bool:
     record, marks = read_record(disk), read_peer_marks(disk)
     node = record.node(own) if record is not None else None
     removed = node is not None and node.state == REMOVED
@@ -361,12 +361,12 @@ def _store(config: ServeConfig, view: ClusterView, directories: dict[str, int]) 
                 "the disk was mounted late, start the node again; otherwise stop the programs that open the "
                 "directory, and move its files away"
             )
-        disk = RealDisk(data_dir)
+        disk = PatientDisk(data_dir)
         _note_directories(disk, directories)
         write_view(disk, view)
 
 
-def _note_directories(disk: RealDisk, directories: dict[str, int]) -> None:
+def _note_directories(disk: PatientDisk, directories: dict[str, int]) -> None:
     """Store which data directories the members have. Otherwise this node would trust a member that returns
     without its disk, and refuse the real directory afterwards (node/rollback_guard.py).
 
@@ -379,7 +379,7 @@ def _note_directories(disk: RealDisk, directories: dict[str, int]) -> None:
 def _own_nonce(data_dir: str) -> str:
     """The random text that identifies this directory's request to join. It is durable before the request is
     sent. If the answer is lost, the node gets the same number again, and nobody else does."""
-    disk = RealDisk(data_dir)
+    disk = PatientDisk(data_dir)
     nonce = (read_file(disk, _NONCE) or b"").decode(errors="replace")
     if not nonce:
         nonce = secrets.token_hex(16)
@@ -403,7 +403,7 @@ def _predecessor(config: ServeConfig, view: ClusterView) -> int:
 def _register(config: ServeConfig, cluster_id: str, replaces: int) -> dict[str, Any]:
     """Register with the cluster and return the number and name that it assigns. Waits while the cluster's
     record has no leader."""
-    disk = RealDisk(config.data_dir)
+    disk = PatientDisk(config.data_dir)
     may_be_recorded = bool(read_file(disk, _NONCE))
     body = {
         "id": config.node_id, "name": config.name, "host": config.host, "version": VERSION,
