@@ -168,6 +168,7 @@ class Rebalancer(Service):
             self.report_us = now_us + EVERY_US
             self.reports.measure(now_us)
             self._watch_nodes(now_us)
+            self._forget_removed(now_us)
         has_news = cause != self.report_cause or any(map(self.reports.includes, self.left_out))
         if leader and (due or has_news):
             self.left_out = [
@@ -200,6 +201,17 @@ class Rebalancer(Service):
         if 2 * len(away.intersection(holding)) > len(holding):
             self.lost = {}
         self.lost = {node: self.lost.get(node, now_us) for node in away}
+
+    def _forget_removed(self, now_us: int) -> None:
+        """Drop the old reports of removed nodes, except those that count copies of the running job."""
+        state = self.cluster.state
+        job = state.running()
+        for peer, (report, at_us) in list(self.nodes.items()):
+            node = state.node(peer)
+            is_needed = now_us - at_us < _GRACE_US or (job is not None and report.job == job.id)
+            if node is not None and node.state == REMOVED and not is_needed:
+                del self.nodes[peer]
+                self.hot.pop(peer, None)
 
     def _is_lost(self, node: NodeRecord, now_us: int) -> bool:
         """Whether the node is unreachable, or is heard but accepts no connections, so that it gets no writes.

@@ -17,7 +17,7 @@ KEEP_SHARDS = {
 }  # fmt: skip
 KEEP_NODES = {
     "Channels._peers", "ClusterState._nodes_by_id", "Links._sign_us", "Links.heard_us", "Links.lost_us",
-    "Peers.cluster_ports", "Peers.gone", "Peers.versions", "Rebalancer.nodes",
+    "Peers.cluster_ports", "Peers.gone", "Peers.versions",
 }  # fmt: skip
 
 
