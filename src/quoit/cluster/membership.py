@@ -509,7 +509,9 @@ class Membership(Service):
             return "is not connected"
         # A suspended process keeps its connections, and so does a node that can receive but not send.
         liveness = self.liveness
-        is_heard = liveness.state_of(node) is PeerState.LIVE or node in liveness.returned()
+        # The detector does not notice if a dead node falls silent again after its return.
+        is_back = node in liveness.returned() and node not in self.links.silent
+        is_heard = liveness.state_of(node) is PeerState.LIVE or is_back
         return "" if is_heard else "does not answer"
 
     def _may_vote(self, operation: Operation, node: int) -> bool:
