@@ -10,6 +10,8 @@ from quoit.cli.ports import choose
 from quoit.gateways.admin.data import key_id
 from quoit.gateways.admin.data_client import DataClient
 from quoit.gateways.admin.server import serve_admin
+from quoit.gateways.logins import Logins
+from quoit.gateways.passwords import at_once
 from tests.unit.runtime.test_driver import options
 
 OPS = {"Authorization": "Basic b3BzOm9sZA=="}
@@ -25,8 +27,39 @@ OPS = {"Authorization": "Basic b3BzOm9sZA=="}
 def test_a_running_read_shows_no_data_to_a_user_who_has_lost_the_right(
     cluster, tmp_path, monkeypatch, path, change, status
 ):
-    admin, served = cluster.line(), cluster.served[1]
+    admin = cluster.line()
     assert admin("ACL SETUSER ops on >old ~* +@all") == admin("ACL SETUSER default >root") == b"OK"
+    found = _read_across(cluster, tmp_path, monkeypatch, admin, path, change, in_browser=False)
+    assert found == (status, status == 200)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("path", ["queues", "keys", f"keys/{key_id(b'rq:queues')}"])
+@pytest.mark.parametrize("default", ["", "resetkeys ~public:*"], ids=["open port", "guests"])
+@pytest.mark.parametrize(
+    ("change", "status"),
+    [("other on", 200), ("ops resetpass >new", 401), ("ops off", 401)],
+    ids=["unchanged", "password removed", "switched off"],
+)
+def test_a_read_whose_session_has_ended_does_not_pass_for_one_without_a_log_in(
+    cluster, tmp_path, monkeypatch, path, default, change, status
+):
+    """The port serves callers who name no user, but these may not read the keys."""
+    cluster.add("root", "~* +@all")
+    admin = cluster.line(user="root")
+    assert admin("ACL SETUSER ops on >old ~* +@all") == b"OK"
+    if default:
+        assert admin(f"ACL SETUSER default {default}") == b"OK"
+    else:
+        logins, started = cluster.served[1].gateway.access.logins, Logins(b"of settings", at_once)
+        logins.password, logins.first = started.password, started.first
+    found = _read_across(cluster, tmp_path, monkeypatch, admin, path, change, in_browser=True)
+    assert found == (status, status == 200)
+
+
+def _read_across(cluster, tmp_path, monkeypatch, admin, path, change, *, in_browser):
+    """The status of a read by `ops`, and whether it shows data that `admin` has written after the change."""
+    served = cluster.served[1]
     assert admin("SADD rq:queues rq:queue:early") == 1
     changes, exchange = [change], DataClient._exchange
 
@@ -51,10 +84,15 @@ def test_a_running_read_shows_no_data_to_a_user_who_has_lost_the_right(
             connect=lambda: served.gateway.connect(served),
         )  # fmt: skip
         try:
-            async with aiohttp.ClientSession(headers=OPS) as ops:
-                response = await ops.get(f"http://127.0.0.1:{port}/v1/{path}")
+            async with aiohttp.ClientSession(f"http://127.0.0.1:{port}") as ops:
+                headers = OPS
+                if in_browser:
+                    session = await ops.post("/v1/session", json={"user": "ops", "password": "old"})
+                    assert session.status == 200
+                    headers = {"Cookie": session.headers["Set-Cookie"].partition(";")[0]}
+                response = await ops.get(f"/v1/{path}", headers=headers)
                 return response.status, "later" in await response.text()
         finally:
             await server.cleanup()
 
-    assert asyncio.run(main()) == (status, status == 200)
+    return asyncio.run(main())

@@ -98,6 +98,8 @@ class Guard:
             name = await self._caller(request)
         except Wrong as wrong:
             return wrong.answer
+        if self._has_read_as_another(request, name):
+            return _unauthenticated()
         if refused := self._forged(request, name):
             return refused
         right = needed_right(request.method, request.path)
@@ -109,6 +111,12 @@ class Guard:
         if name is not None:
             request[USER] = name
         return None
+
+    def _has_read_as_another(self, request: web.Request, name: str | None) -> bool:
+        """Whether a read of data has lost its session since an earlier check. It then passes for a request
+        without a log-in, whose caller may not be allowed to see these keys."""
+        shows_all = name is None and self._logins.is_open
+        return request.path.startswith(_DATA) and request.get(USER, name) != name and not shows_all
 
     async def _unproven_join(self, request: web.Request) -> web.Response | None:
         """The response to a request to join that does not prove the secret. It is only counted, or a used
