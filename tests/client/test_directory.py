@@ -281,6 +281,15 @@ def test_a_server_starts_although_a_variable_has_no_name(directory: Path) -> Non
 
 
 @pytest.mark.slow
+def test_a_server_starts_although_the_program_treats_warnings_as_errors(
+    directory: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("PYTHONWARNINGS", "error")
+    monkeypatch.setenv("PYTHONWARNDEFAULTENCODING", "1")
+    assert _client(directory).ping()
+
+
+@pytest.mark.slow
 def test_the_server_keeps_no_descriptor_of_the_client(directory: Path) -> None:
     reading, writing = os.pipe()
     os.set_inheritable(writing, True)

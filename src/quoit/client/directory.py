@@ -274,6 +274,8 @@ def _command(python: str, owner: Owner | None) -> tuple[list[str], dict[str, Any
         # posix_spawn refuses a variable without a name.
         inherited = dict(os.environ)
         inherited.pop("", None)
+        # If this program treats warnings as errors, one of them would stop the server of all programs.
+        inherited.pop("PYTHONWARNINGS", None)
         launcher = [python, "-P", "-S", "-c", _LAUNCHER]
         return [*launcher, *server], {"env": {**inherited, **environment}, "close_fds": False}
     # A Ctrl-C could end a launcher, and root would then run the server itself.
