@@ -26,6 +26,7 @@ import redis
 
 from quoit.client.clock import real_s
 from quoit.client.errors import OutcomeUnknown
+from quoit.client.interrupts import is_own
 from quoit.client.locks import reentrant_lock
 from quoit.client.place import absolute
 from quoit.client.pool import Pool
@@ -37,6 +38,8 @@ __all__ = ["Shared", "Writer", "shared_for", "unknown"]
 
 _ASK_S = 1.0
 """How long one request waits for the writer's lock, and how often its holder prolongs it."""
+_WAITING_ASKS = 4
+"""After so many requests that have waited in vain, the next one does not wait. Each has taken 250 ms."""
 _LOOK_S = 0.1
 """How often a waiting thread looks by itself, in case an exception has kept another from waking it."""
 _KEPT = 8
@@ -124,7 +127,9 @@ class Shared:
                 writer.parent, writer.old_length = pending[-1], pending[-1].length
                 writer.below = _merged(pending)
                 return True
-        while (snapshot := self._ask(min(_ASK_S, until_s - real_s()))) is None:
+        asked = 0
+        while (snapshot := self._ask_in_line(asked, until_s)) is None:
+            asked += 1
             if real_s() >= until_s:
                 # The next thread takes over the process's place. It may have too little time for a new one.
                 self._pass_turn(writer)
@@ -196,6 +201,22 @@ class Shared:
     def _ask(self, wait_s: float) -> Snapshot | None:
         self._asked_s = real_s()
         return self.cache.refresh(wait_s)
+
+    def _ask_in_line(self, asked: int, until_s: float) -> Snapshot | None:
+        """Ask for the writer's lock after so many requests in vain.
+
+        A node that is cut off answers a waiting request as if another writer came first. It refuses only one
+        that does not wait, and that makes the client go to another node."""
+        if asked % (_WAITING_ASKS + 1) < _WAITING_ASKS:
+            return self._ask(min(_ASK_S, until_s - real_s()))
+        try:
+            return self._ask(0.0)
+        except redis.ConnectionError as error:
+            if is_own(error):
+                raise
+            # No node reaches a leader, so giving the place back would only take as long again.
+            self._asked_s = 0.0
+            return None
 
     def _send(self, batch: list[Writer]) -> None:
         first, length = batch[0], batch[-1].length

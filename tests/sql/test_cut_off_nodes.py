@@ -1,0 +1,55 @@
+"""A writer whose node answers, but cannot reach the database's leader."""
+
+import sqlite3
+
+import pytest
+
+import quoit.sql
+from quoit.client.simulated import SimulatedCluster
+from quoit.client.sql import session, shared
+from tests.sql.conftest import column
+
+
+@pytest.fixture
+def cluster(monkeypatch: pytest.MonkeyPatch) -> SimulatedCluster:
+    """Its virtual time also counts for the writer's timeout."""
+    cluster = SimulatedCluster()
+    for module in (session, shared):
+        monkeypatch.setattr(module, "real_s", lambda: cluster.now)
+    return cluster
+
+
+def _connect(cluster: SimulatedCluster, timeout_s: float) -> quoit.sql.Connection:
+    con = quoit.sql.connect(cluster.client(), "shop", timeout_s, isolation_level=None)
+    con.execute("create table t(x)")
+    return con
+
+
+def test_a_writer_leaves_a_node_that_is_cut_off(cluster: SimulatedCluster) -> None:
+    con = _connect(cluster, 5)
+    [node] = [node for node, served in cluster.served.items() if served.pipes]
+    cluster.partition(node)
+    cluster.run(2)
+    con.execute("insert into t values(1)")
+    assert column(con) == [1]
+
+
+@pytest.mark.slow
+def test_a_writer_waits_for_a_quorum_until_its_timeout(cluster: SimulatedCluster) -> None:
+    con = _connect(cluster, 60)
+    cluster.partition(1, 2, 3)
+    cluster.run(2)
+    cluster.after(30, cluster.heal)
+    con.execute("insert into t values(1)")
+    assert column(con) == [1]
+
+
+@pytest.mark.slow
+def test_without_a_quorum_the_database_is_locked(cluster: SimulatedCluster) -> None:
+    con = _connect(cluster, 5)
+    cluster.partition(1, 2, 3)
+    cluster.run(2)
+    began = cluster.now
+    with pytest.raises(sqlite3.OperationalError, match="database is locked"):
+        con.execute("insert into t values(1)")
+    assert cluster.now - began < 25
