@@ -36,7 +36,7 @@ from quoit.base.errors import Corruption, DiskFault
 from quoit.base.words import count
 from quoit.data.effects import WHOLE
 from quoit.data.errors import LOST, CommandError
-from quoit.data.keys import GENERATION_BYTES, MAIN, PAGE, is_library, split_index_key
+from quoit.data.keys import GENERATION_BYTES, MAIN, PAGE, index_key, is_library, split_index_key
 from quoit.data.record import STRING, encode_record
 from quoit.runtime.disk import RealDisk, Shortage, patiently, survived
 from quoit.runtime.gaps import Gap, can_seek, without
@@ -192,8 +192,8 @@ class LossyEngine(BufferedEngine):
         for loss in losses:
             loss.load(engine.scan(loss.prefix, loss.prefix + b"\xff"))
         self._ends: dict[bytes, int] = {}
-        for index_key, what in engine.scan(*INDEX_RANGE):
-            expire_ms, key = split_index_key(index_key)
+        for entry, what in engine.scan(*INDEX_RANGE):
+            expire_ms, key = split_index_key(entry)
             if what == WHOLE and any(loss.covers(key) for loss in losses) and not engine.get(key):
                 self._ends[key] = expire_ms
 
@@ -237,7 +237,18 @@ class LossyEngine(BufferedEngine):
                     if value is None and loss.needs_mark(key):
                         loss.marks.add(key)
                         marks[loss.prefix + key] = b""
+        if outdated := self._take_outdated(groups):
+            # These go first, because a new value may have the same time.
+            groups = [([], outdated), *groups]
         super().write([*groups, ([], marks)] if marks else groups)
+
+    def _take_outdated(self, groups: list[Group]) -> dict[bytes, bytes | None]:
+        """Forget the times of the lost keys that these groups write or delete, and return the deletions of
+        their index entries. The caller cannot derive these without the old records, and after another loss,
+        they would pass for the times of the new values."""
+        ends = self._ends
+        keys = (key for _, items in groups for key in items if key in ends) if ends else ()
+        return {index_key(ends.pop(key), key): None for key in keys}
 
     def close(self) -> None:
         """See Engine."""

@@ -40,6 +40,37 @@ def test_a_key_that_expires_during_a_batch_stays_lost_for_that_batch(
     assert client.ask("GET", "a") == b"$1\r\n2\r\n"
 
 
+@pytest.mark.parametrize(
+    ("commands", "reply"),
+    [
+        (["SET a 2"], b"-LOST"),
+        (["DEL a", "SET a 2"], b"-LOST"),
+        (["SET a 2 PXAT {}"], b"$-1"),
+    ],
+    ids=["no time", "deleted first", "same time"],
+)
+def test_a_key_that_is_lost_twice_ends_only_at_the_time_of_its_second_value(
+    monkeypatch: pytest.MonkeyPatch, commands: list[str], reply: bytes
+) -> None:
+    """The second loss comes before the sweep has reached the index entry of the first value."""
+    cluster = Cluster(1)
+    monkeypatch.setattr(time, "time_ns", lambda: cluster.clock.wall_ms() * 1_000_000)
+    below, end_ms = cluster.engines[1], cluster.clock.wall_ms() + 100_000
+    Client(cluster, 1).ask("SET", "a", "1", "PXAT", str(end_ms))
+    lose(cluster, 1)
+    for command in commands:
+        Client(cluster, 1).ask(*command.format(end_ms).split())
+    cluster.stop(1)
+    assert cluster.engines[1].settle(10_000)
+    below.write([([], {KEY: None})])
+    cluster.engines[1] = LossyEngine(below, 0, 1 << 20, [Loss(2, [(KEY, KEY + b"\0")], None)])
+    cluster.start(1)
+    cluster.settle()
+    assert Client(cluster, 1).ask("GET", "a").startswith(b"-LOST")
+    cluster.clock.wall_shift_ms += 101_000
+    assert Client(cluster, 1).ask("GET", "a").startswith(reply)
+
+
 def test_the_time_of_a_lost_field_leaves_the_index_but_that_of_its_key_stays(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
