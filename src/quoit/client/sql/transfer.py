@@ -32,6 +32,8 @@ _PATIENT_SETBACKS = 8
 _SETBACKS_MAX = 24
 _RESTART_SETBACKS = 4
 _WAIT_MS = 250
+_WAITING_ASKS = 4
+"""After so many requests that have waited in vain, a download checks that its node reaches the leader."""
 _UNCHECKED = (
     "a contract may have altered a SQL upload, and this user cannot check that; "
     "allow SQL.READ, or let your contracts skip the keys of uploads"
@@ -210,10 +212,14 @@ def download(
 
 def _locked(client: redis.Redis, name: str | bytes, version: int, owner: bytes) -> Any:
     """What SQL.PULL would return, once the owner has the writer's lock."""
+    words = ("SQL.BEGIN", name, version, owner, "WAIT", _WAIT_MS)
     while True:
-        news = client.execute_command("SQL.BEGIN", name, version, owner, "WAIT", _WAIT_MS, **_RAW)
-        if not isinstance(news, int):
-            return news
+        for _ in range(_WAITING_ASKS):
+            if not isinstance(news := client.execute_command(*words, **_RAW), int):
+                return news
+        # A node that is cut off answers as if another writer came first. It refuses a read, and that makes
+        # the client go to another node.
+        client.execute_command("SQL.PULL", name, 0, **_RAW)
 
 
 class _Copy:
