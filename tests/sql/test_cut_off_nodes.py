@@ -1,6 +1,8 @@
 """A writer whose node answers, but cannot reach the database's leader."""
 
 import sqlite3
+import time
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
@@ -32,6 +34,40 @@ def test_a_writer_leaves_a_node_that_is_cut_off(cluster: SimulatedCluster) -> No
     cluster.run(2)
     con.execute("insert into t values(1)")
     assert column(con) == [1]
+
+
+def test_hasty_writers_that_overlap_leave_a_node_that_is_cut_off(
+    cluster: SimulatedCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    client, writers = cluster.client(), 6
+    idle = [
+        quoit.sql.connect(client, "shop", 1, isolation_level=None, check_same_thread=False)
+        for _ in range(writers)
+    ]
+    idle[0].execute("create table t(x)")
+    database = shared.shared_for(client, b"shop")
+    [node] = [node for node, served in cluster.served.items() if served.pipes]
+    cluster.partition(node)
+    cluster.run(2)
+    begin, inserts = database.remote.begin, []
+
+    def start_next() -> None:
+        inserts.append(threads.submit(idle.pop().execute, "insert into t values(1)"))
+
+    def begin_and_let_another_come(*arguments):
+        news = begin(*arguments)
+        if news is None and idle and len(database._turns) == 1:
+            start_next()
+            while len(database._turns) == 1:
+                time.sleep(0.001)
+        return news
+
+    monkeypatch.setattr(database.remote, "begin", begin_and_let_another_come)
+    with ThreadPoolExecutor(writers) as threads:
+        start_next()
+        # The list grows until a writer gets the lock.
+        errors = [insert.exception() for insert in inserts]
+    assert errors[-1] is None and len(errors) <= 3, errors
 
 
 @pytest.mark.slow

@@ -85,6 +85,8 @@ class Shared:
     _pending   the writers whose commits are not decided. Each has begun on the one before it
     _sleepers  a queue for each waiting thread, which gets an item after each change
     _asked_s   when the process last asked for the writer's lock, or 0 if it has given it back since
+    _in_vain   how often it has asked since it last got the lock or gave up its place. This counts for all
+               writers together, because each may have too little time to notice a node that is cut off
     _lock      guards the cache, too. A finalizer that closes a connection could take two in the wrong order
     """
 
@@ -98,6 +100,7 @@ class Shared:
         self._pending: list[Writer] = []
         self._sleepers: list[SimpleQueue[None]] = []
         self._asked_s = 0.0
+        self._in_vain = 0
 
     def in_child(self) -> "Shared":
         """The same database for a forked process, even if that has another working directory."""
@@ -127,13 +130,13 @@ class Shared:
                 writer.parent, writer.old_length = pending[-1], pending[-1].length
                 writer.below = _merged(pending)
                 return True
-        asked = 0
-        while (snapshot := self._ask_in_line(asked, until_s)) is None:
-            asked += 1
+        while (snapshot := self._ask_in_line(until_s)) is None:
+            self._in_vain += 1
             if real_s() >= until_s:
                 # The next thread takes over the process's place. It may have too little time for a new one.
                 self._pass_turn(writer)
                 return False
+        self._in_vain = 0
         writer.snapshot, writer.old_length = snapshot, snapshot.length
         return True
 
@@ -193,7 +196,7 @@ class Shared:
         self._end()
 
     def _end(self) -> None:
-        self._asked_s = 0.0
+        self._asked_s, self._in_vain = 0.0, 0
         # The lock ends by itself, too.
         with contextlib.suppress(redis.RedisError):
             self.remote.end()
@@ -202,12 +205,12 @@ class Shared:
         self._asked_s = real_s()
         return self.cache.refresh(wait_s)
 
-    def _ask_in_line(self, asked: int, until_s: float) -> Snapshot | None:
-        """Ask for the writer's lock after so many requests in vain.
+    def _ask_in_line(self, until_s: float) -> Snapshot | None:
+        """Ask for the writer's lock. Returns None if the request was in vain.
 
         A node that is cut off answers a waiting request as if another writer came first. It refuses only one
         that does not wait, and that makes the client go to another node."""
-        if asked % (_WAITING_ASKS + 1) < _WAITING_ASKS:
+        if self._in_vain % (_WAITING_ASKS + 1) < _WAITING_ASKS:
             return self._ask(min(_ASK_S, until_s - real_s()))
         try:
             return self._ask(0.0)
