@@ -438,6 +438,16 @@ REPLICA_MUTANTS = [
         "::test_a_voter_that_is_damaged_again_while_it_heals_counts_for_no_entry_that_it_has_lost",
     ),
     Mutant(
+        id="xGIVENSLOTS",
+        what="a node takes the slots of an arriving snapshot for the shard's, which has given them away",
+        module="quoit.node.shards",
+        function="Shards.follow_slots",
+        old=" or state.incomplete",
+        new="",
+        checks="test",
+        test="tests/unit/node/splits/test_snapshots_of_givers.py",
+    ),
+    Mutant(
         id="xW1Resent",
         what="a leader does not note that an append goes back behind entries that it has sent",
         module="quoit.quorum.progress",
