@@ -11,6 +11,7 @@ from quoit.sim.disk import PAGE_BYTES, SECTOR_BYTES, SimDisk
 from quoit.storage import log_format as form
 from quoit.storage.log import Log
 from quoit.storage.salvage import Sole
+from tests.known_limits import beyond
 from tests.unit.storage.helpers import (
     SEGMENT_BYTES,
     entries,
@@ -216,3 +217,19 @@ def test_decay_goes_unnoticed_in_a_last_record_that_ends_with_a_zero(
     recovery = restart(disk)[1]
     assert recovery.damaged == is_noticed
     assert recovery.shards[0].entries == entries(1, 2)
+
+
+@pytest.mark.parametrize(
+    "size",
+    [600, beyond("the zeros behind a short record count as a part that was not written", 20)],
+)
+def test_decay_in_the_head_of_the_last_record_is_noticed(size: int) -> None:
+    for at in range(form.RECORD_HEAD):
+        disk = new_disk()
+        log, _ = open_log(disk)
+        write(log, update(0, entries(1, 2), hard=(1, 1)))
+        last = write(log, update(0, [Entry(2, 1, EFFECTS, b"x" * size)]))
+        disk.crash()
+        disk.flip_at(SEGMENT, last.offset + at)
+        recovery = restart(disk)[1]
+        assert recovery.damaged and recovery.shards[0].must_reach >= 2
