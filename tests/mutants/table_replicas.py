@@ -448,6 +448,16 @@ REPLICA_MUTANTS = [
         test="tests/unit/node/splits/test_snapshots_of_givers.py",
     ),
     Mutant(
+        id="xDECAYEDHEAD",
+        what="a changed bit in the head of a short last record passes for an interrupted write",
+        module="quoit.storage.segment_reader",
+        function="SegmentReader.is_spoiled",
+        old="head is None and self._has_item(begin)",
+        new="False",
+        checks="test",
+        test="tests/unit/storage/test_outdated_mark.py::test_decay_in_the_head_of_the_last_record_is_noticed",
+    ),
+    Mutant(
         id="xW1Resent",
         what="a leader does not note that an append goes back behind entries that it has sent",
         module="quoit.quorum.progress",

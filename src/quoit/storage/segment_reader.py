@@ -135,6 +135,9 @@ class SegmentReader:
         head = form.parse_head(self.number, offset, self._bytes(offset, form.RECORD_HEAD))
         begin = end = offset + form.RECORD_HEAD
         first = offset
+        if head is None and self._has_item(begin):
+            # The sector with the item's beginning was written. Only an earlier one can be missing.
+            return any(self._bytes(offset, _SECTOR_BYTES - offset % _SECTOR_BYTES))
         if head is not None:
             payload = self._bytes(begin, head[1])
             first = begin
@@ -156,6 +159,11 @@ class SegmentReader:
             # An interrupted write leaves zeros behind its record. Those within it may be a value's own.
             return True
         return _HOLE not in sectors and any(sectors[: _SECTOR_BYTES - first % _SECTOR_BYTES])
+
+    def _has_item(self, offset: int) -> bool:
+        """Whether a valid item begins at `offset`."""
+        size = form.item_size(self._bytes(offset, form.ITEM_HEAD), 0)
+        return form.parse_item(self.number, offset, self._bytes(offset, size), 0) is not None
 
     def is_one_record(self, offset: int, end: int) -> bool:
         """Whether the bytes up to `end` certainly belong to the invalid record at `offset`. Its head shows

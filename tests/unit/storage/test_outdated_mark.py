@@ -11,7 +11,6 @@ from quoit.sim.disk import PAGE_BYTES, SECTOR_BYTES, SimDisk
 from quoit.storage import log_format as form
 from quoit.storage.log import Log
 from quoit.storage.salvage import Sole
-from tests.known_limits import beyond
 from tests.unit.storage.helpers import (
     SEGMENT_BYTES,
     entries,
@@ -219,10 +218,7 @@ def test_decay_goes_unnoticed_in_a_last_record_that_ends_with_a_zero(
     assert recovery.shards[0].entries == entries(1, 2)
 
 
-@pytest.mark.parametrize(
-    "size",
-    [600, beyond("the zeros behind a short record count as a part that was not written", 20)],
-)
+@pytest.mark.parametrize("size", [600, 20])
 def test_decay_in_the_head_of_the_last_record_is_noticed(size: int) -> None:
     for at in range(form.RECORD_HEAD):
         disk = new_disk()
