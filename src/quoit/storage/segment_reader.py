@@ -62,7 +62,7 @@ class SegmentReader:
     def _read(self, offset: int, size: int) -> bytes:
         """Up to `size` bytes, with invalid ones for the blocks that cannot be read. Raises DiskFault if there
         are too many of them, or if the system lacks the memory to read one."""
-        size = min(size, self.size - offset)
+        size = max(0, min(size, self.size - offset))
         try:
             return self._file.pread(offset, size)
         except DiskFault:
