@@ -137,7 +137,7 @@ class SegmentReader:
         first = offset
         if head is None and self._has_item(begin):
             # The sector with the item's beginning was written. Only an earlier one can be missing.
-            return any(self._bytes(offset, _SECTOR_BYTES - offset % _SECTOR_BYTES))
+            return self._was_written(offset, offset)
         if head is not None:
             payload = self._bytes(begin, head[1])
             first = begin
@@ -158,7 +158,13 @@ class SegmentReader:
         if head is not None and any(self._bytes(begin + head[1], form.RECORD_HEAD)):
             # An interrupted write leaves zeros behind its record. Those within it may be a value's own.
             return True
-        return _HOLE not in sectors and any(sectors[: _SECTOR_BYTES - first % _SECTOR_BYTES])
+        return _HOLE not in sectors and self._was_written(offset, first)
+
+    def _was_written(self, offset: int, at: int) -> bool:
+        """Whether the record at `offset` has anything but zeros in the sector that contains `at`."""
+        sector = at - at % _SECTOR_BYTES
+        begin = max(offset, sector)
+        return any(self._bytes(begin, sector + _SECTOR_BYTES - begin))
 
     def _has_item(self, offset: int) -> bool:
         """Whether a valid item begins at `offset`."""

@@ -229,3 +229,26 @@ def test_decay_in_the_head_of_the_last_record_is_noticed(size: int) -> None:
         disk.flip_at(SEGMENT, last.offset + at)
         recovery = restart(disk)[1]
         assert recovery.damaged and recovery.shards[0].must_reach >= 2
+
+
+@pytest.mark.parametrize("is_first", [True, False], ids=["first item", "second item"])
+@pytest.mark.parametrize("before_end", [1, 13])
+def test_decay_in_an_item_that_begins_at_the_end_of_a_sector_is_noticed(
+    before_end: int, is_first: bool
+) -> None:
+    """The changed bit is the only one that the item has set in this sector."""
+    disk = new_disk()
+    log, _ = open_log(disk)
+    first = write(log, update(0, entries(1, 2), hard=(1, 1)))
+    item_at = 2 * SECTOR_BYTES - before_end
+    heads = form.ITEM_HEAD + form.RECORD_HEAD * (1 + is_first)
+    filler = Entry(2, 1, EFFECTS, b"x" * (item_at - first.offset - len(first.data) - heads))
+    if is_first:
+        write(log, update(0, [filler]))
+    write(log, update(0, [filler] * (not is_first) + entries(3, 4)))
+    disk.crash()
+    file = disk.open(SEGMENT)
+    assert file.pread(item_at, before_end) == b"\1".ljust(before_end, b"\0")
+    file.pwrite(item_at, b"\0")
+    recovery = restart(disk)[1]
+    assert recovery.damaged and recovery.shards[0].must_reach >= 3
