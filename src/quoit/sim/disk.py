@@ -105,6 +105,8 @@ class SimFile:
 
     def pread(self, offset: int, size: int) -> bytes:
         self._check_usable("reading")
+        if size < 0:
+            raise DiskFault(f"reading {self.name}: invalid argument")  # As a real disk does.
         pages = self._inode.pages
         size = min(size, self._inode.size - offset)
         if size <= 0:
