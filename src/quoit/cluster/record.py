@@ -54,7 +54,7 @@ _END_REPLICA_US = 1_000
 _WAIT_US = 1_000_000
 """How long an applied proposal waits until this node's copy shows it."""
 _HEARD_US = 5_000_000
-"""A node that is joining or dead is taken in only if it was heard within this time."""
+"""A node that is joining or dead is not taken in if it has fallen silent for this long."""
 UNKNOWN = "unknown"
 _NAMES_US = 3_000_000
 """How long the first record waits for a founder to say its name."""
@@ -537,9 +537,9 @@ class ClusterRecord(Service):
         if number == self.config.node_id or state not in (JOINING, DEAD):
             return False
         heard_us = self.links.heard_us.get(number, -_HEARD_US)
-        if state == JOINING:
-            # Its handshake is enough, or a node that cannot dial the others yet would be removed.
-            heard_us = max(heard_us, self.links.connected[number])
+        if state == JOINING and heard_us < self.links.connected[number]:
+            # A node that cannot dial the others yet sends only its handshake, and would be removed.
+            return False
         return self.clock.now_us() - heard_us >= _HEARD_US
 
 
