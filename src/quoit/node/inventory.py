@@ -57,7 +57,9 @@ def find_replicas(
             places[place.id] = place
             without_data.add(place.id)
     for shard, state in stored.items():
-        if has_place(state):
+        # A replica that began after its shard had given its slots away has none, and no gift yet. With the
+        # shard's first slots instead, it would delete what other shards have given away there.
+        if has_place(state) or (state.incomplete and state.epoch):
             voters = state.members.voters if state.members is not None else ()
             replicas = places[shard].replicas if shard in places else voters
             places[shard] = ShardRange(shard, state.slot_low, state.slot_high, replicas)

@@ -2,11 +2,14 @@
 
 import pytest
 
+from quoit.node.inventory import stored_states
 from quoit.node.services.snapshot_sending import SnapshotChunk
 from quoit.node.services.splitting import Splitting
 from tests.unit.node.harness import Client, Cluster
 from tests.unit.node.letters import letters
-from tests.unit.node.splits.test_merging import SMALL_LOG, give, lead
+from tests.unit.node.members.test_membership import begin, move
+from tests.unit.node.splits.test_merging import SMALL_LOG, end, give, lead, write
+from tests.unit.node.splits.test_splitting import keys, split
 
 OK = b"+OK\r\n"
 
@@ -60,3 +63,60 @@ def test_two_snapshots_in_one_turn_send_no_write_to_a_shard_that_has_given_its_s
     cluster.pass_s(1)
     assert client.replies[ticket] == OK
     assert client.ask("GET", "a") == b"$3\r\nnew\r\n"
+
+
+def restart_before_snapshot(cluster, giver, node):
+    """The node gets a replica of a shard that has given its slots away, and restarts before the snapshot."""
+
+    def lose_chunks(source, target, frame):
+        return None if any(isinstance(one, SnapshotChunk) for one in letters(frame)) else frame
+
+    cluster.edit = lose_chunks
+    begin(cluster, "move", node, other_follower(cluster, giver, node), giver)
+    cluster.pass_ms(300)
+    assert cluster.nodes[node].replicas[giver].state.incomplete
+    cluster.stop(node)
+    cluster.start(node)
+    cluster.edit = None
+
+
+def other_follower(cluster, shard, node):
+    return next(one for one in cluster.followers(shard) if one != node)
+
+
+def node_without(cluster, shard):
+    return next(number for number, node in cluster.nodes.items() if shard not in node.replicas)
+
+
+@pytest.mark.slow
+def test_a_new_replica_of_a_giver_deletes_no_other_gift_after_a_restart(monkeypatch):
+    """Shard 3 has slots with which shard 1 began, and gives them away in an earlier epoch than shard 1."""
+    cluster = Cluster(size=4, shards=2)
+    write(cluster, "v")
+    new = node_without(cluster, 1)
+    for shard, at, child in ((1, 12_000, 2), (2, 14_000, 3), (1, 11_000, 4), (1, 10_000, 5)):
+        split(cluster, shard, at, child)
+    move(cluster, other_follower(cluster, 3, new), new, 3)
+    monkeypatch.setattr(Splitting, "_take", lambda self, offer: None)
+    give(cluster, 3, 2)
+    give(cluster, 1, 0)
+    restart_before_snapshot(cluster, 1, new)
+    cluster.pass_s(5)
+    lead(cluster, 3, new)
+    monkeypatch.undo()
+    cluster.pass_s(1)
+    client = Client(cluster, new)
+    assert [key for key in keys() if client.ask("GET", key) != b"$1\r\nv\r\n"] == []
+
+
+@pytest.mark.slow
+def test_a_new_replica_of_a_giver_ends_with_its_shard_after_a_restart():
+    """Otherwise its record would say for ever that the node waits for a snapshot."""
+    cluster = Cluster(size=4)
+    new = node_without(cluster, 0)
+    split(cluster)
+    give(cluster, 1, 0)
+    restart_before_snapshot(cluster, 1, new)
+    end(cluster, 1)
+    cluster.pass_ms(300)
+    assert stored_states(cluster.engines[new])[1].removed
