@@ -2,6 +2,7 @@
 
 import pytest
 
+from quoit.data.keys import shard_ranges
 from quoit.node.inventory import stored_states
 from quoit.node.services.snapshot_sending import SnapshotChunk
 from quoit.node.services.splitting import Splitting
@@ -120,3 +121,28 @@ def test_a_new_replica_of_a_giver_ends_with_its_shard_after_a_restart():
     end(cluster, 1)
     cluster.pass_ms(300)
     assert stored_states(cluster.engines[new])[1].removed
+
+
+@pytest.mark.slow
+def test_a_node_that_hears_of_a_merge_before_the_split_keeps_no_keys_of_other_shards(monkeypatch):
+    """Its replica of shard 1 begins without slots, so it never applies the split that created shard 2."""
+    cluster = Cluster(size=4)
+    write(cluster, "v")
+    new = node_without(cluster, 0)
+    away = other_follower(cluster, 0, new)
+    cluster.stop(away)
+    split(cluster)
+    split(cluster, 1, 12_000, 2)
+    move(cluster, away, new, 2)
+    monkeypatch.setattr(Splitting, "_take", lambda self, offer: None)
+    give(cluster, 1, 0)
+    cluster.start(away)
+    cluster.pass_s(1)
+    monkeypatch.undo()
+    cluster.pass_s(1)
+    end(cluster, 1)
+    engine = cluster.engines[away]
+    assert [key for one in shard_ranges(12_000, 16_383) for key, _ in engine.scan(*one)] == []
+    lead(cluster, 0, away)
+    client = Client(cluster, away)
+    assert [key for key in keys() if client.ask("GET", key) != b"$1\r\nv\r\n"] == []
