@@ -80,7 +80,7 @@ class Holdings:
             replica.id
             for replica in self.replicas.values()
             if replica.state.epoch > epoch
-            and any(low <= slots[1] and slots[0] <= high for low, high in _held(replica))
+            and any(max(low, slots[0]) <= min(high, slots[1]) for low, high in _held(replica))
         ]
 
     def _needed(self, epoch: int, shard: int) -> list[Slots]:

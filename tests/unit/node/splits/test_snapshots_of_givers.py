@@ -2,13 +2,14 @@
 
 import pytest
 
+from quoit.base.slots import slot_of
 from quoit.data.keys import shard_ranges
 from quoit.node.inventory import stored_states
 from quoit.node.services.snapshot_sending import SnapshotChunk
 from quoit.node.services.splitting import Splitting
 from tests.unit.node.harness import Client, Cluster
 from tests.unit.node.letters import letters
-from tests.unit.node.members.test_membership import begin, move
+from tests.unit.node.members.test_membership import begin, finish, move
 from tests.unit.node.splits.test_merging import SMALL_LOG, end, give, lead, write
 from tests.unit.node.splits.test_splitting import keys, split
 
@@ -66,12 +67,12 @@ def test_two_snapshots_in_one_turn_send_no_write_to_a_shard_that_has_given_its_s
     assert client.ask("GET", "a") == b"$3\r\nnew\r\n"
 
 
+def lose_chunks(source, target, frame):
+    return None if any(isinstance(one, SnapshotChunk) for one in letters(frame)) else frame
+
+
 def restart_before_snapshot(cluster, giver, node):
     """The node gets a replica of a shard that has given its slots away, and restarts before the snapshot."""
-
-    def lose_chunks(source, target, frame):
-        return None if any(isinstance(one, SnapshotChunk) for one in letters(frame)) else frame
-
     cluster.edit = lose_chunks
     begin(cluster, "move", node, other_follower(cluster, giver, node), giver)
     cluster.pass_ms(300)
@@ -146,3 +147,71 @@ def test_a_node_that_hears_of_a_merge_before_the_split_keeps_no_keys_of_other_sh
     lead(cluster, 0, away)
     client = Client(cluster, away)
     assert [key for key in keys() if client.ask("GET", key) != b"$1\r\nv\r\n"] == []
+
+
+def founder_before_the_split(monkeypatch):
+    """Node 1 has founded the cluster alone. It misses that shard 0 takes the slots of shard 1 and splits off
+    shard 2, which gives its slots away. Then it hears of shard 2, while the entries of shard 0 are late."""
+    cluster = Cluster(size=4, founders=(1,))
+    for node in (2, 3):
+        finish(cluster, begin(cluster, "add-replica", node))
+    write(cluster, "old")
+    lead(cluster, 0, 2)
+    split(cluster)
+    lead(cluster, 1, 2)
+    with monkeypatch.context() as patch:
+        patch.setattr(Splitting, "_take", lambda self, offer: None)
+        give(cluster, 1, 0)
+        cluster.pass_ms(100)
+    cluster.stop(1)
+    cluster.pass_ms(300)
+    split(cluster, 0, 12_000, 2)
+    lead(cluster, 2, 3)
+    monkeypatch.setattr(Splitting, "_take", lambda self, offer: None)
+    give(cluster, 2, 0)
+    cluster.slow = {(2, 1)}
+    cluster.edit = lose_chunks
+    cluster.start(1)
+    cluster.pass_ms(100)
+    assert cluster.nodes[1].replicas[2].state.incomplete
+    return cluster
+
+
+@pytest.mark.slow
+def test_a_node_that_applies_a_merge_and_a_split_late_acknowledges_no_write_alone(monkeypatch):
+    cluster = founder_before_the_split(monkeypatch)
+    cluster.nodes[1].disk.when_flushed(lambda now_us: None)
+    cluster.run()
+    cluster.stop(1)
+    cluster.start(1)
+    cluster.disconnect(1, 3)
+    cluster.release()
+    cluster.pass_ms(300)
+    key = next(key for key in keys() if slot_of(key.encode()) >= 12_000)
+    client = Client(cluster, 1)
+    ticket = client.send("SET", key, "new")
+    cluster.pass_ms(100)
+    monkeypatch.undo()
+    cluster.pass_s(1)
+    assert client.replies[ticket] == OK
+    assert Client(cluster, 2).ask("GET", key) == b"$3\r\nnew\r\n"
+    # It had no slots, so it was in nobody's way. The shard may need its vote.
+    assert not cluster.nodes[1].replicas[2].core.damaged
+
+
+@pytest.mark.slow
+def test_a_replica_that_is_removed_while_its_late_split_is_flushed_does_not_begin_again(
+    monkeypatch,
+):
+    cluster = founder_before_the_split(monkeypatch)
+    cluster.still = {1}
+    cluster.release()
+    cluster.pass_ms(100)
+    assert 2 in cluster.nodes[1].shards.unborn
+    finish(cluster, begin(cluster, "remove-replica", 1, shard=2))
+    assert 2 not in cluster.nodes[1].replicas
+    cluster.still = set()
+    cluster.run()
+    assert 2 not in cluster.nodes[1].replicas
+    engine = cluster.engines[1]
+    assert [key for one in shard_ranges(12_000, 16_383) for key, _ in engine.scan(*one)] == []
