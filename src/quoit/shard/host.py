@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING, Protocol
 from quoit.base.seams import Clock
 from quoit.data.effects import Effects
 from quoit.data.scripts.cache import ScriptCache
+from quoit.placement.shard_map import ShardRange
 from quoit.shard.history_clock import HistoryClock
 from quoit.shard.items import Item
 
@@ -79,6 +80,10 @@ class Host(Protocol):
 
     def make_free(self, shard: int, slot_low: int, slot_high: int, epoch: int) -> bool:
         """Whether the shard may take these slots. See Shards.make_free."""
+        ...
+
+    def unowned(self, child: ShardRange) -> list[tuple[bytes, bytes]]:
+        """The engine's ranges that a late split leaves to no replica. See Shards.unowned."""
         ...
 
     def entry_bytes_max(self, *, ends: bool) -> int:

@@ -183,6 +183,10 @@ class StateMachine:
         """Whether no batch of this node is in flight."""
         raise NotImplementedError
 
+    def unowned(self, child: ShardRange) -> list[tuple[bytes, bytes]]:
+        """The engine's ranges in the child's slots that no replica on this node needs."""
+        return []
+
     def apply_held(self, groups: list[Group]) -> None:
         """Apply the committed entries, up to the first one that needs slots which another replica on this
         node still has. Two replicas would overwrite each other's data. While a snapshot replaces the data,
@@ -291,9 +295,13 @@ class StateMachine:
             groups.append(([], {state_key(split.child): encode_state(child)}))
         forgetting = self.receipts.forgetting
         marks, spared_us = forgetting.marks(state.stamp_ms - 1), forgetting.spared_us
-        self.children.append(Child(place, state.epoch, self.deletions.copy(), marks, spared_us))
+        new = Child(place, state.epoch, self.deletions.copy(), marks, spared_us)
         self._go_on()
         self.take_slots(state.slot_low, split.at - 1)
+        if decode_state(known).epoch > state.epoch:
+            # This must be in the split's own write. After a crash, nothing would delete these data any more.
+            groups.append((self.unowned(place), {}))
+        self.children.append(new)
 
     def _copies(self, split: Split) -> list[Group]:
         """What every shard has of its own: the function libraries, and the receipts. A write that comes again

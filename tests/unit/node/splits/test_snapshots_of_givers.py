@@ -149,6 +149,37 @@ def test_a_node_that_hears_of_a_merge_before_the_split_keeps_no_keys_of_other_sh
     assert [key for key in keys() if client.ask("GET", key) != b"$1\r\nv\r\n"] == []
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize("kept", [3, 4, 5])
+def test_a_power_cut_just_after_a_late_split_leaves_no_keys_of_other_shards(monkeypatch, kept):
+    """The last write that survives may be that of the split, which the node then never applies again."""
+    cluster = Cluster(size=4)
+    write(cluster, "v")
+    new = node_without(cluster, 0)
+    away = other_follower(cluster, 0, new)
+    cluster.nodes[away].disk.when_flushed(lambda now_us: None)
+    cluster.pass_ms(50)
+    cluster.stop(away)
+    split(cluster)
+    split(cluster, 1, 12_000, 2)
+    move(cluster, away, new, 2)
+    monkeypatch.setattr(Splitting, "_take", lambda self, offer: None)
+    give(cluster, 1, 0)
+    cluster.still = {away}
+    cluster.start(away)
+    cluster.pass_ms(300)
+    assert 1 in cluster.nodes[away].shards.unborn
+    cluster.power_off(away, kept)
+    cluster.still = set()
+    cluster.start(away)
+    cluster.pass_ms(500)
+    monkeypatch.undo()
+    cluster.pass_s(1)
+    end(cluster, 1)
+    engine = cluster.engines[away]
+    assert [key for one in shard_ranges(12_000, 16_383) for key, _ in engine.scan(*one)] == []
+
+
 def founder_before_the_split(monkeypatch):
     """Node 1 has founded the cluster alone. It misses that shard 0 takes the slots of shard 1 and splits off
     shard 2, which gives its slots away. Then it hears of shard 2, while the entries of shard 0 are late."""
