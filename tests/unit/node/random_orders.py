@@ -44,10 +44,10 @@ class RandomOrder:
     events  what happened, for people
     """
 
-    def __init__(self, seed):
+    def __init__(self, seed, cluster=None):
         self.seed = seed
         self.rng = rng = random.Random(seed)
-        self.cluster = Cluster(
+        self.cluster = cluster or Cluster(
             rng.choice([3, 3, 4]),
             shards=rng.choice([1, 2, 3]),
             pipelined_commands_min=rng.choice([1, 4]),
