@@ -1532,9 +1532,9 @@ CLIENT_MUTANTS = [
         id="xCLOSING5",
         what="a pop drops its element if the client is closed just after the reply",
         module="quoit.client.careful",
-        function="Careful._was_closed",
-        old="not self.is_connected",
-        new="False",
+        function="Careful._end_long_wait",
+        old="self.update_current_socket_timeout(usual_s)",
+        new="self._sock.settimeout(usual_s)",
         checks="test",
         test="tests/client/test_closed_while_sending.py"
         "::test_a_pop_returns_the_element_that_it_has_read",
