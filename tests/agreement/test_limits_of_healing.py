@@ -96,7 +96,7 @@ def test_a_removed_write_all_leader_heals_no_replica_that_lacks_an_acknowledged_
     assert cluster.core(3).damaged or cluster.core(3).term_at(index) == term
 
 
-@pytest.mark.parametrize("arrives", [False, True])
+@pytest.mark.parametrize("arrives", ["never", "after the connection", "with a late probe"])
 def test_one_of_three_raft_voters_heals_only_with_the_entries_that_it_has_acknowledged(arrives):
     cluster = Cluster(3, lease_enabled=False, append_bytes_max=1000)
     leader = cluster.elect(1)
@@ -118,8 +118,10 @@ def test_one_of_three_raft_voters_heals_only_with_the_entries_that_it_has_acknow
     alive, acknowledgement = hold_acknowledgements(cluster, 1, 2)
 
     lose(cluster, 2, "all")
+    for message in (alive, acknowledgement) if arrives == "with a late probe" else ():
+        cluster.deliver(message)  # The leader's answer reaches the new process.
     leader.reconnected(2)
-    for message in (alive, acknowledgement) if arrives else ():
+    for message in (alive, acknowledgement) if arrives == "after the connection" else ():
         cluster.deliver(message)
 
     def is_lost(message):
@@ -138,14 +140,8 @@ def test_one_of_three_raft_voters_heals_only_with_the_entries_that_it_has_acknow
     assert cluster.leader().applied_index == cluster.last_committed
 
 
-@pytest.mark.parametrize(
-    ("protocol", "arrives"),
-    [
-        ("paxos", True),
-        ("raft", False),
-        beyond("the other voters' answers suffice for a goal that is too low", "raft", True),
-    ],
-)
+@pytest.mark.parametrize("arrives", ["never", "before the connection", "after it"])
+@pytest.mark.parametrize("protocol", ["raft", "paxos"])
 def test_one_of_five_voters_heals_only_with_the_entries_that_it_has_acknowledged(protocol, arrives):
     cluster = Cluster(5, protocol=protocol, lease_enabled=False, append_bytes_max=1000)
     leader = cluster.elect(1)
@@ -171,8 +167,11 @@ def test_one_of_five_voters_heals_only_with_the_entries_that_it_has_acknowledged
     replies = hold_acknowledgements(cluster, 1, 2)
 
     lose(cluster, 2, "all")
+    for _, _, message in replies if arrives == "before the connection" else ():
+        leader.step(2, message, cluster.now_us)  # The answers wait for the end of the turn.
     leader.reconnected(2)
-    for message in replies if arrives else ():
+    cluster.drain(1)
+    for message in replies if arrives == "after it" else ():
         cluster.deliver(message)
     cluster.lost = is_lost
     for _ in range(2):

@@ -55,6 +55,7 @@ class Progress:
     voting       whether the follower counts, because it is not damaged
     damage_round the leader's newest round when it last learned that the follower is damaged
     doubt_round  the leader's newest round when it stopped counting the follower or reconnected to it
+    stale_round  what `doubt_round` was when an append last began below `sent_index`
     sent_index   the last entry that was ever sent
     resent_index what `sent_index` was when an append last began below it
     owed_index   the committed part of `relied_index` when the leader stopped counting the follower
@@ -79,7 +80,7 @@ class Progress:
         "damage_round", "doubt_round", "empties", "heard_us", "inflight", "is_asking", "lap_index",
         "lap_us", "lost", "match_index", "missed_us", "mode", "next_index", "owed_index", "paced_us",
         "paused", "probing", "pushed", "resent_index", "retry_us", "round", "sent_index",
-        "timed_index", "timed_us", "took_us", "voting", "window",
+        "stale_round", "timed_index", "timed_us", "took_us", "voting", "window",
     )  # fmt: skip
 
     def __init__(self, next_index: Index, window: int) -> None:
@@ -90,7 +91,7 @@ class Progress:
         self.probing = False
         self.round = 0
         self.voting = True
-        self.damage_round = self.doubt_round = 0
+        self.damage_round = self.doubt_round = self.stale_round = 0
         self.sent_index: Index = 0
         self.resent_index: Index = 0
         self.owed_index: Index = 0
@@ -122,6 +123,7 @@ class Progress:
         self.pushed = self.pushed or count > 0
         if last - count < self.sent_index:
             self.resent_index = self.sent_index
+            self.stale_round = self.doubt_round
         if last > self.sent_index:
             self.sent_index = last
         if self.mode is REPLICATE:
@@ -264,6 +266,11 @@ class Progress:
         """Whether a reply to this round, in which the follower says that it counts, may be older than the
         damage that it has reported. Such a reply does not prove that the follower is healed."""
         return not self.voting and round_number <= self.damage_round
+
+    def may_exceed_goal(self, round_number: int) -> bool:
+        """Whether an acknowledgement of this round may come from before a restart, after which an append has
+        gone back. If the follower is damaged, that append lets it heal without the acknowledged entries."""
+        return self.voting and 0 < round_number <= self.stale_round
 
     def _probe_from(self, next_index: Index) -> None:
         self.mode = PROBE

@@ -72,6 +72,16 @@ class Raft(Core):
             return
         handler(self, sender, message, now_us)
 
+    def reconnected(self, peer: NodeId) -> None:
+        """See SharedCore. A queued append would leave on the new connection. It is dropped, because it may be
+        older than an acknowledgement that has counted since, and give a damaged `peer` too low a goal."""
+        SharedCore.reconnected(self, peer)
+        self.messages = [
+            (to, message)
+            for to, message in self.messages
+            if to != peer or not isinstance(message, m.AppendEntries)
+        ]
+
     def tick(self, now_us: int) -> None:
         """Do what is due."""
         if self.role != LEADER:

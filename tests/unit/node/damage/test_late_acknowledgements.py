@@ -43,7 +43,7 @@ def hold_last_replies(cluster, leader, follower):
 @pytest.mark.slow
 @pytest.mark.parametrize("arrives", ["before the restart", "before the connection", "after it"])
 def test_a_voter_heals_only_with_the_entries_that_its_late_acknowledgement_has_committed(
-    monkeypatch, arrives
+    monkeypatch, consensus, arrives
 ):
     monkeypatch.setattr(limits, "APPEND_BYTES_MAX", 1500)
     cluster = Cluster()
@@ -76,7 +76,8 @@ def test_a_voter_heals_only_with_the_entries_that_its_late_acknowledgement_has_c
     deliver_if("after it")
     cluster.cut = set()
     cluster.pass_ms(400)
-    assert client.replies[ticket] == OK
-    assert VALUE.encode() in outlive_leader(cluster, leader, lagging)
+    is_counted = (consensus, arrives) != ("raft", "after it")
+    assert client.replies.get(ticket) == (OK if is_counted else None)
+    assert VALUE.encode() in outlive_leader(cluster, leader, lagging) or not is_counted
     cluster.pass_s(1)
     assert not cluster.nodes[ruined].replicas[0].core.damaged
