@@ -11,15 +11,12 @@ import quoit
 import quoit.sql
 from quoit.client.simulated import SimulatedCluster
 from quoit.client.sql.remote import Remote
-from tests.known_limits import beyond
 from tests.sql.conftest import column
 
 sa.dialects.registry.register("quoit", "quoit.client.sql.sqlalchemy", "Dialect")
 
-_DROPS_BOTH = "if dropping the old table raises an error, Alembic drops the copy, too"
 
-
-@pytest.mark.parametrize("level", ["SERIALIZABLE", beyond(_DROPS_BOTH, "AUTOCOMMIT")])
+@pytest.mark.parametrize("level", ["SERIALIZABLE", "AUTOCOMMIT"])
 def test_a_rebuilt_table_keeps_its_rows_if_a_reply_is_lost(level, monkeypatch):
     cluster = SimulatedCluster()
     con = quoit.sql.connect(cluster.client(), "shop")

@@ -8,6 +8,7 @@ The options `timeout`, `cache_mb`, `cached_statements` and `detect_types` are th
 first change as sqlite3 does. All other options belong to the address.
 """
 
+import sys
 from functools import cached_property
 from typing import Any
 from urllib.parse import quote, urlencode
@@ -15,6 +16,7 @@ from urllib.parse import quote, urlencode
 from sqlalchemy import exc, inspect, pool
 from sqlalchemy.dialects.sqlite.pysqlite import SQLiteDialect_pysqlite
 from sqlalchemy.engine import URL, Connection
+from sqlalchemy.schema import DropTable
 
 from quoit.base.addresses import without_password
 from quoit.base.words import url_host
@@ -92,6 +94,10 @@ class Dialect(SQLiteDialect_pysqlite):
         if self._transaction_mode:
             _begin(dbapi_connection, self._transaction_mode)
 
+    def do_execute(self, cursor: Any, statement: str, parameters: Any, context: Any = None) -> None:
+        _keep_alembics_copy(context)
+        super().do_execute(cursor, statement, parameters, context)
+
     def do_savepoint(self, connection: Any, name: str) -> None:
         # Outside a transaction, releasing the savepoint would commit.
         _begin(connection.connection, "DEFERRED")
@@ -149,6 +155,19 @@ class Joining(Queued):
         if not connection.in_transaction():
             connection.begin()
         return connection.connection.redis
+
+
+def _keep_alembics_copy(context: Any) -> None:
+    """Alembic rebuilds a table as a copy, and drops that after any error. But with AUTOCOMMIT, an unknown
+    outcome can mean that the original is gone. So that error is raised again instead."""
+    error = sys.exception()
+    if isinstance(error, dbapi.OutcomeUnknown):
+        drop = getattr(context and context.compiled, "statement", None)
+        if isinstance(drop, DropTable) and drop.element.name.startswith("_alembic_tmp_"):
+            error.add_note(
+                f"{drop.element.name} was kept, because it may have the only copy of the rows"
+            )
+            raise error
 
 
 def _begin(connection: Any, mode: str) -> None:
