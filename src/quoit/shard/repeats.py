@@ -37,8 +37,9 @@ __all__ = [
 RECEIPTS_PART = 26
 """This part of an entry, 2 MiB, is kept free for receipts. The replies of a batch have little more than half
 of that (limits.REPLIES_BYTES_MAX)."""
-_RECEIPTS_MAX = 10_000
-"""How many commands of a batch may get receipts, so that they fit there."""
+_RECEIPTS_MAX = 4000
+"""How many commands of a batch may get receipts, so that they fit there. Besides its reply, a repetition
+takes 86 bytes with its pin and its holder. The changes of old receipts need room there, too."""
 _RECEIPT_BYTES = 160
 """A receipt with a short reply takes at most this much of an entry."""
 _NOTHING_BYTES_MAX = 900
