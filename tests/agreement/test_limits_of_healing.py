@@ -96,8 +96,11 @@ def test_a_removed_write_all_leader_heals_no_replica_that_lacks_an_acknowledged_
     assert cluster.core(3).damaged or cluster.core(3).term_at(index) == term
 
 
-@pytest.mark.parametrize("arrives", ["never", "after the connection", "with a late probe"])
-def test_one_of_three_raft_voters_heals_only_with_the_entries_that_it_has_acknowledged(arrives):
+@pytest.mark.parametrize("is_early", [False, True])
+@pytest.mark.parametrize("arrives", ["nothing", "replies", "a pre-vote, too"])
+def test_one_of_three_raft_voters_heals_only_with_the_entries_that_it_has_acknowledged(
+    arrives, is_early
+):
     cluster = Cluster(3, lease_enabled=False, append_bytes_max=1000)
     leader = cluster.elect(1)
     cluster.propose(1, b"old" * 100)
@@ -115,14 +118,23 @@ def test_one_of_three_raft_voters_heals_only_with_the_entries_that_it_has_acknow
     cluster.now_us += 60_000
     leader.send_heartbeats(cluster.now_us)
     cluster.drain(1)
-    alive, acknowledgement = hold_acknowledgements(cluster, 1, 2)
+    late = hold_acknowledgements(cluster, 1, 2)
+    if arrives == "a pre-vote, too":
+        # The leader's refusal would look like its answer to the question of the damaged replica.
+        cluster.campaign(2)
+        late += [one for one in cluster.bus if one[:2] == (2, 1)]
+        cluster.bus = []
+        cluster.lost = lambda message: bool(getattr(message[2], "entries", ()))
+        cluster.tick(1)
+        cluster.settle(1, 3)  # 3 keeps the leader in office.
 
     lose(cluster, 2, "all")
-    for message in (alive, acknowledgement) if arrives == "with a late probe" else ():
-        cluster.deliver(message)  # The leader's answer reaches the new process.
-    leader.reconnected(2)
-    for message in (alive, acknowledgement) if arrives == "after the connection" else ():
+    if not is_early:
+        leader.reconnected(2)
+    for message in late if arrives != "nothing" else ():
         cluster.deliver(message)
+    if is_early:
+        leader.reconnected(2)  # What the leader has sent reaches the new process all the same.
 
     def is_lost(message):
         """The leader fails before the second entry reaches 2 again."""

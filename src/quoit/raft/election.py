@@ -148,6 +148,10 @@ def on_pre_vote(core: Core, sender: NodeId, message: PreVote, now_us: int) -> No
         and not refuses_votes(core, now_us)
         and _up_to_date(core, message.last_index, message.last_term)
     )
+    if not granted and message.term > core.term and core.vote == core.id:
+        # The sender needs no refusal, because it has this term already. If it has been damaged since, it
+        # would take one for the answer to its question, which a leader or a former one may have to withhold.
+        return
     term = message.term if granted else core.term
     core.send_after_persist(sender, PreVoteReply(term, granted))
 
