@@ -136,7 +136,8 @@ class Channels(Service):
     _peers   peer -> what is known of it. Releases up to f19666d never say anything
     _has_left  see `Peers.has_left`
     _published  how many messages this process has had. A peer that it meets later has missed them
-    _changes  how often this node's subscriptions have changed
+    _changes  the number of the newest change of this node's subscriptions. It begins at a random place in
+             each process, so that a late answer to an earlier one confirms nothing
     _waiting  (change, deadline, what to call): subscriptions that are not confirmed, the oldest first
     """
 
@@ -149,6 +150,7 @@ class Channels(Service):
         shards: Shards,
         commands: Dispatcher,
         has_left: Callable[[int, int], bool],
+        first_id: int = 0,
     ) -> None:
         self.clock = clock
         self.links = links
@@ -159,7 +161,8 @@ class Channels(Service):
         self.queue = Deliveries(clock, self._deliver)
         self._own = Names()
         self._peers: dict[int, _Peer] = {}
-        self._published = self._changes = 0
+        self._published = 0
+        self._changes = first_id
         self._waiting: deque[tuple[int, int, Callable[[], None]]] = deque()
         commands.publish = self.publish_all
         commands.drop_messages = self.drop

@@ -96,6 +96,30 @@ def test_a_late_answer_to_an_earlier_process_confirms_no_subscriptions(cluster):
     assert client.confirmed and publish(cluster, 2, b"cnews") == 1
 
 
+def test_a_late_answer_with_a_low_number_confirms_no_subscription_of_the_next_process(cluster):
+    cluster.stop(1)
+    cluster.slow = {(1, 2)}
+    cluster.start(1)
+    Subscriber(cluster, 1, b"cold")
+    cluster.run()
+    late = cluster.waiting
+    cluster.stop(1)
+    cluster.slow = {(2, 1)}
+    cluster.start(1)
+    # Node 2 reads the old connection until the new one has ended its handshake.
+    for _, _, payload in late:
+        cluster.nodes[2].on_frame(1, payload)
+    cluster.run()
+    cluster.slow.add((1, 2))
+    client = Subscriber(cluster, 1, b"cnews")
+    cluster.release((2, 1))
+    cluster.run()
+    assert not client.confirmed, "node 2 would keep its messages to itself"
+    cluster.release()
+    cluster.run()
+    assert client.confirmed and publish(cluster, 2, b"cnews") == 1
+
+
 def test_a_subscription_does_not_wait_for_ever(cluster):
     cluster.cut = {(1, 2)}
     client = Subscriber(cluster, 1, b"cnews")
