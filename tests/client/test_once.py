@@ -633,6 +633,32 @@ def test_a_task_whose_key_can_be_watched_but_not_read_pauses_until_wait_is_over(
 
 
 @pytest.mark.parametrize("is_async", [False, True])
+def test_a_task_that_has_lost_its_connection_once_outwaits_a_server_that_is_loading(
+    is_async: bool,
+) -> None:
+    """That is what a task sees if a Redis server restarts while it runs."""
+
+    def writes(tx: Any) -> Any:
+        return tx.get("count")
+
+    async def main(url: str) -> bool:
+        async with quoit.connect_async(url) as db:
+            return await quoit.once(db, 1, writes, "count")
+
+    begins = [b"+OK\r\n", b"$-1\r\n"]
+    loads = [b"+OK\r\n", b"-LOADING not yet\r\n"] * 10
+    commits = [b"$-1\r\n", b"+OK\r\n", b"+QUEUED\r\n", b"*1\r\n+OK\r\n"]
+    with closing(FakeNode(*begins, HANG_UP, *loads, *begins, *commits)) as node:
+        url = f"redis://{node.address}"
+        if is_async:
+            assert asyncio.run(main(url))
+        else:
+            with quoit.connect(url) as db:
+                assert quoit.once(db, 1, writes, "count")
+        assert node.names.count(b"EXEC") == 1
+
+
+@pytest.mark.parametrize("is_async", [False, True])
 def test_a_task_gives_up_if_each_read_of_a_watched_key_loses_the_connection(is_async: bool) -> None:
     """That happens if the value is too large for the time-out. The last attempt begins with its DUMP."""
 

@@ -117,8 +117,8 @@ class Attempts:
 
     def end(self, reason: redis.WatchError, db: Any) -> float:
         """End an attempt that has not committed, and return the seconds to pause before the next one. It
-        counts for the limit unless a conflict was the reason. Raises redis.ConnectionError if no attempt has
-        reached `begin` for as long as the client's `wait`."""
+        counts for the limit if it has reached `begin`, unless a conflict was the reason. Raises
+        redis.ConnectionError if no attempt has reached `begin` for as long as the client's `wait`."""
         unread = self._number - self._begun
         if unread == 1:
             self._unread_s = real_s()
@@ -135,7 +135,8 @@ class Attempts:
             # The task may have a transaction of its own, on another connection.
             self.note_failure(reason)
         self._number += 1
-        self._breaks += self._failure is not None and _CONFLICT not in str(reason)
+        # Until `begin`, the failure is that of an earlier attempt.
+        self._breaks += not unread and self._failure is not None and _CONFLICT not in str(reason)
         return _PAUSE_S if unread >= _BREAKS_MAX else 0.0
 
 
