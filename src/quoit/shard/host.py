@@ -9,6 +9,7 @@ from quoit.data.scripts.cache import ScriptCache
 from quoit.placement.shard_map import ShardRange
 from quoit.shard.history_clock import HistoryClock
 from quoit.shard.items import Item
+from quoit.shard.state import ShardState
 
 if TYPE_CHECKING:
     from quoit.shard.replica import Replica
@@ -84,6 +85,10 @@ class Host(Protocol):
 
     def unowned(self, child: ShardRange) -> list[tuple[bytes, bytes]]:
         """The engine's ranges that a late split leaves to no replica. See Shards.unowned."""
+        ...
+
+    def narrower(self, child: ShardRange) -> ShardState | None:
+        """The state of the child's replica, if it lacks some of these slots. See Shards.narrower."""
         ...
 
     def entry_bytes_max(self, *, ends: bool) -> int:

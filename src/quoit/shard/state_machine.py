@@ -187,6 +187,10 @@ class StateMachine:
         """The engine's ranges in the child's slots that no replica on this node needs."""
         return []
 
+    def narrower(self, child: ShardRange) -> ShardState | None:
+        """The state of this node's replica of the child, if it has one that lacks some of these slots."""
+        return None
+
     def apply_held(self, groups: list[Group]) -> None:
         """Apply the committed entries, up to the first one that needs slots which another replica on this
         node still has. Two replicas would overwrite each other's data. While a snapshot replaces the data,
@@ -289,7 +293,12 @@ class StateMachine:
             if (left := count - split.counts.get(kind, 0))
         }
         known = self.engine.get(state_key(split.child))
-        if known is None or decode_state(known).removed:
+        forgotten = self.narrower(place) if known is None else None
+        if forgotten is not None:
+            # Only the cluster's record knew this replica, and other shards may get the slots that it lacks.
+            # With the child's first record, it would replay its log over their data after a restart.
+            groups.append(([], {state_key(split.child): encode_state(forgotten)}))
+        elif known is None or decode_state(known).removed:
             # Otherwise this node learns late of the split, and its replica of the child is a leader's copy.
             groups += self._copies(split)
             groups.append(([], {state_key(split.child): encode_state(child)}))
@@ -298,7 +307,7 @@ class StateMachine:
         new = Child(place, state.epoch, self.deletions.copy(), marks, spared_us)
         self._go_on()
         self.take_slots(state.slot_low, split.at - 1)
-        if decode_state(known).epoch > state.epoch:
+        if forgotten is not None or decode_state(known).epoch > state.epoch:
             # This must be in the split's own write. After a crash, nothing would delete these data any more.
             groups.append((self.unowned(place), {}))
         self.children.append(new)

@@ -1,0 +1,97 @@
+"""A node applies a split late, while it has a replica of the new shard that its engine has forgotten."""
+
+import pytest
+
+from quoit.base.slots import slot_of
+from quoit.data.keys import shard_ranges
+from quoit.node.inventory import stored_states
+from quoit.node.services.snapshot_sending import SnapshotChunk
+from quoit.node.services.splitting import Splitting
+from quoit.node.shards import Shards
+from quoit.placement.shard_map import ShardRange
+from tests.unit.node.harness import Client, Cluster
+from tests.unit.node.letters import letters
+from tests.unit.node.members.test_membership import move
+from tests.unit.node.splits.test_merging import end, give, lead, write
+from tests.unit.node.splits.test_snapshots_of_givers import node_without, other_follower
+from tests.unit.node.splits.test_splitting import HALF, keys, split
+
+pytestmark = pytest.mark.slow
+
+
+def lose_chunks_of_shard_1(source, target, frame):
+    is_lost = any(isinstance(one, SnapshotChunk) and one.shard == 1 for one in letters(frame))
+    return None if is_lost else frame
+
+
+def voters(cluster, shard):
+    return cluster.nodes[cluster.leader(shard)].replicas[shard].state.members.voters
+
+
+def miss_two_splits(cluster):
+    """Returns the node that is away while shard 0 splits off shard 1, and that one shard 2."""
+    away = other_follower(cluster, 0, node_without(cluster, 0))
+    write(cluster, "first")
+    cluster.nodes[away].disk.when_flushed(lambda now_us: None)
+    cluster.pass_ms(50)
+    cluster.stop(away)
+    split(cluster)
+    write(cluster, "old")
+    split(cluster, 1, 12_000, 2)
+    write(cluster, "new")
+    return away
+
+
+def forget_giver(cluster, away, monkeypatch):
+    """The node begins a replica of shard 1, which has given its slots away, and dies before a flush. Its
+    copy of the cluster's record brings the replica back. Then it applies the split of shard 0."""
+    monkeypatch.setattr(Splitting, "_take", lambda self, offer: None)
+    give(cluster, 1, 0)
+    cluster.edit = lose_chunks_of_shard_1
+    cluster.still = {away}
+    cluster.start(away)
+    cluster.pass_ms(300)
+    cluster.power_off(away)
+    cluster.still = set()
+    recorded = [
+        ShardRange(shard, low, high, voters(cluster, shard))
+        for shard, low, high in ((0, 0, HALF - 1), (1, HALF, 11_999), (2, 12_000, 16_383))
+    ]
+    open_shards = Shards.open
+    monkeypatch.setattr(
+        Shards, "open", lambda self, recovery, host, _: open_shards(self, recovery, host, recorded)
+    )
+    cluster.start(away)
+    assert cluster.nodes[away].replicas[1].core.incomplete
+    assert 1 not in stored_states(cluster.engines[away])
+    cluster.pass_s(2)
+    assert cluster.nodes[away].replicas[0].state.slot_high == HALF - 1
+
+
+def test_a_forgotten_half_does_not_replay_its_log_over_a_later_one(monkeypatch):
+    cluster = Cluster(size=4)
+    away = miss_two_splits(cluster)
+    forget_giver(cluster, away, monkeypatch)
+    assert not cluster.nodes[away].replicas[2].core.incomplete
+    cluster.stop(away)
+    cluster.edit = None
+    cluster.start(away)
+    cluster.pass_s(2)
+    lead(cluster, 2, away)
+    client = Client(cluster, away)
+    upper = [key for key in keys() if slot_of(key.encode()) >= 12_000]
+    assert {client.ask("GET", key) for key in upper} == {b"$3\r\nnew\r\n"}
+
+
+def test_a_forgotten_half_leaves_no_keys_of_a_later_one_that_has_moved_away(monkeypatch):
+    cluster = Cluster(size=4)
+    new = node_without(cluster, 0)
+    away = miss_two_splits(cluster)
+    move(cluster, away, new, 2)
+    forget_giver(cluster, away, monkeypatch)
+    cluster.edit = None
+    monkeypatch.undo()
+    cluster.pass_s(2)
+    end(cluster, 1)
+    engine = cluster.engines[away]
+    assert [key for one in shard_ranges(12_000, 16_383) for key, _ in engine.scan(*one)] == []
