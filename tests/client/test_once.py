@@ -602,9 +602,9 @@ def test_a_task_does_not_give_up_if_it_was_committed_during_its_last_attempt() -
 
 
 @pytest.mark.parametrize("is_async", [False, True])
-@pytest.mark.parametrize("has_wait", [False, True])
+@pytest.mark.parametrize("wait_s", [0, 12, 60])
 def test_a_task_whose_key_can_be_watched_but_not_read_pauses_until_wait_is_over(
-    has_wait: bool, is_async: bool, monkeypatch: pytest.MonkeyPatch
+    wait_s: int, is_async: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A Redis server answers so while it loads its data."""
 
@@ -622,10 +622,10 @@ def test_a_task_whose_key_can_be_watched_but_not_read_pauses_until_wait_is_over(
     with closing(FakeNode(*[b"+OK\r\n", b"-LOADING not yet\r\n"] * 12)) as node:
         # Each attempt takes six seconds.
         monkeypatch.setattr("quoit.client.once_reads.real_s", lambda: 3 * len(node.names))
-        if has_wait:
-            with pytest.raises(redis.ConnectionError, match="could not be read for 60 s"):
-                call(f"redis://{node.address}?wait=60")
-            assert node.names == [b"WATCH", b"GET"] * 11
+        if wait_s:
+            with pytest.raises(redis.ConnectionError, match=f"could not be read for {wait_s} s"):
+                call(f"redis://{node.address}?wait={wait_s}")
+            assert node.names == [b"WATCH", b"GET"] * (1 + wait_s // 6)
         else:
             began_s = time.monotonic()
             assert not call(f"redis://{node.address}")

@@ -122,7 +122,7 @@ class Attempts:
         unread = self._number - self._begun
         if unread == 1:
             self._unread_s = real_s()
-        if unread >= _BREAKS_MAX:
+        elif unread > 1:
             # A Redis server that is loading, or has lost its master, accepts WATCH and refuses GET.
             wait_s = in_seconds("wait", db.connection_pool.connection_kwargs.get("wait") or 0)
             if 0 < wait_s <= real_s() - self._unread_s:
