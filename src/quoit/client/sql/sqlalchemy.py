@@ -20,7 +20,7 @@ from sqlalchemy.schema import DropTable
 
 from quoit.base.addresses import without_password
 from quoit.base.words import url_host
-from quoit.client.interrupts import hide_login
+from quoit.client.interrupts import hide_login, is_own
 from quoit.client.place import absolute
 from quoit.client.sql import dbapi
 from quoit.client.sql.login import with_login
@@ -95,8 +95,12 @@ class Dialect(SQLiteDialect_pysqlite):
             _begin(dbapi_connection, self._transaction_mode)
 
     def do_execute(self, cursor: Any, statement: str, parameters: Any, context: Any = None) -> None:
-        _keep_alembics_copy(context)
+        _keep_alembics_copy(cursor, context)
         super().do_execute(cursor, statement, parameters, context)
+
+    def do_execute_no_params(self, cursor: Any, statement: str, context: Any = None) -> None:
+        _keep_alembics_copy(cursor, context)
+        super().do_execute_no_params(cursor, statement, context)
 
     def do_savepoint(self, connection: Any, name: str) -> None:
         # Outside a transaction, releasing the savepoint would commit.
@@ -157,17 +161,29 @@ class Joining(Queued):
         return connection.connection.redis
 
 
-def _keep_alembics_copy(context: Any) -> None:
+def _keep_alembics_copy(cursor: Any, context: Any) -> None:
     """Alembic rebuilds a table as a copy, and drops that after any error. But with AUTOCOMMIT, an unknown
-    outcome can mean that the original is gone. So that error is raised again instead."""
+    outcome or a time limit can mean that the original is gone. So that error is raised again instead."""
     error = sys.exception()
-    if isinstance(error, dbapi.OutcomeUnknown):
-        drop = getattr(context and context.compiled, "statement", None)
-        if isinstance(drop, DropTable) and drop.element.name.startswith("_alembic_tmp_"):
-            error.add_note(
-                f"{drop.element.name} was kept, because it may have the only copy of the rows"
-            )
-            raise error
+    if error is None or not _was_caught_by_alembic(error):
+        return
+    drop = getattr(context and context.compiled, "statement", None)
+    if not (isinstance(drop, DropTable) and drop.element.name.startswith("_alembic_tmp_")):
+        return
+    # The driver's error is the cause of SQLAlchemy's, and of one that a listener has put in its place.
+    was_refused = isinstance(error.__cause__, dbapi.Error) and not is_own(error.__cause__)
+    if not (was_refused or cursor.connection.in_transaction):
+        error.add_note(
+            f"{drop.element.name} was kept, because it may have the only copy of the rows"
+        )
+        raise error
+
+
+def _was_caught_by_alembic(error: BaseException) -> bool:
+    """Whether `error` has not reached the program yet, which may drop the copy when it has."""
+    trace = error.__traceback__
+    module = trace and trace.tb_frame.f_globals.get("__name__")
+    return str(module).startswith("alembic.")
 
 
 def _begin(connection: Any, mode: str) -> None:
