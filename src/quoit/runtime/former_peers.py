@@ -79,7 +79,7 @@ def check_founders(place: Path, config: NodeConfig) -> None:
 
 
 def _log_in(place: Path) -> Recovery:
-    return read_log(RealDisk(str(place / "log"))) if has_log(place) else Recovery({})
+    return read_log(PatientDisk(str(place / "log"))) if has_log(place) else Recovery({})
 
 
 def _has_applied(engine: dict[bytes, bytes]) -> bool:

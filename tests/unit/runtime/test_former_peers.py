@@ -1,5 +1,6 @@
 """A directory that has lost both `nodes.json` and its copy."""
 
+import os
 import shutil
 from pathlib import Path
 from typing import Any
@@ -165,3 +166,49 @@ def test_a_failed_read_does_not_hide_a_peer_that_only_the_marks_show(
     fail_preads(tmp_path / "n1" / "peers.json", outage, monkeypatch)
     with pytest.raises(BadRequest, match="in a cluster with node 3"):
         open_directory(options(tmp_path))
+
+
+def fail_log_reads(
+    place: Path, monkeypatch: pytest.MonkeyPatch, segment_bytes: int = 1 << 62
+) -> None:
+    """For half a second, the disk cannot read the mark and so many bytes at the beginning of each segment."""
+    replace_sleep(monkeypatch, (outage := Outage()).sleep)
+    fail_preads(place / "log" / "synced.mark", outage, monkeypatch)
+    inodes, pread = {path.stat().st_ino for path in place.glob("log/*.log")}, os.pread
+
+    def failing(file: int, size: int, offset: int) -> bytes:
+        if os.fstat(file).st_ino in inodes and offset < segment_bytes:
+            outage.check()
+        return pread(file, size, offset)
+
+    monkeypatch.setattr(os, "pread", failing)
+
+
+def test_failed_reads_of_the_log_do_not_let_a_store_join_with_its_data(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    run_cluster(tmp_path, 1)
+    lose(tmp_path / "n1", "*.json*")
+    fail_log_reads(tmp_path / "n1", monkeypatch, 65536)
+    with pytest.raises(BadRequest, match="has the data of a node"):
+        join.check_new(tmp_path / "n1")
+
+
+@pytest.mark.slow
+def test_failed_reads_of_the_log_do_not_let_a_member_begin_a_cluster_of_its_own(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    run_cluster(tmp_path, 2)
+    lose(tmp_path / "n1", "*.json*")
+    fail_log_reads(tmp_path / "n1", monkeypatch, 65536)
+    with pytest.raises(BadRequest, match="in a cluster with node 2"):
+        open_directory(options(tmp_path))
+
+
+def test_a_node_without_its_list_of_nodes_waits_for_a_log_that_it_cannot_read_yet(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    run_cluster(tmp_path, 1)
+    lose(tmp_path / "n1", "nodes.json*")
+    fail_log_reads(tmp_path / "n1", monkeypatch)
+    open_directory(options(tmp_path))
