@@ -85,10 +85,10 @@ def look_at(disk: Disk) -> Found:
     mark_file.close()
     found = recover(disk, mark)
     for item in found.unproven:
-        kind, entry_kind, shard, index, term, data, _ = item
+        kind, entry_kind, shard, index, term, data, at = item
         if kind == form.ENTRY:
             scan = found.scans.setdefault(shard, ShardScan())
-            scan.entry(Entry(index, term, entry_kind, data), 0)
+            scan.entry(Entry(index, term, entry_kind, data), found.last[0] << 32 | at)
         elif kind not in (form.ORIGIN, form.AMNESIA):
             found.scans.setdefault(shard, ShardScan()).take(item)
     for scan in found.scans.values():

@@ -16,6 +16,7 @@ from quoit.shard.state import decode_state, encode_state, state_key
 from quoit.storage import shard_scan
 from quoit.storage.log_format import segment_name
 from quoit.storage.memory import MemoryEngine
+from quoit.storage.recovery import look_at
 from tests.unit.node.harness import Client, Cluster
 from tests.unit.node.members.test_membership import move
 from tests.unit.node.splits.test_splitting import HALF, keys, merge, split
@@ -75,6 +76,22 @@ def test_a_log_that_does_not_fit_into_memory_is_read_from_the_disk(monkeypatch):
         Client(cluster, 1).ask("SET", key, key)
     node = survivor(cluster, 2)
     assert node.scans[0].unloaded > 2
+    assert rescued(node) == {key: key for key in KEYS}
+
+
+def test_a_last_record_that_the_mark_does_not_cover_is_read_from_the_disk(monkeypatch):
+    """A follower that catches up writes many entries in one record."""
+    monkeypatch.setattr(shard_scan, "_LOADED_BYTES", 100)
+    cluster = Cluster()
+    leader, behind = cluster.leader(), cluster.follower()
+    write(cluster, "old")
+    cluster.cut.add((leader, behind))
+    for key in KEYS:
+        Client(cluster, leader).ask("SET", key, key)
+    cluster.cut.clear()
+    cluster.pass_ms(200)
+    node = survivor(cluster, behind)
+    assert len(look_at(node.log).unproven) >= len(KEYS)
     assert rescued(node) == {key: key for key in KEYS}
 
 
