@@ -102,8 +102,8 @@ class Server:
         """The reply to a command that changes something, and so may take effect without a reply."""
         return self.call(*words, writes=True)
 
-    def call(self, *words: Any, writes: bool = False) -> Any:
-        """The reply to one command."""
+    def call(self, *words: Any, writes: bool = False, expected_error: str = "") -> Any:
+        """The reply to one command, or None for an error whose text contains `expected_error`."""
         with self.failing(writes=writes):
             try:
                 return call(self.client, *map(as_typed, words))
@@ -114,8 +114,12 @@ class Server:
             except redis.AuthenticationError:
                 if not (node := self._own_node()):
                     raise
+            except redis.ResponseError as error:
+                if expected_error and expected_error in str(error):
+                    return None
+                raise
         self.url, self.client = node, quoit.connect(node)
-        return self.call(*words, writes=writes)
+        return self.call(*words, writes=writes, expected_error=expected_error)
 
     @contextmanager
     def failing(self, *, writes: bool = False) -> Iterator[None]:

@@ -2,7 +2,7 @@
 
 import re
 import secrets
-from typing import Annotated, Any
+from typing import Annotated, Any, NoReturn
 
 import typer
 
@@ -30,7 +30,10 @@ _FOR_PROGRAMS = (
 
 
 def _facts(server: Server, name: str) -> dict[str, Any] | None:
-    """What ACL GETUSER says, or None if there is no such user."""
+    """What ACL GETUSER says after the node has caught up, or None if there is no such user."""
+    # ACL GETUSER reads the node's own copy, which may be old. ACL SETUSER updates that copy before it reads
+    # its rules, and with an invalid one it changes nothing and writes no line to the audit log.
+    server.call("ACL", "SETUSER", "nobody", "!", expected_error="Error in ACL SETUSER modifier")
     found = server.call("ACL", "GETUSER", name)
     if found is None:
         return None
@@ -41,9 +44,13 @@ def _facts(server: Server, name: str) -> dict[str, Any] | None:
 def _existing(server: Server, name: str) -> dict[str, Any]:
     facts = _facts(server, name)
     if facts is None:
-        fail(NOT_FOUND, "NO_SUCH_USER", f"there is no user {name!r}", "quoit user ls",
-             as_json=server.as_json)  # fmt: skip
+        _no_such_user(server, name)
     return facts
+
+
+def _no_such_user(server: Server, name: str) -> NoReturn:
+    fail(NOT_FOUND, "NO_SUCH_USER", f"there is no user {name!r}", "quoit user ls",
+         as_json=server.as_json)  # fmt: skip
 
 
 def _users(server: Server) -> dict[str, str]:
@@ -167,7 +174,7 @@ def password(
         if json:
             print_json("Passwords", {"name": name, "removed": len(old)})
         elif len(hashes) == 1:
-            # Without a change, nothing has shown that this node's copy of the users is up to date.
+            # A node gives up waiting for the newest users after a second, so its copy may still be old.
             print(f"this node knows only one password of {name}, so none was removed")
         elif old and is_off:
             print(f"only the newest password is left; {how_to_switch_on}")
@@ -202,8 +209,8 @@ def remove(
 ) -> None:
     """Remove a user, and disconnect its clients."""
     server = Server(url, json, data_dir)
-    _existing(server, name)
-    server.write("ACL", "DELUSER", name)
+    if not server.write("ACL", "DELUSER", name):
+        _no_such_user(server, name)
     if json:
         print_json("User", {"name": name})
     else:

@@ -47,6 +47,8 @@ def test_only_a_write_to_a_silent_node_is_in_doubt(words, listens, expected, mon
 )
 def test_a_change_of_a_user_without_an_answer_is_in_doubt(words, loss, monkeypatch, capsys):
     def answer(_, verb, name, *rules):
+        if rules == ("!",):
+            raise redis.ResponseError("Error in ACL SETUSER modifier '!'")
         if verb != "GETUSER":
             raise loss
         return [b"flags", [b"on"], b"passwords", [b"1", b"2"]] if name == "old" else None
