@@ -12,6 +12,7 @@ import structlog
 from hypothesis import HealthCheck, settings
 from hypothesis.internal.conjecture import providers
 
+import tests.loopback.sitecustomize  # noqa: F401
 from quoit.cli import ports
 
 # quoit is not installed here, so pytest does not find its plugins.

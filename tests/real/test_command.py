@@ -22,6 +22,7 @@ import redis
 from quoit.cli.main import dispatch
 from quoit.cli.ports import choose
 from quoit.cli.process import GRACE_S
+from tests.loopback import on_loopback
 from tests.real.nodes import (
     PATIENCE_S,
     Cluster,
@@ -86,7 +87,7 @@ class Serving:
         with open(self.output, "ab") as output:
             self.process = subprocess.Popen(
                 command, stdin=subprocess.DEVNULL, stdout=output, stderr=output,
-                env={**os.environ, **environment},
+                env=on_loopback({**os.environ, **environment}),
             )  # fmt: skip
 
     def __enter__(self) -> "Serving":
@@ -102,6 +103,14 @@ class Serving:
         if self.process.poll() is None:
             self.process.kill()
         self.process.wait()
+
+
+@pytest.mark.slow
+def test_a_node_of_these_tests_opens_no_port_to_the_network(tmp_path: Path) -> None:
+    with Serving(tmp_path, "--listen", "0.0.0.0", "--admin-host", "0.0.0.0") as node:
+        for port in (node.resp, node.admin):
+            # A listener on all addresses would have this one, too.
+            socket.create_server(("127.0.0.2", port)).close()
 
 
 def test_a_single_node_serves_and_keeps_its_data_over_a_restart(tmp_path: Path) -> None:

@@ -17,6 +17,7 @@ import quoit as library
 from quoit.cli.admin_client import AdminError, ask, fetch_status
 from quoit.cli.credentials import known
 from quoit.cli.ports import choose
+from tests.loopback import on_loopback
 from tests.real.test_command import Serving, quoit
 from tests.upgrade.releases import unpack
 
@@ -123,7 +124,7 @@ def processes():
 
 @pytest.mark.long
 def test_a_cluster_of_the_last_release_changes_to_tls_under_load(tmp_path, monkeypatch):
-    """The nodes listen on all addresses, so that they use TLS. They reach each other on loopback."""
+    """The nodes are told to listen on all addresses, so they use TLS. They reach each other on loopback."""
     ports = choose(3, 0)
     admins = [f"127.0.0.1:{admin}" for _, admin, _ in ports]
     peers = [
@@ -147,7 +148,9 @@ def test_a_cluster_of_the_last_release_changes_to_tls_under_load(tmp_path, monke
         words = ["serve", "--node-id", str(number), "--data-dir", str(tmp_path / f"n{number}")]
         with open(tmp_path / f"log{number}", "ab") as log:
             command = [sys.executable, *how, *words]
-            return subprocess.Popen(command, env={**environment, **more}, stdout=log, stderr=log)
+            return subprocess.Popen(
+                command, env=on_loopback({**environment, **more}), stdout=log, stderr=log
+            )
 
     def healthy():
         return all(quoit("status", "--check", "--admin", one).returncode == 0 for one in admins)
