@@ -5,10 +5,11 @@ import shlex
 import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
+from pathlib import Path
 
 from quoit.cli.interruption import interruptible
 from quoit.client.directory_server import log_to
-from quoit.runtime.paths import expanded
+from quoit.runtime.paths import expanded, unambiguous
 
 __all__ = ["building", "print_next"]
 
@@ -33,7 +34,10 @@ def print_next(directory: str, *, needed_tls: bool, was_encrypted: bool) -> None
     except FileNotFoundError:
         print("the new directory has replaced the current one, so enter it again:")
         print('  cd "$PWD"')
-    print(f"  quoit serve --data-dir {shlex.quote(expanded(directory))}")
+    directory = expanded(directory)
+    if ".." in Path(directory).parts:
+        directory = str(unambiguous(Path(directory)))
+    print(f"  quoit serve --data-dir {shlex.quote(directory)}")
     if needed_tls:
         print("unlike the old store, this one accepts connections without TLS")
         print("when it runs and has certificates, refuse them again:")

@@ -14,3 +14,10 @@ def test_the_commands_after_a_restore_come_in_the_order_in_which_they_work(
         "quoit serve --data-dir then",
         "quoit settings plain off",
     ]
+
+
+def test_the_command_names_the_restored_directory_if_dots_follow_a_link(tmp_path, capsys):
+    (tmp_path / "far/below").mkdir(parents=True)
+    (tmp_path / "link").symlink_to("far/below")
+    print_next(f"{tmp_path}/link/../then", needed_tls=False, was_encrypted=False)
+    assert capsys.readouterr().out.split()[-1] == str(tmp_path.resolve() / "far/then")
