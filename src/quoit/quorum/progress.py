@@ -6,6 +6,7 @@ SNAPSHOT   the follower needs entries that were compacted, so the leader sends n
 
     PROBE --matched--> REPLICATE --rejected--> PROBE --need_snapshot--> SNAPSHOT
     SNAPSHOT --matched--> REPLICATE;  SNAPSHOT --snapshot_ended--> PROBE;  any --distrust--> PROBE
+    PROBE --end_probe--> REPLICATE
 """
 
 from collections import deque
@@ -152,6 +153,16 @@ class Progress:
         if self.next_index <= self.match_index:
             self.next_index = self.match_index + 1
         return news
+
+    def end_probe(self, index: Index) -> bool:
+        """An acknowledgement that must not count says that the logs match up to `index`. Return whether that
+        ends the probing. Each further probe would go back, so no answer would ever count if the follower's
+        disk needs longer than a connection lasts (see `may_exceed_goal`)."""
+        if self.mode is not PROBE or index < self.next_index - 1:
+            return False
+        self.mode = REPLICATE
+        self.probing = False
+        return True
 
     def start_timing(self, index: Index, now_us: int) -> None:
         """The leader has added the entry at `index`. Only one entry is timed at once."""
