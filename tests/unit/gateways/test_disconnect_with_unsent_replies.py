@@ -113,3 +113,49 @@ def test_a_late_command_costs_a_killed_client_no_reply_that_only_the_transport_h
         return got
 
     assert run(asyncio.wait_for(work(), 60)) == b"$60000\r\n%b\r\n" % job.encode()
+
+
+@pytest.mark.parametrize("run", [asyncio.run, uvloop.run], ids=["asyncio", "uvloop"])
+def test_a_killed_client_gets_the_rest_of_a_large_reply_that_it_has_nearly_read(run):
+    """The transport was above its high-water mark, and has not reported yet that it has drained."""
+    host, gateway = Host(Cluster()), RespGateway(RespSettings())
+    host.cluster.leader()
+    gateway.events.later = gateway.room.later = host.later
+    host._adopt(gateway)
+    job = "x" * 200_000
+    operator = Visitor(host, gateway)
+    operator.send(f"RPUSH jobs {job}")
+    operator.arrive()
+
+    async def run_until(is_done):
+        while not is_done():
+            host.step()
+            await asyncio.sleep(0.001)
+
+    async def work():
+        loop = asyncio.get_running_loop()
+        await run_until(lambda: operator.got.endswith(b":1\r\n"))
+        connection, got = gateway.connect(host), b""
+        async with await loop.create_server(lambda: connection, "127.0.0.1", 0) as server:
+            with socket.socket() as worker:
+                worker.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4096)
+                worker.connect(server.sockets[0].getsockname())
+                await run_until(lambda: connection.session.id in gateway.clients)
+                connection.socket().setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 4096)
+                worker.sendall(encode("LPOP", "jobs"))
+                await run_until(connection.unsent_bytes)
+                worker.setblocking(False)
+                while connection.unsent_bytes() > 64 * 1024:
+                    got += await loop.sock_recv(worker, 1024)
+                    await asyncio.sleep(0)
+                assert connection._congested
+                operator.send(f"CLIENT KILL ID {connection.session.id}")
+                operator.arrive()
+                assert connection.is_ending
+                while data := await loop.sock_recv(worker, 1 << 20):
+                    got += data
+            await run_until(lambda: connection.session.closed)
+        return got
+
+    got = run(asyncio.wait_for(work(), 60))
+    assert len(got) == len(b"$200000\r\n%b\r\n" % job.encode())

@@ -32,8 +32,9 @@ if TYPE_CHECKING:
 __all__ = ["Ending"]
 
 _KILLED_S = 10.0
-"""How long a killed client has to read what is left in the kernel, or in a transport below its high-water
-mark."""
+"""How long a killed client has to read what is left in the kernel and in the transport."""
+_KILLED_BYTES_MAX = 64 * 1024
+"""It gets no time if the transport holds more than this, which is the transport's high-water mark."""
 
 
 class Ending(Footprint):
@@ -210,11 +211,11 @@ class Ending(Footprint):
     def kill(self) -> None:
         """Disconnect after the replies that are complete. A client that does not read gets little or no time
         for them, because it would stay for ever, and so would its replies."""
-        if not self._congested:
+        if not self._is_far_behind():
             self._send_last()
         # The transport may report the end much later, and a blocking command must take nothing meanwhile.
         self.host.member.waiting.dismiss(self.session)
-        if self._congested:
+        if self._is_far_behind():
             self.abort()
             return
         if not (self._transport.get_write_buffer_size() or self._left_in_kernel()):
@@ -225,6 +226,11 @@ class Ending(Footprint):
         if self._ordered:
             # No further reply may come that would publish these messages.
             self.gateway.intake.once(self.flush)
+
+    def _is_far_behind(self) -> bool:
+        """Whether the transport holds too much for a killed client. `_congested` alone does not say so,
+        because it lasts until the client has read nearly everything."""
+        return self._congested and self._transport.get_write_buffer_size() > _KILLED_BYTES_MAX
 
     def abort(self) -> None:
         """Disconnect at once and discard what is in the transport's buffer."""
