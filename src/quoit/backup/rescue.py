@@ -21,6 +21,7 @@ from quoit.node.rollback_guard import HAD_REACHED, set_back_to
 from quoit.runtime.descriptors import raise_limit
 from quoit.runtime.directory import DirectoryLock
 from quoit.runtime.disk import PatientDisk
+from quoit.runtime.former_peers import has_log
 from quoit.runtime.linked_engine import linked_engine
 from quoit.runtime.manifest import check_current, check_manifest
 from quoit.runtime.newest_tables import before_torn_record, has_marked_replica
@@ -112,7 +113,8 @@ def rescue(
 def _nodes_in(path: Path) -> list[Path]:
     """The directories of the nodes that were started with this data directory."""
     inner = path / "sealed" if is_sealed(path) else path
-    workers = [one for one in matching(inner, "worker-*") if is_sealed(one) or view_file(one)]
+    places = matching(inner, "worker-*")
+    workers = [one for one in places if is_sealed(one) or view_file(one) or has_log(one)]
     if is_sealed(path) and not (workers or view_file(inner)):
         raise NoStore(f"{path} is encrypted; start and stop its node once, which opens it")
     return [node for worker in workers for node in _nodes_in(worker)] or [inner]
@@ -120,6 +122,11 @@ def _nodes_in(path: Path) -> list[Path]:
 
 def _view(path: Path) -> ClusterView:
     view = read_view(PatientDisk(str(path))) if view_file(path) else None
+    if view is None and has_log(path):
+        raise NoStore(
+            f"{path} has the log of a node, but no nodes.json; nothing was built. Copy that file from "
+            "another node of the cluster, or move the directory elsewhere to go on without its data"
+        )
     if view is None:
         raise NoStore(f"{path} is not the data directory of a node")
     IDENTITY_FILE.read(PatientDisk(str(path)))  # This refuses the directory of a newer release.
