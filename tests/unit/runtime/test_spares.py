@@ -11,9 +11,9 @@ from quoit.runtime.disk import RealDisk
 from quoit.runtime.lost import marks_of
 from quoit.runtime.manifest import check_manifest
 from quoit.runtime.salvage import salvage
-from quoit.runtime.spares import SparedEngine, read_copy, read_own
+from quoit.runtime.spares import SparedEngine, has_copy, read_copy, read_own
 from quoit.shard.state import state_key
-from tests.known_limits import limit
+from tests.known_limits import beyond, limit
 
 
 def tables(folder):
@@ -54,6 +54,20 @@ def test_copies_that_somebody_has_deleted_are_made_again(tmp_path):
             (tmp_path / "spare" / name).unlink()
         engine.keep()
         assert all(read_copy(tmp_path, name) for name in names)
+
+
+@pytest.mark.parametrize("is_there", [False, beyond("a start does not read the copies", True)])
+def test_a_useless_copy_of_a_table_is_made_again_after_a_start(tmp_path, is_there):
+    with closing(SparedEngine(str(tmp_path))) as engine:
+        engine.write([([], {b"mkey": b"value"})])
+        engine.flush()
+        (name,) = tables(tmp_path)
+    (tmp_path / "spare" / name).unlink()
+    if is_there:
+        (tmp_path / "spare" / name).touch()
+    with closing(SparedEngine(str(tmp_path))) as engine:
+        engine.keep()
+        assert has_copy(tmp_path, name)
 
 
 @pytest.mark.parametrize("with_folder", [False, True])
