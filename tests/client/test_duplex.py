@@ -195,6 +195,28 @@ def test_an_asyncio_client_reads_while_it_sends_a_pipeline_behind_unread_replies
 
 
 @pytest.mark.slow
+def test_another_task_does_not_send_into_the_middle_of_a_long_subscription() -> None:
+    node = FakeNode()
+    channels = [b"%d%s" % (number, VALUE) for number in range(COUNT // 4)]
+
+    async def subscribe() -> None:
+        async with quoit.connect_async(f"redis://{node.address}") as db, db.pubsub() as subscriber:
+            await subscriber.subscribe("first")
+            connection: Any = subscriber.connection
+            sock = connection._writer.get_extra_info("socket")
+            sock.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, len(VALUE) // 2)
+            # Pack a long command into several chunks, as redis-py 7 does.
+            connection._command_packer = None
+            async with asyncio.timeout(30):
+                await asyncio.gather(subscriber.subscribe(*channels), subscriber.subscribe("last"))
+                while len(node.asked) < 3:
+                    await asyncio.sleep(0.001)
+
+    asyncio.run(subscribe())
+    assert [command[1:] for command in node.asked] == [[b"first"], channels, [b"last"]]
+
+
+@pytest.mark.slow
 def test_single_commands_time_out_if_the_program_reads_no_replies() -> None:
     """docs/how-to/errors.md states this limit."""
     node = FakeNode(*_answers()[:1] * 10 * COUNT)

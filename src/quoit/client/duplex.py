@@ -23,6 +23,7 @@ import redis
 
 from quoit.client.interrupts import raise_own
 from quoit.client.packing import PackedPipeline
+from quoit.client.rule import has_subscriber
 
 __all__ = ["BUFFERED_BYTES", "send_in_parts", "size_of", "unread_refusal", "while_reading"]
 
@@ -168,7 +169,8 @@ async def send_in_parts(connection: Any, chunks: Any) -> None:
     reader = connection._reader
     if isinstance(chunks, (str, bytes)):
         chunks = [chunks.encode() if isinstance(chunks, str) else chunks]
-    if not isinstance(chunks, list) or not _is_long(chunks):
+    # The tasks of a subscriber share its connection, so another one could send between two parts.
+    if not isinstance(chunks, list) or not _is_long(chunks) or has_subscriber(connection):
         await _write(connection, chunks)
         return
     # asyncio receives while it sends, but only until this limit is reached.
