@@ -114,6 +114,7 @@ class Cluster:
     writes   node -> its log write that is not finished
     still    nodes whose engine's flush does not finish; flushes: node -> the flush under way
     clients  all that were made
+    records  node -> the copy of the cluster's record with which it starts, if it has one
     starts   node -> how often it has started
     turns_max  after this many turns without time, something must be running in circles
     receipts   whether writes without a reply are sent again. Clusters with older releases do not do that
@@ -143,6 +144,7 @@ class Cluster:
         self.nodes = {}
         self.disks = {}
         self.engines = {}
+        self.records = {}
         self.starts = Counter()
         self.settings = {
             "shards": shards,
@@ -181,7 +183,8 @@ class Cluster:
         # Nodes number their requests from a random number, which must be another one after each start.
         rng = random.Random(number + 1000 * self.starts[number])
         self.starts[number] += 1
-        member = Member(config, self.clock, rng, self.engines[number], log, recovery, _quiet)
+        engine, record = self.engines[number], self.records.get(number)
+        member = Member(config, self.clock, rng, engine, log, recovery, _quiet, record=record)
         if not self.receipts:
             member.node.commands.level = LEVEL - 1
         self.members[number] = member

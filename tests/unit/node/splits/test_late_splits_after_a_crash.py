@@ -1,18 +1,21 @@
 """A node applies a split late, while it has a replica of the new shard that its engine has forgotten."""
 
+from itertools import pairwise
+
 import pytest
 
+from quoit.base.limits import SLOTS
 from quoit.base.slots import slot_of
+from quoit.cluster.state import ClusterState
 from quoit.data.keys import shard_ranges
 from quoit.node.inventory import stored_states
 from quoit.node.services.snapshot_sending import SnapshotChunk
 from quoit.node.services.splitting import Splitting
-from quoit.node.shards import Shards
 from quoit.placement.shard_map import ShardRange
 from tests.unit.node.harness import Client, Cluster
 from tests.unit.node.letters import letters
 from tests.unit.node.members.test_membership import move
-from tests.unit.node.splits.test_merging import end, give, lead, write
+from tests.unit.node.splits.test_merging import SMALL_LOG, end, give, lead, write
 from tests.unit.node.splits.test_snapshots_of_givers import node_without, other_follower
 from tests.unit.node.splits.test_splitting import HALF, keys, split
 
@@ -26,6 +29,15 @@ def lose_chunks_of_shard_1(source, target, frame):
 
 def voters(cluster, shard):
     return cluster.nodes[cluster.leader(shard)].replicas[shard].state.members.voters
+
+
+def save_record(cluster, node, *lows):
+    """The node's copy of the record says that the shards 0, 1, and so on begin at these slots."""
+    places = tuple(
+        ShardRange(shard, low, end - 1, voters(cluster, shard))
+        for shard, (low, end) in enumerate(pairwise((*lows, SLOTS)))
+    )
+    cluster.records[node] = ClusterState(shards=places, next_shard=len(places))
 
 
 def miss_two_splits(cluster):
@@ -53,14 +65,7 @@ def forget_giver(cluster, away, monkeypatch):
     cluster.pass_ms(300)
     cluster.power_off(away)
     cluster.still = set()
-    recorded = [
-        ShardRange(shard, low, high, voters(cluster, shard))
-        for shard, low, high in ((0, 0, HALF - 1), (1, HALF, 11_999), (2, 12_000, 16_383))
-    ]
-    open_shards = Shards.open
-    monkeypatch.setattr(
-        Shards, "open", lambda self, recovery, host, _: open_shards(self, recovery, host, recorded)
-    )
+    save_record(cluster, away, 0, HALF, 12_000)
     cluster.start(away)
     assert cluster.nodes[away].replicas[1].core.incomplete
     assert 1 not in stored_states(cluster.engines[away])
@@ -92,6 +97,19 @@ def test_a_forgotten_half_leaves_no_keys_of_a_later_one_that_has_moved_away(monk
     cluster.edit = None
     monkeypatch.undo()
     cluster.pass_s(2)
+    cluster.members[away].cluster.is_heard = True
     end(cluster, 1)
     engine = cluster.engines[away]
     assert [key for one in shard_ranges(12_000, 16_383) for key, _ in engine.scan(*one)] == []
+
+
+def test_a_forgotten_half_still_waits_for_its_snapshot_after_a_restart(monkeypatch):
+    """Otherwise it could lead with an empty log, and without the split's counts and receipts."""
+    cluster = Cluster(size=4)
+    away = miss_two_splits(cluster)
+    forget_giver(cluster, away, monkeypatch)
+    cluster.stop(away)
+    cluster.start(away)
+    core = cluster.nodes[away].replicas[1].core
+    assert core.incomplete
+    assert not core.damaged  # The shard may need its vote.
