@@ -52,12 +52,19 @@ class Holdings:
             left = [(first, last) for first, last in parts if first <= last]
         return left
 
+    def abandoned(self, slots: Slots, epoch: int, shard: int) -> list[Slots]:
+        """The part of these slots whose data may be deleted. Unlike `unneeded`, it includes those of
+        replicas that the engine has forgotten. These wait for a snapshot, and may have fewer slots after the
+        next start, so they would never delete the data themselves."""
+        known = {number: one for number, one in self.replicas.items() if not _is_forgotten(one)}
+        return Holdings(known, self.unborn).unneeded(slots, epoch, shard)
+
     def erasable(self, slots: list[Slots], epoch: int, shard: int) -> list[tuple[bytes, bytes]]:
-        """The engine's ranges with a shard's transactions, its receipts, and its data in the `unneeded` part
+        """The engine's ranges with a shard's transactions, its receipts, and its data in the `abandoned` part
         of these slots."""
         ranges = [transactions_range(shard), receipts_range(shard)]
         for one in slots:
-            for low, high in self.unneeded(one, epoch, shard):
+            for low, high in self.abandoned(one, epoch, shard):
                 ranges += shard_ranges(low, high)
         return ranges
 
@@ -93,6 +100,16 @@ class Holdings:
                 own, *gift = _held(replica)
                 found += [own, *gift] if replica.state.epoch >= epoch else [own]
         return [(low, high) for low, high in found if low <= high]
+
+
+def _is_forgotten(replica: Replica) -> bool:
+    """Whether the replica waits for a snapshot and has no state record. If the engine has lost keys, the
+    record may be among them, and a rescue may still need the data."""
+    return (
+        replica.core.incomplete
+        and replica.view.is_counted
+        and replica.engine.get(replica.state_key) is None
+    )
 
 
 def _held(replica: Replica) -> list[Slots]:

@@ -13,7 +13,7 @@ from quoit.node.services.snapshot_sending import SnapshotChunk
 from quoit.node.services.splitting import Splitting
 from quoit.placement.shard_map import ShardRange
 from tests.unit.node.harness import Client, Cluster
-from tests.unit.node.letters import letters
+from tests.unit.node.letters import rewrite
 from tests.unit.node.members.test_membership import move
 from tests.unit.node.splits.test_merging import SMALL_LOG, end, give, lead, write
 from tests.unit.node.splits.test_snapshots_of_givers import node_without, other_follower
@@ -23,8 +23,9 @@ pytestmark = pytest.mark.slow
 
 
 def lose_chunks_of_shard_1(source, target, frame):
-    is_lost = any(isinstance(one, SnapshotChunk) and one.shard == 1 for one in letters(frame))
-    return None if is_lost else frame
+    return rewrite(
+        frame, lambda one: None if isinstance(one, SnapshotChunk) and one.shard == 1 else one
+    )
 
 
 def voters(cluster, shard):
@@ -113,3 +114,41 @@ def test_a_forgotten_half_still_waits_for_its_snapshot_after_a_restart(monkeypat
     core = cluster.nodes[away].replicas[1].core
     assert core.incomplete
     assert not core.damaged  # The shard may need its vote.
+
+
+def test_a_snapshot_of_the_parent_leaves_no_keys_to_a_forgotten_half():
+    """After the next start, the record gives the half fewer slots, so it would never delete the others."""
+    cluster = Cluster(size=4, **SMALL_LOG)
+    new = node_without(cluster, 0)
+    away = other_follower(cluster, 0, new)
+    write(cluster, "first")
+    cluster.nodes[away].disk.when_flushed(lambda now_us: None)
+    cluster.pass_ms(50)
+    cluster.stop(away)
+    split(cluster)
+    for _ in range(3):
+        write(cluster, "old")
+    cluster.edit = lose_chunks_of_shard_1
+    cluster.still = {away}
+    cluster.start(away)
+    cluster.pass_s(1)
+    cluster.power_off(away)
+    cluster.still = set()
+    save_record(cluster, away, 0, HALF)
+    cluster.start(away)
+    cluster.pass_s(1)
+    assert cluster.nodes[away].counters["snapshots_installed"] == 1
+    assert 1 in cluster.nodes[away].replicas
+    assert 1 not in stored_states(cluster.engines[away])
+    cluster.stop(away)
+    cluster.edit = None
+    split(cluster, 1, 12_000, 2)
+    move(cluster, away, new, 2)
+    cluster.move_leader(1)  # The old leader would send its snapshot from before the split.
+    for _ in range(3):
+        write(cluster, "new")
+    save_record(cluster, away, 0, HALF, 12_000)
+    cluster.start(away)
+    cluster.pass_s(2)
+    engine = cluster.engines[away]
+    assert [key for one in shard_ranges(12_000, 16_383) for key, _ in engine.scan(*one)] == []
