@@ -57,7 +57,9 @@ class Holdings:
         replicas that the engine has forgotten. These wait for a snapshot, and may have fewer slots after the
         next start, so they would never delete the data themselves."""
         known = {number: one for number, one in self.replicas.items() if not _is_forgotten(one)}
-        return Holdings(known, self.unborn).unneeded(slots, epoch, shard)
+        # An unborn shard that has a replica already never begins with the data of its split.
+        unborn = {number: one for number, one in self.unborn.items() if number not in known}
+        return Holdings(known, unborn).unneeded(slots, epoch, shard)
 
     def erasable(self, slots: list[Slots], epoch: int, shard: int) -> list[tuple[bytes, bytes]]:
         """The engine's ranges with a shard's transactions, its receipts, and its data in the `abandoned` part

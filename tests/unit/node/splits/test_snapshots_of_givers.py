@@ -246,3 +246,35 @@ def test_a_replica_that_is_removed_while_its_late_split_is_flushed_does_not_begi
     assert 2 not in cluster.nodes[1].replicas
     engine = cluster.engines[1]
     assert [key for one in shard_ranges(12_000, 16_383) for key, _ in engine.scan(*one)] == []
+
+
+@pytest.mark.slow
+def test_a_giver_that_ends_while_a_late_split_is_flushed_leaves_no_keys(monkeypatch):
+    """The replica of the new half has no slots, so it would never delete them."""
+    cluster = founder_before_the_split(monkeypatch)
+    cluster.still = {1}
+    cluster.release()
+    cluster.pass_ms(100)
+    shards = cluster.nodes[1].shards
+    assert 2 in shards.unborn
+    shards.end_merged(lambda shard: shard == 1)
+    cluster.still = set()
+    cluster.run()
+    finish(cluster, begin(cluster, "remove-replica", 1, shard=2))
+    assert list(shards.replicas) == [0]
+    engine = cluster.engines[1]
+    assert [key for one in shard_ranges(12_000, 16_383) for key, _ in engine.scan(*one)] == []
+
+
+@pytest.mark.slow
+def test_a_replica_keeps_its_record_if_its_shard_ends_while_a_late_split_is_flushed(monkeypatch):
+    """It still follows a leader. After a crash, nothing would delete what a snapshot has brought."""
+    cluster = founder_before_the_split(monkeypatch)
+    cluster.still = {1}
+    cluster.release()
+    cluster.pass_ms(100)
+    shards = cluster.nodes[1].shards
+    assert 2 in shards.unborn
+    shards.end_merged(lambda shard: shard == 2)
+    assert 2 in shards.replicas
+    assert not stored_states(cluster.engines[1])[2].removed
