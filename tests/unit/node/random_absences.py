@@ -1,5 +1,6 @@
 """One node misses several splits, merges and moves, and returns while a merge is half done. It then hears of
-these changes in a random order, and restarts at random points. The seed decides all.
+these changes in a random order, and restarts at random points: with a current, an outdated or no copy of the
+cluster's record, and sometimes with a lost or an older engine. The seed decides all.
 
 Play the seeds 17 to 99 on a cluster with one founder, and print the last events of those that fail:
 
@@ -9,14 +10,18 @@ Play the seeds 17 to 99 on a cluster with one founder, and print the last events
 import random
 import sys
 from functools import partial
+from itertools import combinations
 from unittest.mock import patch
 
 from quoit.base.limits import SLOTS
 from quoit.base.slots import slot_of
+from quoit.cluster.state import ClusterState
 from quoit.data.keys import shard_ranges
 from quoit.node.inventory import stored_states
 from quoit.node.services.snapshot_sending import SnapshotChunk
 from quoit.node.services.splitting import Splitting
+from quoit.placement.shard_map import ShardRange
+from quoit.storage.memory import MemoryEngine
 from tests.unit.node import harness
 from tests.unit.node.harness import Client, Cluster
 from tests.unit.node.letters import READERS
@@ -24,15 +29,20 @@ from tests.unit.node.members.test_membership import begin, finish
 from tests.unit.node.random_orders import RandomOrder
 
 _KEYS = [f"kept{number}" for number in range(40)]
-"""Written once, before all changes. The witness has the keys that are written meanwhile."""
+"""Written or deleted between the changes. The witness has the keys that are written meanwhile."""
 _LOGS = [{}, {}, {"flush_log_bytes": 1000, "log_tail_entries": 2, "snapshot_chunk_records": 8}]
 """With long logs, the node applies what it has missed. With short ones, it gets snapshots."""
 _EVENTS = {
-    "restart": 3, "flush": 3, "delay": 2, "release": 3, "chunks": 2, "hold flushes": 2, "lead": 3, "move": 3,
-    "offers": 1, "end merged": 1, "none": 6,
+    "restart": 7, "flush": 2, "delay": 1, "release": 3, "chunks": 2, "hold flushes": 2, "lead": 2, "move": 3,
+    "offers": 1, "end merged": 1, "none": 3,
 }  # fmt: skip
 """What may happen in a step after the node has returned, with its weight."""
-_STEPS = 24
+_ABSENCES = [
+    ("split", "split"), ("split", "split", "move"), ("split", "split", "move"), ("merge", "split"),
+    ("split", "merge", "split"), ("split", "move", "split"), ("split", "split", "merge"),
+]  # fmt: skip
+"""What the node misses first. Random changes may follow, and half a merge comes last."""
+_STEPS = 12
 _CHANGE_MS = 10_000
 """How long a change may take while at most one node is away."""
 
@@ -44,6 +54,15 @@ class RandomAbsence(RandomOrder):
     states  (shard, applied index) -> the epoch, slots, gift and voters of the first replica seen there
     slots   (shard, epoch) -> the slots that the shard had, or had given away
     had     (node, shard) -> all ranges of slots that a replica there has had
+    first   node -> its shards in the first placement
+    weights  those of `_EVENTS` for this seed. Some events are rare, so that others have time to act
+    model   key of `_KEYS` -> its value, unless it is deleted
+    records  all versions of the cluster's record, oldest first
+    copy     the position among them of the copy that the node `away` has saved
+    newest   the shard that was split off last. Most changes concern it or its parent
+    starved  the shards whose snapshots do not reach the node
+    engines  what the node's engine has held at earlier starts. Empty if this seed never replaces the engine
+    traffic  the share of the witness's clients that send a command in a step
     """
 
     def __init__(self, seed, founders):
@@ -55,6 +74,15 @@ class RandomAbsence(RandomOrder):
         self.away = self.rng.choice([1, 1, 2])
         self.offers = True
         self.terms, self.states, self.slots, self.had = {}, {}, {}, {}
+        self.first = {
+            number: [place for place in node.shards.first if number in place.replicas]
+            for number, node in cluster.nodes.items()
+        }
+        self.weights = [weight * self.rng.choice([0.2, 1, 1]) for weight in _EVENTS.values()]
+        self.model, self.records, self.copy = {}, [], 0
+        self.newest, self.starved = None, set()
+        self.engines = [MemoryEngine(crashable=True)] if self.rng.random() < 0.3 else []
+        self.traffic = self.rng.choice([0, 0.03, 0.2])
 
     def play(self, steps):
         take = Splitting._take
@@ -64,7 +92,7 @@ class RandomAbsence(RandomOrder):
             self._return()
             for _ in range(steps):
                 self._disturb()
-                self._send(0.2)
+                self._send()
                 self.pass_ms(self.rng.choice([10, 20, 100]))
             self.offers, self.cluster.edit = True, None
             self.cluster.release()
@@ -78,11 +106,45 @@ class RandomAbsence(RandomOrder):
                 for replica in node.replicas.values():
                     problem = self._judge(number, replica)
                     assert not problem, f"node {number}, shard {replica.id}: {problem}"
+        for number, member in self.cluster.members.items():
+            problem = _judge_node(member, self.cluster.engines[number], self.first[number])
+            assert not problem, f"node {number}: {problem}"
         super().pass_ms(0)
+        self._update_record()
 
-    def _send(self, share):
+    def _update_record(self):
+        """As in a real cluster, the record names a giver until its taker has the slots."""
+        states = {shard: replica.state for shard, (_, replica) in self._leading().items()}
+        taken = {giver for state in states.values() for giver in state.taken}
+        places = [
+            ShardRange(shard, _held(state)[0], _held(state)[-1], state.members.voters)
+            for shard, state in states.items()
+            if shard not in taken and shard not in self.merged
+        ]
+        places = tuple(sorted(places, key=lambda place: place.slot_low))
+        if [place.slot_low for place in places] + [SLOTS] != [0] + [
+            one.slot_high + 1 for one in places
+        ]:
+            return  # A shard has no leader now.
+        if not self.records or places != self.records[-1].shards:
+            self.records.append(ClusterState(shards=places, next_shard=max(*states, *taken, 0) + 1))
+
+    def _write(self, keys):
+        """Give these keys a new value, or delete them."""
+        client = Client(self.cluster, 3)
+        for key in keys:
+            if key in self.model and self.rng.random() < 0.3:
+                del self.model[key]
+                client.send("DEL", key)
+            else:
+                self.model[key] = f"{key} at {self.cluster.clock.us}"
+                client.send("SET", key, self.model[key])
+        self._wait(lambda: len(client.replies) == len(keys))
+        assert set(client.replies.values()) <= {b"+OK\r\n", b":1\r\n"}, client.replies
+
+    def _send(self):
         for client in list(self.witness.clients):
-            if self.rng.random() < share:
+            if self.rng.random() < self.traffic:
                 self.witness.send(client)
 
     # Before the node returns
@@ -92,25 +154,31 @@ class RandomAbsence(RandomOrder):
         for shard, (_, replica) in self._leading().items():
             for node in (2, 3) if len(replica.state.members.voters) == 1 else ():
                 finish(cluster, begin(cluster, "add-replica", node, shard=shard))
-        client = Client(cluster, 1)
-        tickets = [client.send("SET", key, key) for key in _KEYS]
-        self._wait(lambda: len(client.replies) == len(tickets))
-        assert set(client.replies.values()) == {b"+OK\r\n"}
-        for _ in range(self.rng.randrange(3)):
+        self._write(_KEYS)
+        for _ in range(self.rng.choice([0, 0, 1, 2])):
             self._change("split")
-        if self.rng.random() < 0.5:
+        if self.rng.random() < 0.3:
             self._begin_half_merge()
+        if self.rng.random() < 0.7:
+            self._cause("flush")
+            self.pass_ms(10)
 
     def _stay_away(self):
+        self.copy = max(0, len(self.records) - 1)
         self._switch_off(self.away)
         self.offers = True
         self._wait(lambda: not self.jobs)
-        for kind in [
-            "split",
-            *self.rng.choices(["split", "merge", "move"], k=self.rng.randint(2, 4)),
-        ]:
+        more = self.rng.choices(["split", "merge", "move"], k=self.rng.choice([0, 0, 1, 2]))
+        for kind in [*self.rng.choice(_ABSENCES), *more]:
             self._change(kind)
+            self._write(self.rng.sample(_KEYS, 10))
         self._begin_half_merge()
+        # Shards with different leaders can reach the node in any order.
+        for _, replica in self._leading().values():
+            voter = self.rng.choice(replica.core.members.voters)
+            if voter not in (self.away, replica.core.leader):
+                replica.core.transfer(voter, self.cluster.clock.us)
+        self.pass_ms(20)
 
     def _wait(self, is_done):
         for _ in range(0, _CHANGE_MS, 20):
@@ -131,13 +199,15 @@ class RandomAbsence(RandomOrder):
     def _change(self, kind):
         """Change a random shard, and wait until that is done."""
         owners = self._wait_for_owners()
-        self._send(0.3)
+        self._send()
+        newest = [one for one in owners if one.id == self.newest and self.rng.random() < 0.75]
         if kind == "merge" and len(owners) > 1:
             self._merge_any(owners)
         elif kind == "move":
-            self._move_any(self.rng.choice(owners))
+            self._move_any(self.rng.choice(newest or owners))
         else:
-            replica, child = self.rng.choice(owners), self.next_shard
+            replica, child = self.rng.choice(newest or owners), self.next_shard
+            self.newest = child
             self.next_shard += 1
             self.note("split", replica.id, "into", replica.id, "and", child)
             attempt = partial(self._halve, replica.id, child, _slots(replica.state))
@@ -153,7 +223,9 @@ class RandomAbsence(RandomOrder):
         return child in leading
 
     def _merge_any(self, owners):
-        place = self.rng.randrange(1, len(owners))
+        places = range(1, len(owners))
+        parents = [at - 1 for at in places[1:] if owners[at].id == self.newest]
+        place = self.rng.choice(parents if parents and self.rng.random() < 0.75 else places)
         giver = owners[place]
         self._begin_merge(giver.id, owners[place - 1].id, giver.state.epoch)
         return giver
@@ -170,7 +242,7 @@ class RandomAbsence(RandomOrder):
     def _move_any(self, replica):
         """Move a replica from or to the node that is, or was, away."""
         voters = replica.state.members.voters
-        (free,) = [number for number in self.cluster.disks if number not in voters]
+        free = next((number for number in self.cluster.disks if number not in voters), self.down)
         if free != self.down and not replica.state.members.learners:
             source = self.away if self.away in voters else self.rng.choice(voters)
             self.note("move shard", replica.id, "from node", source, "to", free)
@@ -182,13 +254,72 @@ class RandomAbsence(RandomOrder):
     # After it has returned
 
     def _return(self):
-        for event in ("delay", "chunks", "hold flushes"):
-            if self.rng.random() < 0.6:
+        """Often the node's first moments follow a plan that random events would seldom meet."""
+        cluster, away = self.cluster, self.away
+        cluster.edit = self._lose_chunks
+        for event, chance in (("delay", 0.5), ("chunks", 0.8), ("hold flushes", 0.7)):
+            if self.rng.random() < chance:
                 self._cause(event)
         self._switch_on()
+        self.pass_ms(self.rng.choice([10, 100]))
+        match self.rng.choice(["forget", "forget", "lose a giver", "none"]):
+            case "forget":
+                # The log knows the new replicas, and the engine does not.
+                _turning_points(cluster.engines[away], self.first[away])
+                self._cut_power(0)
+                self._switch_on()
+                self.pass_ms(20)
+            case "lose a giver":
+                # Its replica ends before the split that created the giver is flushed.
+                for _, replica in self._leading().values():
+                    if replica.state.given is not None:
+                        self._move_any(replica)
+                for _ in range(20):
+                    self.pass_ms(20)
+                if cluster.still:
+                    self._cause("hold flushes")
+                    self.pass_ms(10)
+
+    def _switch_off(self, number):
+        turns = _turning_points(self.cluster.engines[number], self.first[number])
+        if turns and self.rng.random() < 0.5:
+            self._cut_power(self.rng.choice([0, self.rng.choice(turns)]))
+        else:
+            super()._switch_off(number)
+
+    def _cut_power(self, kept):
+        self.note("cut the power of", self.away, "- writes of the engine that survive:", kept)
+        self.down = self.away
+        self.witness.leave(self.away)
+        self.cluster.power_off(self.away, kept)
+
+    def _switch_on(self):
+        cluster, rng, away = self.cluster, self.rng, self.away
+        last = len(self.records) - 1
+        self.copy = rng.choice([self.copy, rng.randint(self.copy, last), last, last])
+        record = cluster.records[away] = self.records[self.copy] if rng.random() < 0.85 else None
+        self.note(
+            "its copy of the record has", record and [_describe(one) for one in record.shards]
+        )
+        if self.engines:
+            self.engines.append(cluster.engines[away].crash())
+            if rng.random() < 0.3:
+                age = rng.choice([0, rng.randrange(len(self.engines))])
+                self.note(
+                    f"it gets the engine of its return number {age}"
+                    if age
+                    else "it loses its engine"
+                )
+                cluster.engines[away] = self.engines[age].crash()
+        super()._switch_on()
+
+    def _end_merged(self):
+        super()._end_merged()
+        # A node acts on its saved copy only after the cluster has confirmed it.
+        self.cluster.members[self.away].cluster.is_heard = True
 
     def _disturb(self):
-        self._cause(self.rng.choices(list(_EVENTS), list(_EVENTS.values()))[0])
+        self._cause(self.rng.choices(list(_EVENTS), self.weights)[0])
 
     def _cause(self, event):
         cluster, away, leading = self.cluster, self.away, self._leading()
@@ -208,8 +339,9 @@ class RandomAbsence(RandomOrder):
                 self.note("release the frames from", link[0])
                 cluster.release(link)
             case "chunks":
-                cluster.edit = None if cluster.edit else self._lose_chunks
-                self.note("snapshots are lost" if cluster.edit else "snapshots arrive")
+                share = self.rng.choice([0.3, 0.6, 1])
+                self.starved = {shard for shard in leading if self.rng.random() < share}
+                self.note("the snapshots of these shards are lost:", sorted(self.starved))
             case "hold flushes":
                 cluster.still ^= {away}
                 self.note("hold the flushes of", cluster.still or "nobody")
@@ -233,7 +365,7 @@ class RandomAbsence(RandomOrder):
 
     def _lose_chunks(self, source, target, frame):
         if target == self.away:
-            frame.services = [one for one in frame.services if not _is_chunk(*one)]
+            frame.services = [one for one in frame.services if _chunk_of(*one) not in self.starved]
         return frame
 
     # What must hold
@@ -251,7 +383,7 @@ class RandomAbsence(RandomOrder):
             if known is not None and claimed not in (range(0), known, *had):
                 return f"it claims {claimed} in epoch {state.epoch}, not {known}"
         had.add(claimed)
-        if state.incomplete:
+        if state.incomplete or core.incomplete:
             return ""
         own = (state.epoch, _slots(state), state.given, sorted(state.members.voters))
         first = self.states.setdefault((shard, state.applied_index), own)
@@ -264,7 +396,8 @@ class RandomAbsence(RandomOrder):
         return ""
 
     def _wrong_keys(self):
-        """Acknowledged keys that are missing, and keys and records that belong to no replica."""
+        """Keys that differ from the model, and records that belong to no replica. `leftovers` has
+        compared each replica with its leader, so the leaders' answers stand for all of them."""
         found = []
         for number, node in self.cluster.nodes.items():
             engine, client = self.cluster.engines[number], Client(self.cluster, number)
@@ -273,13 +406,8 @@ class RandomAbsence(RandomOrder):
             found += [
                 f"node {number} reads {key} of slot {slot_of(key.encode())} as {client.replies[ticket]}"
                 for key, ticket in tickets.items()
-                if client.replies[ticket] != b"$%d\r\n%b\r\n" % (len(key), key.encode())
+                if client.replies[ticket] != _bulk(self.model.get(key))
             ]
-            owned = {
-                key for one in node.replicas.values() for key in _stored(engine, _slots(one.state))
-            }
-            if unowned := [key for key in _stored(engine, range(SLOTS)) if key not in owned]:
-                found.append(f"node {number} keeps keys without an owner: {unowned}")
             found += [
                 f"node {number} keeps a record of shard {shard} without a replica: {state}"
                 for shard, state in stored_states(engine).items()
@@ -288,8 +416,83 @@ class RandomAbsence(RandomOrder):
         return found
 
 
-def _is_chunk(service, payload):
-    return service in READERS and isinstance(READERS[service](payload), SnapshotChunk)
+def _judge_node(member, engine, first):
+    """What is wrong with the node at this moment, or ""."""
+    replicas, stored = member.node.replicas, stored_states(engine)
+    for shard, state in stored.items():
+        if shard in replicas and not (state.incomplete or shard in member.incoming.incoming):
+            claimed = _slots(replicas[shard].range)
+            if state.removed:
+                return f"shard {shard} has a replica, although its record says that it is removed"
+            if len(_slots(state)) > len(claimed):
+                return f"shard {shard} holds {claimed}, but would write {_slots(state)} after a restart"
+    writers = {shard: one.range for shard, one in replicas.items() if not one.core.incomplete}
+    return _shared_slots(writers) or _judge_engine(engine, stored, first)
+
+
+def _judge_engine(engine, stored, first):
+    """What would be wrong if a node started with this engine and without the record, or ""."""
+    living = {shard: state for shard, state in stored.items() if not state.removed}
+    for shard, state in living.items():
+        if not (state.incomplete or state.applied_index):
+            return f"shard {shard} counts as complete, although it has applied nothing"
+    owned = [_slots(place) for place in first if place.id not in stored]
+    owned += [
+        slots for state in living.values() for slots in (_slots(state), _held(state)) if slots
+    ]
+    low = 0
+    for slots in [*sorted(owned, key=lambda one: one.start), range(SLOTS, SLOTS)]:
+        if keys := _stored(engine, range(low, slots.start)):
+            return f"it keeps {len(keys)} keys without an owner in {range(low, slots.start)}"
+        low = max(low, slots.stop)
+    return _shared_slots({shard: one for shard, one in living.items() if not one.incomplete})
+
+
+def _shared_slots(writers):
+    """Which two of these shards can write the same slots, or ""."""
+    for (one, place), (other, beside) in combinations(writers.items(), 2):
+        if max(place.slot_low, beside.slot_low) <= min(place.slot_high, beside.slot_high):
+            return f"shard {one} can write {_slots(place)}, and shard {other} {_slots(beside)}"
+    return ""
+
+
+def _turning_points(engine, first):
+    """The numbers of unflushed writes after which a shard has other slots, begins, or ends. Raises
+    AssertionError if a power cut after one of them would leave something wrong."""
+    twin, found = engine.crash(), []
+    before = _layout(twin)
+    for count, groups in enumerate(engine._pending, 1):
+        twin.write(groups)
+        if (after := _layout(twin)) != before:
+            problem = _judge_engine(twin, stored_states(twin), first)
+            assert not problem, f"if {count} writes of the engine survive, {problem}"
+            found.append(count)
+        before = after
+    return found
+
+
+def _layout(engine):
+    states = stored_states(engine).items()
+    return [(shard, _slots(one), one.incomplete, one.removed) for shard, one in states]
+
+
+def _chunk_of(service, payload):
+    """The shard whose snapshot the message carries, or None."""
+    message = READERS[service](payload) if service in READERS else None
+    return message.shard if isinstance(message, SnapshotChunk) else None
+
+
+def _describe(place):
+    return f"{place.id}: {place.slot_low}-{place.slot_high} on {place.replicas}"
+
+
+def _bulk(value):
+    return b"$-1\r\n" if value is None else b"$%d\r\n%b\r\n" % (len(value), value.encode())
+
+
+def _held(state):
+    """The slots that a shard has, or has given away."""
+    return range(state.given[1], state.given[2] + 1) if state.given else _slots(state)
 
 
 def _slots(place):
