@@ -417,7 +417,7 @@ REPLICA_MUTANTS = [
         test="tests/agreement/test_limits_of_healing.py",
     ),
     Mutant(
-        id="xW1Queued",
+        id="xW1Outdated",
         what="a Raft leader sends a restarted voter an append from before its last acknowledgement",
         module="quoit.raft.raft",
         function="Raft.reconnected",
