@@ -152,3 +152,27 @@ def test_a_snapshot_of_the_parent_leaves_no_keys_to_a_forgotten_half():
     cluster.pass_s(2)
     engine = cluster.engines[away]
     assert [key for one in shard_ranges(12_000, 16_383) for key, _ in engine.scan(*one)] == []
+
+
+def test_a_sole_voter_replays_the_halves_that_an_older_engine_has_forgotten():
+    """Nobody can send it a snapshot. Each start brings back one more half."""
+    cluster = Cluster(size=2, founders=(1,))
+    write(cluster, "first")
+    cluster.nodes[1].disk.when_flushed(lambda now_us: None)
+    cluster.pass_ms(50)
+    older = cluster.engines[1].crash()
+    split(cluster)
+    write(cluster, "old")
+    split(cluster, 1, 12_000, 2)
+    write(cluster, "new")
+    save_record(cluster, 1, 0, HALF, 12_000)
+    cluster.stop(1)
+    cluster.engines[1] = older
+    for _ in range(2):
+        cluster.start(1)
+        cluster.pass_s(2)
+        cluster.stop(1)
+    cluster.start(1)
+    cluster.pass_s(2)
+    client = Client(cluster, 1)
+    assert {client.ask("GET", key) for key in keys()} == {b"$3\r\nnew\r\n"}
