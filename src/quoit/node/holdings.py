@@ -83,14 +83,6 @@ class Holdings:
         }
         return Holdings(others, self.unborn).are_free(state.given[1:], state.epoch, replica.id)
 
-    def have_no_peers(self, slots: Slots) -> bool:
-        """Whether each replica here that has some of these slots is its shard's only voter."""
-        return all(
-            _is_alone(replica)
-            for replica in self.replicas.values()
-            if max(replica.range.slot_low, slots[0]) <= min(replica.range.slot_high, slots[1])
-        )
-
     def in_later_epoch(self, slots: Slots, epoch: int) -> list[int]:
         """The shards that have, or have given away, some of these slots in a later epoch."""
         return [
@@ -118,13 +110,9 @@ def _is_forgotten(replica: Replica) -> bool:
     return (
         replica.core.incomplete
         and replica.view.is_counted
-        and not _is_alone(replica)
+        and replica.core.members.voters != (replica.core.id,)
         and replica.engine.get(replica.state_key) is None
     )
-
-
-def _is_alone(replica: Replica) -> bool:
-    return replica.core.members.voters == (replica.core.id,)
 
 
 def _held(replica: Replica) -> list[Slots]:

@@ -1,5 +1,6 @@
 """A node applies a split late, while it has a replica of the new shard that its engine has forgotten."""
 
+from copy import deepcopy
 from itertools import pairwise
 
 import pytest
@@ -11,11 +12,13 @@ from quoit.data.keys import shard_ranges
 from quoit.node.inventory import stored_states
 from quoit.node.services.snapshot_sending import SnapshotChunk
 from quoit.node.services.splitting import Splitting
+from quoit.node.shards import Shards
 from quoit.placement.shard_map import ShardRange
+from tests.known_limits import beyond
 from tests.unit.node.harness import Client, Cluster
 from tests.unit.node.letters import rewrite
 from tests.unit.node.members.test_membership import move
-from tests.unit.node.splits.test_merging import SMALL_LOG, end, give, lead, write
+from tests.unit.node.splits.test_merging import SMALL_LOG, end, give, lead, values, write
 from tests.unit.node.splits.test_snapshots_of_givers import node_without, other_follower
 from tests.unit.node.splits.test_splitting import HALF, keys, split
 
@@ -154,25 +157,70 @@ def test_a_snapshot_of_the_parent_leaves_no_keys_to_a_forgotten_half():
     assert [key for one in shard_ranges(12_000, 16_383) for key, _ in engine.scan(*one)] == []
 
 
-def test_a_sole_voter_replays_the_halves_that_an_older_engine_has_forgotten():
-    """Nobody can send it a snapshot. Each start brings back one more half."""
-    cluster = Cluster(size=2, founders=(1,))
+def set_back_two_splits(cluster, nodes):
+    """These nodes start with their engines from before two splits, and with their present logs."""
     write(cluster, "first")
-    cluster.nodes[1].disk.when_flushed(lambda now_us: None)
+    for node in nodes:
+        cluster.nodes[node].disk.when_flushed(lambda now_us: None)
     cluster.pass_ms(50)
-    older = cluster.engines[1].crash()
+    engines = {node: deepcopy(cluster.engines[node]).crash(0) for node in nodes}
     split(cluster)
     write(cluster, "old")
     split(cluster, 1, 12_000, 2)
     write(cluster, "new")
-    save_record(cluster, 1, 0, HALF, 12_000)
-    cluster.stop(1)
-    cluster.engines[1] = older
-    for _ in range(2):
-        cluster.start(1)
-        cluster.pass_s(2)
-        cluster.stop(1)
-    cluster.start(1)
+    for node in nodes:
+        save_record(cluster, node, 0, HALF, 12_000)
+    for node in nodes:
+        cluster.stop(node)
+    cluster.engines.update(engines)
+    for node in nodes:
+        cluster.start(node)
     cluster.pass_s(2)
-    client = Client(cluster, 1)
-    assert {client.ask("GET", key) for key in keys()} == {b"$3\r\nnew\r\n"}
+
+
+@pytest.mark.parametrize("factor", [1, 3])
+def test_voters_whose_engines_are_from_before_two_splits_keep_their_keys(factor):
+    """Nobody can send a snapshot, but each start replays the log of one more half."""
+    cluster = Cluster(size=3, replication_factor=factor)
+    nodes = voters(cluster, 0)
+    set_back_two_splits(cluster, nodes)
+    for _ in range(2):
+        for node in nodes:
+            cluster.stop(node)
+            cluster.start(node)
+        cluster.pass_s(2)
+    assert not any(one.core.incomplete for one in cluster.nodes[nodes[0]].replicas.values())
+    assert values(cluster, nodes[0]) == {"new"}
+
+
+@pytest.mark.parametrize("edit", [None, lose_chunks_of_shard_1])
+def test_a_half_that_can_replay_its_log_does_not_overwrite_a_later_one(edit):
+    cluster = Cluster()
+    behind = cluster.follower()
+    cluster.edit = edit
+    set_back_two_splits(cluster, [behind])
+    write(cluster, "last")
+    cluster.stop(behind)
+    cluster.edit = None
+    cluster.start(behind)
+    cluster.pass_s(2)
+    for shard in range(3):
+        lead(cluster, shard, behind)
+    assert values(cluster, behind) == {"last"}
+
+
+@pytest.mark.parametrize("factor", [1, beyond("a half with peers waits for a snapshot", 3)])
+def test_a_half_whose_log_begins_after_its_split_keeps_its_outdated_keys(factor, monkeypatch):
+    cluster = Cluster(size=3, replication_factor=factor)
+    nodes = voters(cluster, 0)
+    narrower = Shards.narrower
+
+    def with_shortened_log(shards, child):
+        with monkeypatch.context() as patch:
+            patch.setattr(type(shards.replicas[0].core), "term_at", lambda core, index: None)
+            return narrower(shards, child)
+
+    monkeypatch.setattr(Shards, "narrower", with_shortened_log)
+    set_back_two_splits(cluster, nodes)
+    engine = cluster.engines[nodes[0]]
+    assert [key for one in shard_ranges(HALF, 16_383) for key, _ in engine.scan(*one)]
