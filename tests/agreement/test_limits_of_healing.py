@@ -255,23 +255,30 @@ def test_a_voter_that_is_damaged_again_while_it_heals_counts_for_no_entry_that_i
     assert cluster.core(2).applied_index == leader.last_index
 
 
+@pytest.mark.parametrize("is_loaded", [False, True])
 @pytest.mark.parametrize("protocol", ["raft", "paxos"])
-def test_a_leader_commits_although_each_connection_ends_before_a_busy_disk_answers(protocol):
-    cluster = Cluster(2, protocol=protocol)
+def test_a_leader_commits_although_each_connection_ends_before_a_busy_disk_answers(
+    protocol, is_loaded
+):
+    cluster = Cluster(2, protocol=protocol, append_bytes_max=30)
     leader = cluster.elect(1)
     index, _ = cluster.propose(1, b"lost with the connection")
     cluster.bus = []
     writing = []
-    for _ in range(6):
+    for _ in range(12 if is_loaded else 6):
         leader.reconnected(2)
         # The writes of other shards delay each answer to an append until after the next connection.
         written, writing = writing, []
-        cluster.now_us += 60_000
-        cluster.tick(1)
-        for _ in range(4):
-            exchange(cluster, 1, 2)
-            writing += [one for one in cluster.bus if hasattr(one[2], "ok")]
-            cluster.bus = [one for one in cluster.bus if one not in writing]
+        for _ in range(10 if is_loaded else 1):
+            cluster.now_us += 60_000
+            cluster.tick(1)
+            if is_loaded:
+                # So many appends stay unanswered that the window shrinks to one.
+                cluster.propose(1, b"fills a whole append")
+            for _ in range(4):
+                exchange(cluster, 1, 2)
+                writing += [one for one in cluster.bus if hasattr(one[2], "ok")]
+                cluster.bus = [one for one in cluster.bus if one not in writing]
         for message in written:
             cluster.deliver(message)
-    assert leader.commit_index == index
+    assert leader.commit_index >= index

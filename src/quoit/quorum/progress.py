@@ -164,6 +164,17 @@ class Progress:
         self.probing = False
         return True
 
+    def open_window(self, index: Index) -> bool:
+        """An acknowledgement that must not count answers the appends up to `index`. Return whether that makes
+        room for others. Behind a full window, each question would go back like a probe (see `end_probe`)."""
+        inflight = self.inflight
+        if not inflight or inflight[0] > index:
+            return False
+        while inflight and inflight[0] <= index:
+            inflight.popleft()
+        self.lost = self.retry_us = 0
+        return True
+
     def start_timing(self, index: Index, now_us: int) -> None:
         """The leader has added the entry at `index`. Only one entry is timed at once."""
         if not self.timed_index:
