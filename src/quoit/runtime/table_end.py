@@ -44,6 +44,7 @@ _VERSION = 6
 _PLAIN, _SNAPPY = 0, 1
 _LAST_BYTE = 0x6B9083D9
 _U32 = 0xFFFFFFFF
+_VARINT_BITS = 64
 _RESTART = 16
 _BLOCK_MIN, _BLOCK_MAX = 9, 1 << 30
 _BLOCK_FULL = 4096
@@ -542,3 +543,6 @@ def _read_varint(data: bytes, at: int) -> tuple[int, int]:
         if byte < 0x80:
             return number, at
         shift += 7
+        # Erased flash reads as 0xff, and a megabyte of that would take minutes to read as one number.
+        if shift >= _VARINT_BITS:
+            raise _Invalid

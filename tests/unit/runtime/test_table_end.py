@@ -389,3 +389,24 @@ def test_the_search_for_the_next_block_does_not_read_to_the_end_from_each_place(
     monkeypatch.setattr(table_end, "_read_varint", read)
     assert table_end._next_block(b"\0" + b"text" * 50_000, 0, 1, b"", b"\xff") is None
     assert read.call_count < 200
+
+
+@pytest.mark.slow
+def test_the_search_does_not_take_erased_flash_for_one_long_number(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Erased flash reads as 0xff. The time to read such a number grows with the square of its length."""
+    table, model = spoiled_sessions(tmp_path, 100, 1000)
+    table.write_bytes(table.read_bytes()[:-16_384] + b"\xff" * 12_288 + bytes(4096))
+    read, lengths = table_end._read_varint, []
+
+    def measured(data: bytes, at: int) -> tuple[int, int]:
+        number, end = read(data, at)
+        lengths.append(end - at)
+        return number, end
+
+    monkeypatch.setattr(table_end, "_read_varint", measured)
+    assert renew_ends(tmp_path, find_sessions(tmp_path)) == [table.name]
+    assert max(lengths) <= 10
+    with closing(RocksEngine(str(tmp_path), read_only=True)) as engine:
+        assert engine.get(min(model)) == model[min(model)]
