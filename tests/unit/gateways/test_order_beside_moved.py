@@ -10,6 +10,7 @@ from tests.unit.node.harness import Cluster
 NODES = {port: node for node, port in PORTS.items()}
 NO_SLOT = "a command without keys or with keys of several slots never gets MOVED"
 NEW_LEADER = "a node that has just become the leader runs the rest of the pipeline"
+NO_LEADER = "a node that has lost touch with the leader passes the rest of the pipeline on"
 
 
 def follow_redirections(
@@ -57,3 +58,20 @@ def test_the_last_write_of_a_redirected_pipeline_wins(takes_over: bool) -> None:
     client.send(node, *pipeline[1])
     follow_redirections(client, pipeline, client.replies(node))
     assert client.ask(cluster.leader(), "GET", "a") == "new"
+
+
+@pytest.mark.parametrize("breaks", [False, beyond(NO_LEADER, True)])
+def test_the_last_write_of_a_redirected_pipeline_wins_at_a_follower(breaks: bool) -> None:
+    cluster = Cluster()
+    client = ClusterClient(cluster)
+    node, leader = cluster.follower(), cluster.leader()
+    pipeline = [("SET", "a", "old"), ("SET", "a", "new")]
+    client.send(node, *pipeline[0])
+    if breaks:
+        cluster.disconnect(node, leader)
+    client.send(node, *pipeline[1])
+    if breaks:
+        cluster.connect(node, leader)
+    cluster.pass_ms(200)
+    follow_redirections(client, pipeline, client.replies(node))
+    assert client.ask(leader, "GET", "a") == "new"
