@@ -23,6 +23,8 @@ _LISTPACK_BYTES_MAX = 8192 - 7
 _LISTPACK_FIELDS_MAX = 512
 _INTSET_ENTRIES_MAX = 512
 """The limits up to which Redis 7.2 by default uses its compact encodings."""
+_ENTRY_BYTES_MIN = 2
+"""Even an empty element takes this much of a listpack."""
 _RECORD_HEAD_BYTES = 17
 _COUNTED_BYTES_MAX = 1 << 20
 """MEMORY USAGE estimates the size of larger values, whatever SAMPLES says. Browsers ask for it with each key
@@ -71,7 +73,7 @@ def _encoding(view: View, db: int, key: bytes, type_: int) -> bytes:
     if type_ == STREAM:
         return b"stream"
     if type_ == LIST:
-        sizes = accumulate(map(len, List(view, db, key).walk()))
+        sizes = accumulate(max(len(one), _ENTRY_BYTES_MIN) for one in List(view, db, key).walk())
         return b"quicklist" if any(size > _LISTPACK_BYTES_MAX for size in sizes) else b"listpack"
     if type_ == SORTED_SET:
         members = SortedSet(view, db, key)
