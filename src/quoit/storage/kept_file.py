@@ -66,10 +66,11 @@ class KeptFile(Generic[_T]):
             return str(error)
         return ""
 
-    def mend(self, disk: Disk) -> None:
+    def mend(self, disk: Disk, text: bytes | None = None) -> None:
         """Write both copies again if one is missing, damaged or without a checksum, and if the disk lets us.
-        Only the node that owns the directory may do this. Raises what `read` raises."""
-        data = self._find(disk)
+        Only the node that owns the directory may do this. `text` is the content if the caller has read it
+        already. Otherwise this raises what `read` raises."""
+        data = text or self._find(disk)
         if data is not None and any(_bytes(disk, n) != _with_line(data) for n in self._names()):
             with contextlib.suppress(DiskFault):
                 self.write(disk, data)
