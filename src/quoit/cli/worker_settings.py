@@ -316,9 +316,7 @@ def _address(config: ServeConfig) -> PeerAddress:
 
 
 def _words(flags: Mapping[str, Any], config: ServeConfig, alone: bool) -> list[str]:
-    own = ["node_id", "name", "zone", "data_dir", "ready_file", "workers", *PORTS]
-    if config.cluster_port:
-        own.append("cluster_port")
+    own = ["node_id", "name", "zone", "data_dir", "ready_file", "workers", *PORTS, "cluster_port"]
     if alone:
         own += ["peers", "replication_factor"]
     return as_words({**flags, **{key: getattr(config, key) for key in own}})
