@@ -97,11 +97,14 @@ def test_a_removed_write_all_leader_heals_no_replica_that_lacks_an_acknowledged_
 
 
 @pytest.mark.parametrize("is_early", [False, True])
-@pytest.mark.parametrize("arrives", ["nothing", "replies", "a pre-vote, too"])
+@pytest.mark.parametrize("arrives", ["nothing", "replies", "a pre-vote, too", "a rival's pre-vote"])
 def test_one_of_three_raft_voters_heals_only_with_the_entries_that_it_has_acknowledged(
     arrives, is_early
 ):
     cluster = Cluster(3, lease_enabled=False, append_bytes_max=1000)
+    cluster.campaign(2)
+    [rival] = [one for one in cluster.bus if one[:2] == (2, 1)]
+    cluster.bus = []
     leader = cluster.elect(1)
     cluster.propose(1, b"old" * 100)
     cluster.settle()
@@ -127,6 +130,8 @@ def test_one_of_three_raft_voters_heals_only_with_the_entries_that_it_has_acknow
         cluster.lost = lambda message: bool(getattr(message[2], "entries", ()))
         cluster.tick(1)
         cluster.settle(1, 3)  # 3 keeps the leader in office.
+    if arrives == "a rival's pre-vote":
+        late.append(rival)  # It is from before the leader's term, so it needs an answer.
 
     lose(cluster, 2, "all")
     if not is_early:
