@@ -287,3 +287,38 @@ def test_a_leader_commits_although_each_connection_ends_before_a_busy_disk_answe
         for message in written:
             cluster.deliver(message)
     assert leader.commit_index >= index
+
+
+@pytest.mark.parametrize("arrives", [False, True])
+@pytest.mark.parametrize(("protocol", "count"), [("raft", 3), ("raft", 5), ("paxos", 5)])
+def test_a_damaged_replica_does_not_tell_another_its_term_by_refusing_a_late_pre_vote(
+    protocol, count, arrives
+):
+    cluster = Cluster(count, protocol=protocol, lease_enabled=False)
+    replaced = cluster.elect(1)
+    first, second = count - 1, count
+    late = []
+    if count == 5:
+        cluster.propose(1, b"open")
+        late = hold_acknowledgements(cluster, 1, 3)
+        cluster.settle(1, 2)
+    cluster.elect(3, 3, first, second)
+    cluster.propose(3, b"acknowledged")
+    cluster.settle(3, first, second)
+    cluster.crash(3)
+    cluster.start(3)
+
+    lose(cluster, first, "newest")
+    cluster.campaign(second)
+    [request] = [one for one in cluster.bus if one[:2] == (second, first)]
+    cluster.bus = []
+    lose(cluster, second, "newest")
+    if arrives:
+        cluster.deliver(request)
+    replaced.patient_us = cluster.now_us + 4 * T
+    beat(cluster, 1, 2, first, second)
+    for message in late:
+        cluster.deliver(message)
+    for _ in range(2):
+        beat(cluster, 1, 2, first, second)
+    assert cluster.core(second).damaged

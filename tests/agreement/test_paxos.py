@@ -549,8 +549,7 @@ def test_a_damaged_replica_promises_nothing_and_does_not_campaign() -> None:
     cluster = damaged()
     higher = cluster.core(1).next_ballot()
     assert answers(cluster, 1, prepare(higher), to=3) == []
-    [answer] = answers(cluster, 1, Ask(higher, 0, 0, 0), to=3)
-    assert not answer.granted
+    assert answers(cluster, 1, Ask(higher, 0, 0, 0), to=3) == []
     cluster.tick(3)
     assert cluster.core(3).role == FOLLOWER
     assert cluster.bus == []

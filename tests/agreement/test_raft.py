@@ -740,7 +740,7 @@ def test_a_damaged_replica_neither_votes_nor_campaigns() -> None:
     raft = cluster.core(1)
     cluster.campaign(1)
     assert cluster.bus == []
-    assert ask(cluster, PreVote(5, 9, 9)) == [PreVoteReply(0, False)]
+    assert ask(cluster, PreVote(5, 9, 9)) == []
     assert ask(cluster, RequestVote(5, 9, 9, True)) == []
     assert raft.term == 0
 

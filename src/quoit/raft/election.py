@@ -148,9 +148,10 @@ def on_pre_vote(core: Core, sender: NodeId, message: PreVote, now_us: int) -> No
         and not refuses_votes(core, now_us)
         and _up_to_date(core, message.last_index, message.last_term)
     )
-    if not granted and core.vote == core.id:
+    if not granted and (core.vote == core.id or healing.must_ask(core)):
         # If the sender has been damaged since, it would take a refusal for the answer to its question, which
-        # a leader or a former one may have to withhold. If it lacks this term, a refused vote tells it.
+        # a leader, a former one or a damaged replica may have to withhold. If the sender lacks this term, a
+        # refused vote tells it.
         if message.term <= core.term:
             core.send_after_persist(sender, RequestVoteReply(core.term, False))
         return
