@@ -21,6 +21,7 @@ Sources: table/format.cc, table/block_based/block_builder.cc of RocksDB 9.8; for
 """
 
 import re
+import shutil
 import struct
 from collections.abc import Iterator
 from contextlib import closing, suppress
@@ -30,7 +31,7 @@ from pathlib import Path
 from quoit.base.errors import EngineDamaged
 from quoit.base.xxh3 import xxh3
 from quoit.runtime.engine_messages import HEAD_BYTES
-from quoit.runtime.manifest import identity_of
+from quoit.runtime.manifest import identity_of, without_tables
 from quoit.runtime.paths import matching
 from quoit.runtime.spares import has_copy, read_around, replace_whole, session_of
 from quoit.storage.engine import RocksEngine
@@ -64,6 +65,8 @@ _NO_RANGE_DELETIONS = b"range-deletions\0\x08\x0f"
 """The property with the value 0, and the beginning of the next one, which shows that this 0 is not damage."""
 _RANGE_DELETIONS = b"rocksdb.range_del"
 """The metaindex has this name only if the table deletes ranges."""
+_TRIAL = "beside.new"
+"""The directory in which a new end is tried. Unlike `beside` (salvage.py), it never has links to tables."""
 _OWN_BYTES = 768
 """So many bytes at the end of a table include that property, but never a user's key or value."""
 _footer = struct.Struct("<BIIII24xIQ")
@@ -139,8 +142,8 @@ def renew_ends(data: Path, sessions: list[bytes]) -> list[str]:
         is_oldest = all(last < low or high < first for _, low, high in tables[place + 1 :])
         is_whole = _has_whole_end(table)
         if is_whole and _has_new_end(table):
-            # The process may have ended while it tried a wrong session.
-            if _is_accepted(data, int(path.stem), first, last):
+            # An older release may have ended while it tried a wrong session.
+            if _is_accepted(path, table, first):
                 continue
         elif is_whole or not (is_oldest or _has_no_range_deletions(table)):
             continue
@@ -152,17 +155,15 @@ def renew_ends(data: Path, sessions: list[bytes]) -> list[str]:
         if not index:
             continue
         identity, own = _identity(data), session_of(path)
-        # Perhaps only the old end names the right session. A crash during another attempt would lose it.
+        # The likeliest session comes first, because a failed read lets any session pass.
         for session in sorted(sessions, key=lambda one: one != own):
             renewed = _with_new_end(table, index, number, identity, session, int(path.stem))
             if renewed is None:
                 break
-            replace_whole(path, renewed)
-            if _is_accepted(data, int(path.stem), first, last):
+            if _is_accepted(path, renewed, first):
+                replace_whole(path, renewed)
                 found.append(name)
                 break
-        else:
-            replace_whole(path, table)
     return found
 
 
@@ -190,11 +191,24 @@ def _tables(data: Path) -> tuple[list[tuple[str, bytes, bytes]], dict[str, int],
         return tables, engine.sizes(), {name for name, first, _ in tables if _errors(engine, first)}
 
 
-def _is_accepted(data: Path, file: int, first: bytes, last: bytes) -> bool:
-    """Whether RocksDB takes the table with this number and these keys for the one that it has written."""
+def _is_accepted(path: Path, table: bytes, first: bytes) -> bool:
+    """Whether RocksDB takes `table`, whose first key is `first`, for the one that it has written to `path`.
+    The table is opened by itself, because a read would end at the damage of a newer one."""
+    data, place = path.parent, path.with_name(_TRIAL)
     with closing(RocksEngine(str(data), read_only=True)) as engine:
-        errors = _errors(engine, first) + _errors(engine, last)
-    return not any(f"unique ID on table file {file}." in error for error in errors)
+        levels = engine.levels()
+    manifest, content = without_tables(data, [one for one in levels if one != path.name], levels)
+    shutil.rmtree(place, ignore_errors=True)
+    try:
+        place.mkdir(exist_ok=True)
+        (place / path.name).write_bytes(table)
+        (place / manifest).write_bytes(content)
+        (place / "CURRENT").write_text(f"{manifest}\n")
+        with closing(RocksEngine(str(place), read_only=True)) as engine:
+            errors = _errors(engine, first)
+    finally:
+        shutil.rmtree(place, ignore_errors=True)
+    return not any(f"unique ID on table file {int(path.stem)}." in error for error in errors)
 
 
 def _errors(engine: RocksEngine, key: bytes) -> list[str]:

@@ -16,7 +16,7 @@ from quoit.runtime.disk import RealFile
 from quoit.runtime.gaps import is_in
 from quoit.runtime.lost import marks_of
 from quoit.runtime.salvage import salvage
-from quoit.runtime.spares import SparedEngine
+from quoit.runtime.spares import SparedEngine, forget_options
 from quoit.runtime.table_end import find_sessions, renew_ends
 from quoit.storage.engine import RocksEngine
 from tests.known_limits import limit
@@ -92,6 +92,45 @@ def test_a_table_gets_back_its_end_although_a_newer_one_has_its_first_and_last_k
         # Otherwise the first attempt has the right session.
         table.write_bytes(table.read_bytes().replace(b"session.identity", bytes(16)))
     assert renew_ends(tmp_path, [b"1" * 20, *find_sessions(tmp_path)]) == [table.name]
+    assert read_all(tmp_path) == model
+
+
+@pytest.mark.parametrize("is_interrupted", [False, True])
+def test_a_bad_block_of_a_newer_table_does_not_let_a_wrong_session_pass(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_interrupted: bool
+) -> None:
+    """A read of the table's first or last key ends at that block, and never opens the table."""
+    rng = random.Random(1)
+    model = {b"m%03d" % number: rng.randbytes(300) for number in range(100)}
+    with closing(RocksEngine(str(tmp_path))) as engine:
+        for records in (model, {b"m000": rng.randbytes(300), b"m099": rng.randbytes(300)}):
+            engine.write([([], dict(records))])
+            engine.flush()
+    table, newer = sorted(tmp_path.glob("*.sst"))
+    table.write_bytes(table.read_bytes()[:-1200] + bytes(1200))
+    newer.write_bytes(bytes(100) + newer.read_bytes()[100:])
+    forget_options(tmp_path)
+    sessions = [b"1" * 20, *find_sessions(tmp_path)]
+    if is_interrupted:
+        with monkeypatch.context() as patch, pytest.raises(SystemExit):
+            patch.setattr(table_end, "_is_accepted", Mock(side_effect=SystemExit))
+            renew_ends(tmp_path, sessions)
+    assert renew_ends(tmp_path, sessions) == [table.name]
+    with closing(RocksEngine(str(tmp_path), read_only=True)) as engine:
+        assert engine.get(b"m050") == model[b"m050"]
+
+
+def test_an_unreadable_newer_table_does_not_let_a_wrong_session_pass(tmp_path: Path) -> None:
+    """No read gets past the newer table, but a salvage leaves that out if the log has its writes."""
+    with closing(RocksEngine(str(tmp_path))) as engine:
+        table, model = two_tables(engine, tmp_path)
+    newer = max(tmp_path.glob("*.sst"))
+    content = newer.read_bytes()
+    newer.write_bytes(bytes(len(content)))
+    spoil_end(table)
+    table.write_bytes(table.read_bytes().replace(b"session.identity", bytes(16)))
+    assert renew_ends(tmp_path, [b"1" * 20, *find_sessions(tmp_path)]) == [table.name]
+    newer.write_bytes(content)
     assert read_all(tmp_path) == model
 
 
