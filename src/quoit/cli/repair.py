@@ -120,19 +120,25 @@ def _view_file(directory: Path) -> Path | None:
 
 @contextmanager
 def _for_owner(directory: Path, owned: Path) -> Iterator[None]:
-    """Afterwards, give the files that root has made to the node's user, who has the file `owned`. The node
-    could not open them."""
+    """Give the files that root has made to the node's user, who has the file `owned`. The node could not open
+    them."""
     owner = owned.stat()
+    # A killed repair leaves files of root, and `_give` would skip them once `_keep` has linked them.
+    _give_all(directory, owner)
     try:
         yield
     finally:
-        if os.geteuid() == 0 and owner.st_uid != 0:
-            for place, folders, files, descriptor in os.fwalk(directory.resolve()):
-                if Path(place) == directory.resolve():
-                    folders[:] = [n for n in folders if n in _PARTS or n.startswith(_KEPT)]
-                    files = [name for name in files if name in _FILES]
-                for name in folders + files:
-                    _give(name, descriptor, owner, is_folder=name in folders)
+        _give_all(directory, owner)
+
+
+def _give_all(directory: Path, owner: os.stat_result) -> None:
+    if os.geteuid() == 0 and owner.st_uid != 0:
+        for place, folders, files, descriptor in os.fwalk(directory.resolve()):
+            if Path(place) == directory.resolve():
+                folders[:] = [n for n in folders if n in _PARTS or n.startswith(_KEPT)]
+                files = [name for name in files if name in _FILES]
+            for name in folders + files:
+                _give(name, descriptor, owner, is_folder=name in folders)
 
 
 def _give(name: str, place: int, owner: os.stat_result, *, is_folder: bool) -> None:

@@ -4,6 +4,7 @@ the one with the highest number (docs/explanation/storage-and-damage.md)."""
 import os
 import shutil
 import subprocess
+import sys
 from contextlib import suppress
 from pathlib import Path
 
@@ -15,7 +16,6 @@ from quoit.runtime.disk import RealDisk
 from quoit.storage.api import ShardUpdate
 from quoit.storage.log import Log
 from quoit.storage.log_format import segment_name
-from tests.known_limits import beyond
 from tests.unit.cli.test_repair import damage, directory
 from tests.unit.storage.helpers import write
 
@@ -96,9 +96,7 @@ def test_the_highest_number_has_the_repaired_log_if_the_second_run_was_interrupt
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root can use the files of another user")
-@pytest.mark.parametrize(
-    "option", ["-a", beyond("the repair links root's copies, and so cannot give them away", "-R")]
-)
+@pytest.mark.parametrize("option", ["-a", "-R"])
 def test_the_user_of_the_node_owns_the_files_that_root_has_put_back_and_repaired(
     directory: Path, option: str
 ) -> None:
@@ -111,3 +109,20 @@ def test_the_user_of_the_node_owns_the_files_that_root_has_put_back_and_repaired
         subprocess.run(["cp", option, directory / "before-repair" / name, directory], check=True)
     repair(directory)
     assert {path.stat().st_uid for path in directory.glob("log/*")} == {1234}
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="only root can use the files of another user")
+def test_the_user_of_the_node_owns_the_files_after_root_has_repeated_a_killed_repair(
+    directory: Path,
+) -> None:
+    damage(directory)
+    for path in (directory, *directory.rglob("*")):
+        os.chown(path, 1234, 5678)
+    program = (
+        "import os, sys; from quoit.cli import main; from quoit.storage.segments import Segments;"
+        "Segments.write = lambda *_: os._exit(9); main.dispatch(sys.argv[1:])"
+    )
+    killed = [sys.executable, "-c", program, "repair", directory, "--accept-loss"]
+    assert subprocess.run(killed, check=False).returncode == 9
+    repair(directory)
+    assert [path for path in directory.rglob("*") if path.stat().st_uid != 1234] == []
