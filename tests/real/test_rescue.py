@@ -181,6 +181,15 @@ def test_an_encrypted_directory_is_rescued_once_it_is_open(tmp_path, rescue, inn
     assert rescue(old)[0] == 0
 
 
+def test_an_open_encrypted_directory_without_nodes_json_is_not_called_closed(tmp_path, rescue):
+    old = tmp_path / "old"
+    build_store(old / "sealed", lambda engine: 0, 0, ClusterState())
+    (old / "key.json").touch()
+    for path in old.glob("sealed/nodes.json*"):
+        path.unlink()
+    assert "but no nodes.json" in rescue(old)[1]["message"]
+
+
 @pytest.mark.parametrize(
     "worker", ["worker-1", beyond("a rescue leaves out a node beside workers", "old/worker-1")]
 )

@@ -115,7 +115,7 @@ def _nodes_in(path: Path) -> list[Path]:
     inner = path / "sealed" if is_sealed(path) else path
     places = matching(inner, "worker-*")
     workers = [one for one in places if is_sealed(one) or view_file(one) or has_log(one)]
-    if is_sealed(path) and not (workers or view_file(inner)):
+    if is_sealed(path) and not (workers or view_file(inner) or has_log(inner)):
         raise NoStore(f"{path} is encrypted; start and stop its node once, which opens it")
     return [node for worker in workers for node in _nodes_in(worker)] or [inner]
 
