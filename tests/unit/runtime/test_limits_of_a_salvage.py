@@ -11,8 +11,9 @@ from quoit.base.errors import DiskFault, EngineDamaged
 from quoit.data.errors import CommandError
 from quoit.data.keys import physical_key
 from quoit.runtime import lost
-from quoit.runtime.lost import find_losses, kept_at
+from quoit.runtime.lost import find_losses, kept_at, marks_of
 from quoit.runtime.quarantine import Quarantine
+from quoit.runtime.salvage import salvage
 from quoit.runtime.table_end import find_sessions, renew_ends
 from quoit.shard.state import ShardState
 from quoit.storage.engine import RocksEngine
@@ -155,6 +156,24 @@ def test_a_table_gets_no_new_end_if_its_last_key_is_very_long(tmp_path, key_byte
     (table,) = tmp_path.glob("*.sst")
     spoil_end(table)
     assert bool(renew_ends(tmp_path, find_sessions(tmp_path))) == fits
+
+
+@pytest.mark.parametrize(
+    "tables", [4, beyond("RocksDB ignores the ranges of up to three tables in level 0", 3)]
+)
+def test_an_unreadable_table_costs_no_keys_outside_its_range(tmp_path, tables):
+    data, fresh = tmp_path / "data", tmp_path / "fresh"
+    with closing(RocksEngine(str(data))) as engine:
+        # Compaction would merge four tables.
+        engine._rocks.set_options(disable_auto_compactions="true")
+        for keys in [KEYS] * (tables - 1) + [KEYS[:1]]:
+            engine.fill(dict.fromkeys(keys, b"value"))
+            engine.flush()
+    newest = max(data.glob("*.sst"))
+    newest.write_bytes(bytes(newest.stat().st_size))
+    salvage(data, fresh, 1, marks_of(1))
+    with closing(RocksEngine(str(fresh), read_only=True)) as engine:
+        assert [key for key in KEYS if engine.get(key) is None] == KEYS[:1]
 
 
 @pytest.mark.parametrize(

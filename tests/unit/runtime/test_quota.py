@@ -1,5 +1,6 @@
 """A user's or group's quota limits the free space. Only root can set one, so the kernel is imitated."""
 
+import errno
 import os
 import runpy
 import struct
@@ -16,6 +17,7 @@ from quoit.runtime.machine import measure
 from quoit.storage.engine import RocksEngine
 from quoit.storage.log import Log
 from quoit.storage.tight import give_room
+from tests.known_limits import beyond
 from tests.unit.storage.helpers import SEGMENT_BYTES, entries, update, write
 
 MIB = 1 << 20
@@ -197,6 +199,18 @@ def test_a_disk_without_quotas_is_asked_only_once(kernel, free_bytes):
 def test_a_process_under_a_seccomp_filter_never_asks(tmp_path, kernel, free_bytes):
     (tmp_path / "status").write_text("NoNewPrivs:\t1\nSeccomp:\t2\nSeccomp_filters:\t1\n")
     assert (free_bytes(), kernel.calls) == (FREE, 0)
+
+
+@pytest.mark.parametrize(
+    "has_descriptor", [True, beyond("asking for a quota takes a file descriptor", False)]
+)
+def test_a_used_up_quota_leaves_no_room(kernel, free_bytes, monkeypatch, has_descriptor):
+    kernel.limit(USER, 50, 50)
+    with monkeypatch.context() as patch:
+        if not has_descriptor:
+            patch.setattr(os, "open", Mock(side_effect=OSError(errno.EMFILE, "Too many files")))
+        free = free_bytes()
+    assert free == 0
 
 
 def test_the_status_shows_the_quota_as_the_disk(tmp_path, kernel):

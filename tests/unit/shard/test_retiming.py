@@ -8,6 +8,7 @@ from quoit.shard.merging import Take
 from quoit.shard.receipts import Once, Receipts
 from quoit.shard.retiming import SKEW_MS, common_time, retimed, shifted
 from quoit.storage.memory import MemoryEngine
+from tests.known_limits import beyond
 from tests.unit.data.conftest import Shard
 from tests.unit.node.harness import Client, Cluster
 
@@ -48,6 +49,24 @@ def test_all_expiry_times_of_a_hash_are_shifted(count, by_ms):
     cluster.run()
     assert integers(client.ask(*question)) == [-1] * count
     assert client.ask("HLEN", "h") == b":%d\r\n" % count
+
+
+@pytest.mark.parametrize(
+    "now_ms", [HOUR_MS, beyond("times before 1970 become equal, which breaks their order", 60_000)]
+)
+def test_expired_fields_of_a_large_hash_can_be_set_again_in_a_shard_in_1970(now_ms):
+    """The hash has more expired fields than one batch removes. They expired ten minutes ago."""
+    shard = Shard()
+    names = [b"f%04d" % number for number in range(2000)]
+    shard.run("HSET", "h", "stays", "v")
+    # The order of the times is the opposite of that of the names.
+    for at in range(0, len(names), 100):
+        pairs = [word for name in names[at : at + 100] for word in (name, b"v")]
+        shard.run("HSETEX", "h", "PX", len(names) - at, "FIELDS", 100, *pairs)
+    items = {one: raw for one, raw in shard.engine.items() if one[:1] in (b"m", b"s")}
+    shard.engine.update(shifted(items, now_ms - (shard.now_ms + 600_000)))
+    shard.now_ms = now_ms
+    assert shard.run("HSET", "h", names[0], "new") == b":1\r\n"
 
 
 @pytest.mark.parametrize("count", [1, 400])
