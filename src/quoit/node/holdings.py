@@ -12,7 +12,7 @@ Whenever slots change hands, their epoch rises (shard/state.py). If a shard has 
 gift, the taker must have received it, and nobody needs the gift any more.
 """
 
-from collections.abc import Mapping
+from collections.abc import Container, Mapping
 
 from quoit.data.keys import shard_ranges
 from quoit.placement.shard_map import ShardRange
@@ -61,6 +61,17 @@ class Holdings:
         unborn = {number: one for number, one in self.unborn.items() if number not in known}
         return Holdings(known, unborn).unneeded(slots, epoch, shard)
 
+    def without_forgotten_halves(self, first: Container[int]) -> "Holdings":
+        """The holdings that a merge has to respect. A half that the engine has forgotten has no data, and may
+        itself wait for a split that follows the merge. One of the `first` shards still counts, because it may
+        replay its log after the next start."""
+        known = {
+            number: one
+            for number, one in self.replicas.items()
+            if number in first or not _lacks_record(one)
+        }
+        return Holdings(known, self.unborn)
+
     def erasable(self, slots: list[Slots], epoch: int, shard: int) -> list[tuple[bytes, bytes]]:
         """The engine's ranges with a shard's transactions, its receipts, and its data in the `abandoned` part
         of these slots."""
@@ -105,12 +116,16 @@ class Holdings:
 
 
 def _is_forgotten(replica: Replica) -> bool:
-    """Whether the replica waits for a snapshot and has no state record. If the engine has lost keys, the
-    record may be among them, and a rescue may still need the data. A sole voter never gets a snapshot."""
+    """Whether the replica has no state record and waits for a snapshot, which a sole voter never gets."""
+    return replica.core.members.voters != (replica.core.id,) and _lacks_record(replica)
+
+
+def _lacks_record(replica: Replica) -> bool:
+    """Whether the replica is incomplete and has no state record. If the engine has lost keys, the record may
+    be among them, and a rescue may still need the data."""
     return (
         replica.core.incomplete
         and replica.view.is_counted
-        and replica.core.members.voters != (replica.core.id,)
         and replica.engine.get(replica.state_key) is None
     )
 

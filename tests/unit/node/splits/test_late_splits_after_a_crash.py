@@ -224,3 +224,40 @@ def test_a_half_whose_log_begins_after_its_split_keeps_its_outdated_keys(factor,
     set_back_two_splits(cluster, nodes)
     engine = cluster.engines[nodes[0]]
     assert [key for one in shard_ranges(HALF, 16_383) for key, _ in engine.scan(*one)]
+
+
+@pytest.mark.parametrize("settings", [{}, {"quorum": "all"}, {"replication_factor": 1}])
+def test_a_forgotten_half_does_not_hold_up_a_merge_from_before_its_split(settings):
+    """The half cannot get its snapshot while the taker has some of its slots, so both would wait for ever."""
+    cluster = Cluster(**settings)
+    behind = voters(cluster, 0)[-1]
+    write(cluster, "first")
+    cluster.nodes[behind].disk.when_flushed(lambda now_us: None)
+    cluster.pass_ms(50)
+    older = deepcopy(cluster.engines[behind]).crash(0)
+    split(cluster)
+    give(cluster, 1, 0)
+    cluster.pass_ms(500)
+    end(cluster, 1)
+    split(cluster, 0, 4_000, 2)
+    write(cluster, "new")
+    nodes = voters(cluster, 0)
+    places = (ShardRange(0, 0, 3_999, nodes), ShardRange(2, 4_000, 16_383, nodes))
+    cluster.records[behind] = ClusterState(shards=places, next_shard=3)
+    cluster.stop(behind)
+    cluster.engines[behind] = older
+    for _ in range(2):
+        cluster.start(behind)
+        cluster.pass_s(1)
+        end(cluster, 1)
+        cluster.pass_s(2)
+        cluster.stop(behind)
+    cluster.start(behind)
+    cluster.pass_s(2)
+    assert not any(
+        one.held or one.core.incomplete for one in cluster.nodes[behind].replicas.values()
+    )
+    for shard in (0, 2):
+        lead(cluster, shard, behind)
+    assert values(cluster, behind) == {"new"}
+    write(cluster, "last")
