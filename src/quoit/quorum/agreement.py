@@ -119,6 +119,8 @@ class Ready(msgspec.Struct, gc=False):
 class Agreement(Protocol):
     """The agreement core of one replica."""
 
+    id: NodeId
+    """The node that has this replica."""
     term: Term
     """Raft's term or Paxos' ballot."""
     role: str
