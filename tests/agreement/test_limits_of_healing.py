@@ -3,6 +3,7 @@ docs/explanation/storage-and-damage.md states this limit."""
 
 import pytest
 
+from quoit.raft.messages import HeartbeatReply, PreVote
 from tests.agreement.cluster import Cluster, T
 from tests.agreement.test_forgotten_promises import beat, exchange, lose
 from tests.known_limits import beyond
@@ -322,3 +323,55 @@ def test_a_damaged_replica_does_not_tell_another_its_term_by_refusing_a_late_pre
     for _ in range(2):
         beat(cluster, 1, 2, first, second)
     assert cluster.core(second).damaged
+
+
+@pytest.mark.parametrize("arrives", [False, beyond("an answer does not name its question", True)])
+def test_a_question_from_an_earlier_damage_does_not_heal_a_raft_voter(arrives):
+    cluster = Cluster(3, lease_enabled=False, append_bytes_max=1000)
+    leader = cluster.elect(1)
+    cluster.propose(1, b"old" * 100)
+    cluster.settle()
+    lose(cluster, 2, "entries")
+    leader.reconnected(2)
+    held = []
+
+    def is_held(message):
+        """The first question, and the reply to a heartbeat that follows it."""
+        is_next = len(held) < 2 and isinstance(message[2], (PreVote, HeartbeatReply)[len(held)])
+        if message[:2] == (2, 1) and is_next:
+            held.append(message)
+        return message[:2] == (2, 1) and is_next
+
+    cluster.lost = is_held
+    for _ in range(2):
+        beat(cluster, 1, 2, 3)
+    cluster.lost = lambda message: {*message[:2]} == {1, 3}
+    cluster.propose(1, b"first" * 80)
+    second, _ = cluster.propose(1, b"second" * 80)
+    cluster.bus = []
+    cluster.now_us += 60_000
+    cluster.tick(1)
+    for _ in range(4):
+        exchange(cluster, 1, 2)
+    cluster.now_us += 60_000
+    leader.send_heartbeats(cluster.now_us)
+    cluster.drain(1)
+    late = hold_acknowledgements(cluster, 1, 2)
+
+    def is_lost(message):
+        entries = getattr(message[2], "entries", ())
+        return {*message[:2]} == {1, 3} or any(entry.index == second for entry in entries)
+
+    lose(cluster, 2, "all")
+    for message in held[:1] + late if arrives else late:
+        cluster.deliver(message)
+    leader.reconnected(2)  # What the leader has sent reaches the new process all the same.
+    cluster.lost = is_lost
+    for _ in range(2):
+        beat(cluster, 1, 2, 3)
+    cluster.crash(1)
+    cluster.lost = lambda message: False
+    cluster.run(6 * T)  # The harness checks that a new leader has every committed entry.
+    cluster.start(1)
+    cluster.run(6 * T)
+    assert cluster.leader().applied_index == cluster.last_committed
