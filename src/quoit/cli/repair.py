@@ -29,7 +29,7 @@ _KEPT = "before-repair"
 _NAMES = "collections.txt"
 """The file in it that names all collections that are in doubt."""
 _PARTS = ("log", "data")
-_FILES = ("lock", "start", "damage.json")
+_FILES = ("lock", "start", "damage.json", "damage.json.new")
 """The files that a repair may create beside these folders."""
 _SHOWN = 10
 _READERS = "The store begins a new history, so consumers of changes get GONE, and backups need a new place."

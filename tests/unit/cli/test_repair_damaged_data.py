@@ -15,7 +15,7 @@ from quoit.cluster.command import RECORD_KEY
 from quoit.data.keys import physical_key
 from quoit.data.record import STRING, encode_record
 from quoit.quorum.agreement import EFFECTS
-from quoit.runtime.disk import RealDisk
+from quoit.runtime.disk import RealDisk, RealFile
 from quoit.runtime.own_records import read_log
 from quoit.runtime.quarantine import Quarantine
 from quoit.shard.state import ShardState, encode_state, state_key
@@ -67,6 +67,25 @@ def test_the_node_can_read_the_note_that_root_has_left(store):
         os.chown(path, 1234, 5678)
     assert dispatch(["repair", str(store), "--accept-loss"]) == 1
     assert (store / "damage.json").stat().st_uid == 1234
+
+
+@pytest.mark.slow
+@pytest.mark.skipif(os.geteuid() != 0, reason="only root can use the files of another user")
+def test_the_node_can_replace_a_note_that_root_has_failed_to_write(store, capsys, monkeypatch):
+    """The node writes each of its own notes to the same partial file first."""
+    write = RealFile.pwrite
+
+    def is_full_for_note(file, offset, data):
+        if b"salvages" in data:
+            raise DiskFull("the disk is full")
+        write(file, offset, data)
+
+    for path in (store, *store.rglob("*")):
+        os.chown(path, 1234, 5678)
+    monkeypatch.setattr(RealFile, "pwrite", is_full_for_note)
+    assert dispatch(["repair", str(store), "--accept-loss"]) == 1
+    assert "could not be noted" in capsys.readouterr().err
+    assert [path for path in store.rglob("*") if path.stat().st_uid != 1234] == []
 
 
 def test_a_failed_repair_names_the_files_that_it_has_kept(store, capsys, monkeypatch):
