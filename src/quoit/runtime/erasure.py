@@ -352,7 +352,7 @@ class Erasure:
         data, so people have to delete them."""
         data = self._directory.lock.place / "data"
         found = matching(data, "unreadable-*.orig") + matching(data, "*.sst.new")
-        engines = (data.with_name("data.new"), data / "older", data / "beside")
+        engines = (data.with_name("data.new"), data / "older", data / "beside", data / "beside.new")
         found += [engine for engine in engines if matching(engine, "*.sst")]
         if not found:
             return ""

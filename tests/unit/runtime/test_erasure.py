@@ -589,7 +589,9 @@ def test_a_round_waits_until_a_replaced_leader_has_caught_up():
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("name", ["data/unreadable-000012.sst.orig", "data.new/000012.sst"])
+@pytest.mark.parametrize(
+    "name", ["data/unreadable-000012.sst.orig", "data.new/000012.sst", "data/beside.new/000012.sst"]
+)
 def test_a_round_names_what_a_salvage_has_left_behind(tmp_path, name):
     async def main():
         driver = Driver(options(tmp_path, engine="rocks"))
