@@ -3,7 +3,7 @@
 import pytest
 
 from quoit.cli import server, user
-from quoit.cli.shared import CONFLICT, NOT_FOUND, OK
+from quoit.cli.shared import CONFLICT, NOT_FOUND, OK, UNAVAILABLE
 
 pytestmark = pytest.mark.slow
 
@@ -54,3 +54,50 @@ def test_a_new_user_can_be_removed(cluster, after_missing):
 def test_looking_for_a_missing_user_adds_none(cluster, after_missing, words):
     assert after_missing("ACL SETUSER shop >c", words) == NOT_FOUND
     assert cluster.line()("ACL USERS") == [b"default", b"shop"]
+
+
+@pytest.fixture
+def with_late_record(cluster, monkeypatch):
+    """Runs the command at a node that reaches the leader, but gets the newest record only after a while."""
+
+    def run(missed, words, seconds):
+        assert cluster.line()("ACL SETUSER shop on >a >b ~shop:* +@all") == b"OK"
+        node = next(one for one in (3, 2) if not cluster.member(one).cluster.leads)
+        record, late = cluster.member(node).cluster, []
+        record._replace = lambda state, **options: late.append((state, options))
+
+        def arrive():
+            del record._replace
+            for state, options in late:
+                record._replace(state, **options)
+
+        assert cluster.line()(missed) in (b"OK", 1)
+        monkeypatch.setattr(server, "connect_carefully", lambda url: cluster.client(node))
+        cluster.after(seconds, arrive)
+        return user.main([*words.split(), "--url", "file:unused"])
+
+    return run
+
+
+def test_rm_reports_the_removal_of_a_user_whom_the_node_learns_of_late(cluster, with_late_record):
+    code = with_late_record("ACL SETUSER bank on", "rm bank", 2)
+    assert b"bank" not in cluster.line()("ACL USERS")
+    assert code == OK
+
+
+def test_add_leaves_a_user_alone_whom_the_node_learns_of_late(cluster, with_late_record):
+    code = with_late_record("ACL SETUSER bank on >a ~bank:* +@all", "add bank --read-only", 2)
+    program = cluster.line()
+    assert program("AUTH bank a") == b"OK"
+    assert program("SET bank:a 1") == b"OK"
+    assert code == CONFLICT
+
+
+def test_drop_old_keeps_the_last_password_if_the_record_is_late(cluster, with_late_record):
+    assert with_late_record("ACL SETUSER shop <b", "password shop --drop-old", 2) == OK
+    assert cluster.line()("AUTH shop a") == b"OK"
+
+
+def test_rm_asks_to_try_again_if_the_record_does_not_come(cluster, with_late_record):
+    assert with_late_record("ACL SETUSER bank on", "rm bank", 20) == UNAVAILABLE
+    assert b"bank" in cluster.line()("ACL USERS")

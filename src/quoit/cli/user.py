@@ -174,7 +174,7 @@ def password(
         if json:
             print_json("Passwords", {"name": name, "removed": len(old)})
         elif len(hashes) == 1:
-            # A node gives up waiting for the newest users after a second, so its copy may still be old.
+            # An older node gives up waiting for the newest users after a second, so its copy may be old.
             print(f"this node knows only one password of {name}, so none was removed")
         elif old and is_off:
             print(f"only the newest password is left; {how_to_switch_on}")

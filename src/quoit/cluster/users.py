@@ -181,8 +181,13 @@ class Users(Service):
                 if now_us >= one.until_us:
                     self._end(one, _NO_LEVEL)
             elif one.proposal is None:
-                then = self._proposed if one.change is _NO_CHANGE else self._caught_up
+                then = self._probed if one.change is _NO_CHANGE else self._caught_up
                 one.proposal = self.cluster.propose(_NO_CHANGE, partial(then, one))
+
+    def _probed(self, one: UserChange, outcome: str) -> None:
+        # A proposal succeeds after a second even if this node's copy does not show it yet.
+        is_old = one.proposal is not None and self.cluster.state.version < one.proposal.version
+        self._proposed(one, _OLD_COPY if is_old else outcome)
 
     def _caught_up(self, one: UserChange, outcome: str) -> None:
         probe = one.proposal
