@@ -14,6 +14,7 @@ from unittest.mock import Mock
 import msgspec
 import pytest
 import redis
+from aiohttp.test_utils import make_mocked_request
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec, ed25519
@@ -752,6 +753,17 @@ async def test_the_overview_says_when_a_company_certificate_expires(tmp_path, ha
         frame = msgspec.json.decode((await overview.handler(Mock(query={}))).body)
         expires_s = driver.encryption.status().expires_s
         assert frame["certificate_expires_s"] == (expires_s if has_file else 0)
+
+
+@pytest.mark.parametrize("path", ["/readyz", "/healthz/cluster"])
+@in_loop
+async def test_a_health_check_does_not_go_through_the_plain_clients(tmp_path, monkeypatch, path):
+    async with running(secured(tmp_path)) as (driver,):
+        routes = all_routes(driver, Trust(driver, driver.encryption))
+        check = next(one for one in routes if one.path == path)
+        monkeypatch.setattr(Entrance, "plain", plain := Mock(return_value=[]))
+        await check.handler(make_mocked_request("GET", path))
+        plain.assert_not_called()
 
 
 def test_a_python_without_memfd_create_can_load_certificates(tmp_path, monkeypatch):

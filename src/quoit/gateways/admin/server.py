@@ -443,6 +443,7 @@ class _Routes:
         ProcessCollector(registry=self.registry)
 
     def _status(self) -> NodeStatus:
+        """The status with `tls`, which goes through all plain clients. Health checks do without it."""
         found: NodeStatus = self.host.member.status()
         if self.encryption is not None:
             found.tls = self.encryption.status()
@@ -454,7 +455,7 @@ class _Routes:
         return web.Response(text="ok\n")
 
     async def ready(self, request: web.Request) -> web.Response:
-        checks = readiness(self._status(), self.host.member.shards.stopping)
+        checks = readiness(self.host.member.status(), self.host.member.shards.stopping)
         for name in request.query.getall("exclude", []):
             checks.pop(name, None)
         good = all(checks.values())
@@ -468,7 +469,7 @@ class _Routes:
     async def cluster_health(self, request: web.Request) -> web.Response:
         name = request.query.get("maintenance", "")
         unheard = await self.host.chronicler.unheard() if name else {}
-        status = self._status()
+        status = self.host.member.status()
         node = find_node(status, name) if name else 0
         if name and not node:
             known = " ".join(peer.name for peer in status.peers)
