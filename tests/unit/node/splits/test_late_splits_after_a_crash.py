@@ -261,3 +261,40 @@ def test_a_forgotten_half_does_not_hold_up_a_merge_from_before_its_split(setting
         lead(cluster, shard, behind)
     assert values(cluster, behind) == {"new"}
     write(cluster, "last")
+
+
+@pytest.mark.parametrize("merges", [False, beyond("a half needs its parent to come back", True)])
+def test_a_half_gets_a_leader_after_all_voters_start_with_older_engines(merges):
+    cluster = Cluster()
+    nodes = voters(cluster, 0)
+    write(cluster, "first")
+    for node in nodes:
+        cluster.nodes[node].disk.when_flushed(lambda now_us: None)
+    cluster.pass_ms(50)
+    engines = {node: deepcopy(cluster.engines[node]).crash(0) for node in nodes}
+    split(cluster)
+    split(cluster, 1, 12_000, 2)
+    write(cluster, "new")
+    for node in nodes:
+        save_record(cluster, node, 0, HALF, 12_000)
+    if merges:
+        give(cluster, 1, 0)
+        cluster.pass_ms(500)
+        end(cluster, 1)
+        for node in nodes:  # After this flush, the log forgets the parent's entries.
+            cluster.nodes[node].disk.when_flushed(lambda now_us: None)
+        cluster.pass_ms(500)
+        places = (ShardRange(0, 0, 11_999, nodes), ShardRange(2, 12_000, 16_383, nodes))
+        cluster.records.update(dict.fromkeys(nodes, ClusterState(shards=places, next_shard=3)))
+    for start in range(4):
+        for node in nodes:
+            cluster.stop(node)
+        if not start:
+            cluster.engines.update(engines)
+        for node in nodes:
+            cluster.start(node)
+        if merges:
+            end(cluster, 1)
+        cluster.pass_s(2)
+    assert {shard for node in cluster.nodes.values() for shard in node.serving} >= {0, 2}
+    assert values(cluster, nodes[0]) == {"new"}
