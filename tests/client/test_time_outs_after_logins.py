@@ -137,6 +137,10 @@ def test_a_signal_handlers_command_as_a_pop_is_sent_leaves_the_usual_time_out(
     assert places
 
 
+@pytest.mark.skipif(
+    isinstance(getattr(redis.Redis(), "single_connection_lock", None), type(threading.Lock())),
+    reason="in this release of redis-py, such a handler waits for the client's lock for ever",
+)
 @pytest.mark.parametrize(
     ("step", "timeout_s"),
     [("_wait_longer", 30), ("_wait_longer", None), ("update_current_socket_timeout", 30)],
