@@ -1,6 +1,7 @@
 """A finalizer uses a client with a single connection during a pop, and then a signal handler does so."""
 
 import sys
+import threading
 from contextlib import suppress
 
 import pytest
@@ -8,6 +9,11 @@ import redis
 
 import quoit
 from tests.known_limits import beyond
+
+pytestmark = pytest.mark.skipif(
+    isinstance(getattr(redis.Redis(), "single_connection_lock", None), type(threading.Lock())),
+    reason="in this release of redis-py, such a command waits for the client's lock for ever",
+)
 
 
 def get(db):
