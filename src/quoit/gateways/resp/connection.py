@@ -220,7 +220,9 @@ class RespConnection(Ending):
         first = self._base + len(self._slots)
         self._take(data)
         end = self._base + len(self._slots)
-        if end > first and self.multi is None and is_timed(self.client.last):
+        # A reply that waits behind a blocking command says nothing about the node's speed.
+        may_block = self._blocking >= self._base
+        if end > first and not may_block and self.multi is None and is_timed(self.client.last):
             self._timed = (now_ns, end)
             self._end_timing(now_ns, end)
 
