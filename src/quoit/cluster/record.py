@@ -53,6 +53,8 @@ _END_REPLICA_US = 1_000
 """How often to look for replicas of shards that have ended, and for nodes that have returned."""
 _WAIT_US = 1_000_000
 """How long an applied proposal waits until this node's copy shows it."""
+_PATIENT_US = 4_000_000
+"""The same after `Proposal.be_patient`. A new node waits ten seconds for two proposals."""
 _HEARD_US = 5_000_000
 """A node that is joining or dead is not taken in if it has fallen silent for this long."""
 UNKNOWN = "unknown"
@@ -87,10 +89,11 @@ class Proposal(Origin):
              (look at the record), otherwise the reason why it was not
     refused  the change was not applied because it does not fit the record
     number   the id of the node that joined by this change
+    wait_us  how long it waits, once applied, until this node's copy shows it
     """
 
     __slots__ = (
-        "deadline_us", "done", "meta", "number", "outcome", "refused", "session", "version",
+        "deadline_us", "done", "meta", "number", "outcome", "refused", "session", "version", "wait_us",
     )  # fmt: skip
 
     def __init__(self, meta: "ClusterRecord", done: Callable[[str], None]) -> None:
@@ -102,6 +105,11 @@ class Proposal(Origin):
         self.refused = False
         self.version = 0
         self.deadline_us = 0
+        self.wait_us = _WAIT_US
+
+    def be_patient(self) -> None:
+        """Wait longer for this node's copy, because the caller will report what that shows."""
+        self.wait_us = _PATIENT_US
 
     @property
     def owner(self) -> Pipeline:
@@ -249,7 +257,7 @@ class ClusterRecord(Service):
         """Change the record, from any node.
 
         `done` is called once with the outcome (see `Proposal`). If that is "", this node's copy normally
-        shows the change by then; after a second, `done` is called in any case.
+        shows the change by then; after its `wait_us`, `done` is called in any case.
         """
         proposal = Proposal(self, done)
         item = Item(proposal, 0, CHANGE, [b"META.CHANGE", encode_change(change)], META_DB, 2)
@@ -262,7 +270,7 @@ class ClusterRecord(Service):
         if self.state.version >= proposal.version:
             proposal.end("")
             return
-        proposal.deadline_us = self.clock.now_us() + _WAIT_US
+        proposal.deadline_us = self.clock.now_us() + proposal.wait_us
         self.waiting.append(proposal)
         self.ask()
 

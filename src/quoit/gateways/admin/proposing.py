@@ -95,6 +95,7 @@ async def _once(member: Member, change: Change) -> tuple[Proposal, bool]:
             future.set_result(outcome)
 
     proposal: Proposal = member.cluster.propose(change, done)
+    proposal.be_patient()
     outcome = await future
     if not outcome:
         return proposal, False
