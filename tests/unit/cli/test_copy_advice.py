@@ -1,8 +1,10 @@
 """What `quoit copy` advises when it cannot finish."""
 
 import pytest
+import typer
 
 from quoit.cli import copy
+from quoit.copying.copier import Tally
 from quoit.copying.errors import Refused, Unreachable
 from quoit.runtime.tls import NEEDS_TLS
 
@@ -57,3 +59,13 @@ def test_the_reasons_of_openssl_are_shown_without_its_codes(end_with):
     _, text = end_with(Unreachable(f"db1: {one} db2: {one}"))
     assert text.count("TLS failed: certificate verify failed: self-signed.") == 2
     assert "SSL" not in text and "_ssl.c" not in text and "--ca FILE" in text
+
+
+@pytest.mark.parametrize("as_json", [False, True])
+def test_a_conflict_warns_of_switched_programs_before_it_suggests_replace(capsys, as_json):
+    with pytest.raises(typer.Exit) as ended:
+        copy._report(Tally(keys=2, conflicts=1), as_json, only_check=False)
+    warning, _, advice = capsys.readouterr().err.partition("--replace")
+    assert ended.value.exit_code == 5
+    assert "if programs have switched to the target, keep its values" in warning
+    assert "overwrites them" in advice
