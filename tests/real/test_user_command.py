@@ -1,9 +1,12 @@
-"""What `quoit user` does with misplaced options, and which password it keeps."""
+"""What `quoit user` does with misplaced options, which password it keeps, and what the audit log shows."""
+
+import json
+from pathlib import Path
 
 import pytest
 
 from quoit.cli.main import dispatch
-from quoit.cli.shared import USAGE
+from quoit.cli.shared import NOT_FOUND, USAGE
 from tests.known_limits import beyond
 from tests.real.nodes import Cluster, client_at, port_of
 
@@ -43,3 +46,14 @@ def test_drop_old_keeps_the_password_that_was_set_last(node, rules):
         # This adds a hash only if the user has lost the password.
         db.execute_command("ACL", "SETUSER", "bank", ">a")
         assert len(db.acl_getuser("bank")["passwords"]) == 1
+
+
+@pytest.mark.parametrize("name", ["ada", beyond("the line is written before the look-up", "bob")])
+def test_the_audit_log_shows_a_removal_only_if_the_user_existed(node, name):
+    with client_at(port_of(node)) as db:
+        db.execute_command("ACL", "SETUSER", "ada")
+    code = dispatch(["user", "rm", name, "--url", f"redis://{node['resp']}"])
+    files = Path(node["data"], "audit").glob("audit-*.log")
+    lines = [json.loads(line) for file in files for line in file.read_bytes().splitlines()]
+    removed = [line["users"] for line in lines if line["what"] == "acl.deluser"]
+    assert (code, name in removed) in [(0, True), (NOT_FOUND, False)]

@@ -9,6 +9,7 @@ import pytest
 import quoit.sql
 from quoit.client.simulated import SimulatedCluster
 from quoit.client.sql import session, shared
+from tests.known_limits import beyond
 from tests.sql.conftest import column
 
 
@@ -89,3 +90,16 @@ def test_without_a_quorum_the_database_is_locked(cluster: SimulatedCluster) -> N
     with pytest.raises(sqlite3.OperationalError, match="database is locked"):
         con.execute("insert into t values(1)")
     assert cluster.now - began < 25
+
+
+@pytest.mark.parametrize(
+    "timeout_s", [5, beyond("an election counts as a wait", 0.1, raises=sqlite3.OperationalError)]
+)
+def test_a_writer_that_begins_during_a_failover_gets_the_lock(
+    cluster: SimulatedCluster, timeout_s: float
+) -> None:
+    """There is no other writer (docs/how-to/sql.md)."""
+    con = _connect(cluster, timeout_s)
+    cluster.kill(cluster.leader("shop"))
+    con.execute("insert into t values(1)")
+    assert column(con) == [1]

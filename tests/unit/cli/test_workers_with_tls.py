@@ -14,6 +14,7 @@ from quoit.node.config import PeerAddress
 from quoit.runtime.authority import Authority, fingerprint_of
 from quoit.runtime.disk import RealDisk
 from quoit.runtime.record_file import write_record
+from tests.known_limits import beyond
 from tests.unit.cli.test_worker_settings import has_run
 
 SECRET = "s" * 32
@@ -67,3 +68,20 @@ def test_a_password_without_a_secret_keeps_only_a_single_node_from_securing_itse
     found = (list(protection.new), protection.options(config).node.plain, config.admin_host)
     assert found == (([], True, "127.0.0.1") if workers == 1 else (["secret"], False, "0.0.0.0"))
     assert config.password == "word"
+
+
+@pytest.mark.parametrize("name", ["password", "secret"])
+@pytest.mark.parametrize(
+    "is_supervised", [True, beyond("only a supervised worker reads the machine's files", False)]
+)
+def test_a_worker_has_the_password_and_the_secret_of_its_machine(
+    tmp_path, monkeypatch, is_supervised, name
+):
+    """docs/how-to/change-a-cluster.md warns against serving a worker's directory by itself."""
+    monkeypatch.setattr(securing, "known", Credentials())
+    has_run(tmp_path, 1, PeerAddress(1, "n1"), (1,))
+    (tmp_path / name).write_text(SECRET)
+    if is_supervised:
+        monkeypatch.setenv(WORKER, "1")
+    protection = protect({"data_dir": str(tmp_path / "worker-1")}, {})
+    assert getattr(settled(protection.values), name) == SECRET

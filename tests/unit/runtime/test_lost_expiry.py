@@ -7,6 +7,7 @@ import pytest
 from quoit.data.effects import WHOLE
 from quoit.data.keys import index_key, physical_key
 from quoit.runtime.lost import Loss, LossyEngine
+from tests.known_limits import beyond
 from tests.unit.node.harness import Client, Cluster
 
 KEY = physical_key(0, b"a")
@@ -69,6 +70,32 @@ def test_a_key_that_is_lost_twice_ends_only_at_the_time_of_its_second_value(
     assert Client(cluster, 1).ask("GET", "a").startswith(b"-LOST")
     cluster.clock.wall_shift_ms += 101_000
     assert Client(cluster, 1).ask("GET", "a").startswith(reply)
+
+
+@pytest.mark.parametrize(
+    "is_swept", [True, beyond("an accepted loss leaves the old time in the index", False)]
+)
+def test_an_accepted_loss_does_not_hide_a_second_one(
+    monkeypatch: pytest.MonkeyPatch, is_swept: bool
+) -> None:
+    """The second value has no expiry time (docs/explanation/storage-and-damage.md)."""
+    cluster = Cluster(1)
+    monkeypatch.setattr(time, "time_ns", lambda: cluster.clock.wall_ms() * 1_000_000)
+    below = cluster.engines[1]
+    # The sweep after a start has to pass these living keys first.
+    Client(cluster, 1).transact(*(f"SET k{number} 1 EX 50" for number in range(300)))
+    Client(cluster, 1).ask("SET", "a", "1", "EX", "100")
+    lose(cluster, 1)
+    cluster.stop(1)
+    cluster.engines[1] = below  # This accepts the loss.
+    cluster.start(1)
+    cluster.settle()
+    Client(cluster, 1).ask("SET", "a", "2")
+    if is_swept:
+        list(cluster.members[1].expiry.prune_index())
+    lose(cluster, 1)
+    cluster.clock.wall_shift_ms += 101_000
+    assert Client(cluster, 1).ask("GET", "a").startswith(b"-LOST")
 
 
 def test_the_time_of_a_lost_field_leaves_the_index_but_that_of_its_key_stays(

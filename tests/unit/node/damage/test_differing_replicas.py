@@ -5,6 +5,7 @@ import pytest
 
 from quoit.backup.survivors import Remains
 from quoit.base.errors import Diverged
+from tests.known_limits import beyond
 from tests.unit.node.damage.test_digests import corrupt, counted, stopped_with_wrong_data
 from tests.unit.node.damage.test_lost_engine import SHORT, fill, lose_engine
 from tests.unit.node.damage.test_survivors import survivor
@@ -67,6 +68,21 @@ def test_a_leader_keeps_its_data_if_no_majority_agrees():
     lead(cluster, 0, leader)
     assert Client(cluster, leader).ask("GET", "k500") == VALUE
     assert "no majority" in str(stop.value)
+
+
+@pytest.mark.parametrize("is_down", [False, beyond("the leader waits for the third digest", True)])
+def test_a_difference_between_two_of_three_voters_is_reported(is_down):
+    """docs/explanation/storage-and-damage.md states this limit."""
+    cluster, _ = with_a_key(digest_interval_us=500_000)
+    wrong, third = cluster.followers()
+    if is_down:
+        cluster.power_off(third)
+    corrupt(cluster, wrong)
+    try:
+        cluster.pass_s(2)
+    except Diverged:
+        return
+    assert counted(cluster, "digests_differ")
 
 
 def test_a_learner_does_not_decide_a_tie_among_four_voters():
