@@ -7,6 +7,7 @@ import pytest
 
 from quoit.cli.admin_client import ask
 from quoit.cli.main import dispatch
+from tests.known_limits import beyond
 from tests.unit.cli.served import Served
 from tests.unit.cli.test_shard import join_request
 
@@ -14,8 +15,9 @@ pytestmark = pytest.mark.slow
 
 
 @pytest.fixture
-def admin() -> Iterator[str]:
-    """The address of a node that gets no new record for two seconds after the next change."""
+def admin(request: pytest.FixtureRequest) -> Iterator[str]:
+    """The address of a node that gets no new record for some seconds after the next change."""
+    late_us = getattr(request, "param", 2) * 1_000_000
     served = Served()
     with served.lock:
         record = served.cluster.members[5].cluster
@@ -24,7 +26,7 @@ def admin() -> Iterator[str]:
         def late(state: Any, **options: Any) -> None:
             if (state.nodes, state.settings) != (record.state.nodes, record.state.settings):
                 first_us.append(record.clock.now_us())
-            if not first_us or record.clock.now_us() > first_us[0] + 2_000_000:
+            if not first_us or record.clock.now_us() > first_us[0] + late_us:
                 replace(state, **options)
 
         record._replace = late
@@ -37,8 +39,11 @@ def test_a_new_node_is_told_its_name(admin: str) -> None:
     assert (joined["id"], joined["name"]) == (6, "n6")
 
 
+@pytest.mark.parametrize(
+    "admin", [2, beyond("a node waits only four seconds for its copy", 60)], indirect=True
+)
 def test_the_answer_to_a_new_setting_shows_it(admin: str) -> None:
-    assert ask(admin, "/v1/settings", {"dead_after_s": 77}, 10.0)["dead_after_s"] == 77
+    assert ask(admin, "/v1/settings", {"dead_after_s": 77}, 60.0)["dead_after_s"] == 77
 
 
 def test_a_decommission_is_not_reported_as_undone(admin: str, capsys: Any) -> None:
