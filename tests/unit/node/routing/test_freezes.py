@@ -170,7 +170,7 @@ def test_commands_that_wait_for_a_later_turn_end_with_their_connection(monkeypat
     cluster.turn(client.number)
     assert client.replies[ticket].startswith(b"-UNKNOWN")
     newer.send("SET", "key", "new")
-    cluster.run()
+    cluster.pass_ms(100)  # After a new connection, a commit may need the next heartbeat.
     assert newer.ask("GET", "key") == b"$3\r\nnew\r\n"
     assert cluster.idle()
 
