@@ -183,8 +183,10 @@ class Cluster:
         # Nodes number their requests from a random number, which must be another one after each start.
         rng = random.Random(number + 1000 * self.starts[number])
         self.starts[number] += 1
-        engine, record = self.engines[number], self.records.get(number)
-        member = Member(config, self.clock, rng, engine, log, recovery, _quiet, record=record)
+        engine = self.engines[number]
+        # Some tests give all nodes a record by replacing `Member`, and None would override that.
+        record = {"record": self.records[number]} if number in self.records else {}
+        member = Member(config, self.clock, rng, engine, log, recovery, _quiet, **record)
         if not self.receipts:
             member.node.commands.level = LEVEL - 1
         self.members[number] = member
