@@ -188,7 +188,8 @@ class StateMachine:
         return []
 
     def narrower(self, child: ShardRange) -> ShardState | None:
-        """The state of this node's replica of the child, if it has one that lacks some of these slots."""
+        """The state of this node's replica of the child, if it has one that lacks some of these slots. The
+        node may give that replica the slots instead, and then returns None."""
         return None
 
     def apply_held(self, groups: list[Group]) -> None:

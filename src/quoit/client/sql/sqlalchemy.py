@@ -180,7 +180,7 @@ def _keep_alembics_copy(cursor: Any, context: Any) -> None:
 
 
 def _was_caught_by_alembic(error: BaseException) -> bool:
-    """Whether `error` has not reached the program yet, which may drop the copy when it has."""
+    """Whether Alembic is handling `error`. The program's own handler may drop the copy."""
     trace = error.__traceback__
     module = trace and trace.tb_frame.f_globals.get("__name__")
     return str(module).startswith("alembic.")

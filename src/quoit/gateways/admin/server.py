@@ -443,7 +443,7 @@ class _Routes:
         ProcessCollector(registry=self.registry)
 
     def _status(self) -> NodeStatus:
-        """The status with `tls`, which goes through all plain clients. Health checks do without it."""
+        """The status with `tls`. That part looks at every plain client, so health checks leave it out."""
         found: NodeStatus = self.host.member.status()
         if self.encryption is not None:
             found.tls = self.encryption.status()
