@@ -1,12 +1,15 @@
 """Many of the gateway's own commands that take long or have large replies."""
 
+import re
 from collections.abc import Callable, Iterator
 from hashlib import sha1
+from typing import Any
 from unittest.mock import MagicMock
 
 import pytest
 
 from quoit.base import limits
+from quoit.data.glob import Glob
 from quoit.data.table import COMMANDS
 from quoit.data.users import User, changed
 from quoit.gateways.resp.own import OWN, may_be_long
@@ -167,3 +170,35 @@ def test_the_log_ins_of_a_subscriber_let_others_have_their_turn(
     while passes:
         passes.pop(0)()
     assert client.taken() == reply * 7
+
+
+def test_config_get_compiles_each_pattern_only_once(monkeypatch: pytest.MonkeyPatch) -> None:
+    """There are more patterns here than the cache of fnmatch holds."""
+    compiled: set[object] = set()
+
+    def once(function: Callable[..., Any], at: int) -> Callable[..., Any]:
+        def call(*args: Any, **options: Any) -> Any:
+            assert args[at] not in compiled
+            compiled.add(args[at])
+            return function(*args, **options)
+
+        return call
+
+    client, patterns = Place().client(), [f"{number}*" for number in range(33_000)]
+    with monkeypatch.context() as patch:
+        patch.setattr(re, "compile", once(re.compile, 0))
+        patch.setattr(Glob, "__init__", once(Glob.__init__, 1))
+        reply = client.run("CONFIG", "GET", *patterns, "timeout", "sav*", "save")
+    assert reply == encode("save", "", "timeout", "0")
+
+
+@pytest.mark.parametrize(
+    ("pattern", "matches"),
+    [
+        ("PO?T", True), ("[^a]ort", True), ("[^p]ort", False), ("[!a]ort", False), ("[z-a]ort", True),
+        ("p\\ort*", True), ("*" * 200 + "none", False),
+    ],
+)  # fmt: skip
+def test_config_get_reads_patterns_as_redis_does(pattern: str, matches: bool) -> None:
+    reply = Place().client().run("CONFIG", "GET", pattern)
+    assert reply == (encode("port", "0") if matches else b"*0\r\n")

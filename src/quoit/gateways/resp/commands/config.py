@@ -1,11 +1,11 @@
 """CONFIG: the settings that clients and tools ask for."""
 
-from fnmatch import fnmatchcase
 from typing import TYPE_CHECKING
 
 from quoit.base import limits
 from quoit.base.slots import DATABASES
 from quoit.data.commands.parse import integer_or_none
+from quoit.data.glob import Glob
 from quoit.data.notices import parse_flags, shown_flags
 from quoit.data.table import COMMANDS
 from quoit.gateways.resp.commands.acl import acl, set_all_channels
@@ -106,11 +106,11 @@ def config(connection: "RespConnection", args: list[bytes], ticket: int) -> byte
 
 
 def _get(connection: "RespConnection", patterns: list[bytes]) -> bytes:
-    wanted = [plain(pattern).lower() for pattern in patterns]
-    pairs = []
-    for name, value in sorted(_settings(connection).items()):
-        if any(fnmatchcase(name, pattern) for pattern in wanted):
-            pairs.append((resp.bulk(name.encode()), resp.bulk(value.encode())))
+    settings = {name.encode(): value.encode() for name, value in _settings(connection).items()}
+    found: set[bytes] = set()
+    for pattern in patterns:
+        found.update(filter(Glob(pattern, nocase=True).matches, settings))
+    pairs = [(resp.bulk(name), resp.bulk(settings[name])) for name in sorted(found)]
     return resp.mapping(pairs, connection.session.proto)
 
 
