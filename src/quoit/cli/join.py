@@ -47,6 +47,10 @@ __all__ = [
 
 _PATIENCE_S = 15.0
 _RETRY_S = 0.3
+_ANSWER_S = 10.0
+_REPLACING_S = 2 * _ANSWER_S
+"""A join that removes a predecessor takes four proposals instead of two. After each one, the asked node may
+wait seconds for its copy of the record."""
 _NONCE = "join.nonce"
 _TIMING = ("election_timeout_ms", "heartbeat_ms", "lease")
 """The settings that a node gets from the cluster only if it has none of its own."""
@@ -418,11 +422,12 @@ def _register(config: ServeConfig, cluster_id: str, replaces: int) -> dict[str, 
     # While the secret is changed, the files of the nodes differ, but each has this one's first line.
     all_lines = secret_of(config, cluster_id)
     secret = secrets_in(all_lines)[0]
+    timeout_s = _REPLACING_S if replaces else _ANSWER_S
     deadline = time.monotonic() + _PATIENCE_S
     while True:
         body["proof"] = join_proof(secret, cluster_id, body)
         try:
-            assigned: dict[str, Any] = ask(config.join, "/v1/nodes", body, 10.0)
+            assigned: dict[str, Any] = ask(config.join, "/v1/nodes", body, timeout_s)
             return assigned
         except AdminError as error:
             # An error without a code comes from a proxy, which may have lost the node's answer.

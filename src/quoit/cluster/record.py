@@ -54,7 +54,7 @@ _END_REPLICA_US = 1_000
 _WAIT_US = 1_000_000
 """How long an applied proposal waits until this node's copy shows it."""
 _PATIENT_US = 4_000_000
-"""The same after `Proposal.be_patient`. A joining node waits ten seconds, which is enough for two."""
+"""The same after `Proposal.be_patient`. A joining node allows five seconds for each proposal."""
 _HEARD_US = 5_000_000
 """A node that is joining or dead is not taken in if it has fallen silent for this long."""
 UNKNOWN = "unknown"
