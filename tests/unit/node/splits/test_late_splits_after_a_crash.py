@@ -8,12 +8,14 @@ import pytest
 from quoit.base.limits import SLOTS
 from quoit.base.slots import slot_of
 from quoit.cluster.state import ClusterState
-from quoit.data.keys import shard_ranges
+from quoit.data.keys import physical_key, shard_ranges
 from quoit.node.inventory import stored_states
 from quoit.node.services.snapshot_sending import SnapshotChunk
 from quoit.node.services.splitting import Splitting
 from quoit.node.shards import Shards
 from quoit.placement.shard_map import ShardRange
+from quoit.runtime.lost import Loss, LossyEngine, marks_of
+from quoit.shard.state import state_key
 from tests.known_limits import beyond
 from tests.unit.node.harness import Client, Cluster
 from tests.unit.node.letters import rewrite
@@ -298,3 +300,38 @@ def test_a_half_gets_a_leader_after_all_voters_start_with_older_engines(merges):
         cluster.pass_s(2)
     assert {shard for node in cluster.nodes.values() for shard in node.serving} >= {0, 2}
     assert values(cluster, nodes[0]) == {"new"}
+
+
+@pytest.mark.parametrize("loses", [False, beyond("a rescue may need the half's data", True)])
+def test_a_sole_voter_repeats_a_merge_of_slots_that_it_has_split_off_since(loses):
+    cluster = Cluster(replication_factor=1)
+    node = cluster.leader(0)
+    write(cluster, "first")
+    split(cluster)
+    cluster.nodes[node].disk.when_flushed(lambda now_us: None)
+    cluster.pass_ms(50)
+    older = deepcopy(cluster.engines[node]).crash(0)
+    give(cluster, 1, 0)
+    cluster.pass_ms(500)
+    end(cluster, 1)
+    split(cluster, 0, 12_000, 2)
+    write(cluster, "new")
+    places = (ShardRange(0, 0, 11_999, (node,)), ShardRange(2, 12_000, 16_383, (node,)))
+    cluster.records[node] = ClusterState(shards=places, next_shard=3)
+    key = physical_key(0, b"{a}lost")
+    losses = [Loss(1, [(key, key + b"\0")], None)]
+    if loses:
+        states = {marks_of(1) + state_key(shard): older.get(state_key(shard)) for shard in (0, 1)}
+        older.write([([], states)])
+    for _ in range(4):
+        cluster.stop(node)
+        cluster.engines[node] = LossyEngine(older, 0, 1 << 20, losses) if loses else older
+        cluster.start(node)
+        cluster.engines[node] = older
+        for _ in range(3):
+            cluster.pass_s(1)
+            end(cluster, 1)
+    client = Client(cluster, node)
+    tickets = [client.send("GET", key) for key in keys()]
+    cluster.pass_s(8)
+    assert {client.replies[ticket] for ticket in tickets} == {b"$3\r\nnew\r\n"}
