@@ -148,6 +148,10 @@ class OldSegments:
             self._forget(dropped)
             self.has_chores = True
 
+    def tidy_again(self) -> None:
+        """Let the next log write remove the files of dropped segments, in case that has failed before."""
+        self.has_chores = True
+
     def _forget(self, numbers: set[int]) -> None:
         for shard, runs in list(self._runs.items()):
             self._runs[shard] = [run for run in runs if run.segment not in numbers]

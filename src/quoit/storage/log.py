@@ -502,8 +502,10 @@ class Log:
     # Removing old segments
 
     def end_segment(self) -> None:
-        """Let the next record begin a new segment."""
+        """Let the next record begin a new segment. Each round of erasure calls this, so that write also
+        removes what a fault has left of the history."""
         self._ends = True
+        self.old.tidy_again()
 
     def release(self) -> int:
         """Release the segments whose entries are all compacted, and return how many. The next write removes

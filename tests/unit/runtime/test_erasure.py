@@ -797,6 +797,42 @@ def test_a_round_succeeds_only_if_the_overdue_history_is_gone(
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("call", ["remove", "list"])
+def test_a_round_removes_the_history_that_a_passing_fault_has_left(
+    tmp_path, later, monkeypatch, call
+):
+    """Nobody asks for the history any more, so no later segment leads to another attempt."""
+    monkeypatch.setattr(erasure.Erasure, "tick", lambda self: None)  # The test runs the rounds.
+    word, real, faults = secrets.token_urlsafe(36), getattr(RealDisk, call), []
+
+    def failing(disk, *name):
+        if faults and disk._path.endswith("/log") and all(one.endswith(".old") for one in name):
+            raise faults.pop()
+        return real(disk, *name)
+
+    async def main():
+        driver = Driver(options(tmp_path, 1, free_ports(1), "rocks"))
+        await driver.start()
+        client, member = Client(driver), driver.member
+        await until(lambda: member.commands.level >= HISTORY_LEVEL and 0 in member.shards.serving)
+        await log_after(driver, 0)
+        assert await client.ask("SET", "key", word) == b"+OK\r\n"
+        assert await client.ask("DEL", "key") == b":1\r\n"
+        await driver.erasure._try(driver.clock.wall_ms())
+        faults.append(DiskFault("Input/output error"))
+        later(8)
+        await until(lambda: not faults)
+        assert {name.rpartition(".")[2] for name in files_with(tmp_path, word)} == {"old"}
+        await driver.erasure._try(driver.clock.wall_ms())
+        await driver.stop()
+        assert not driver.erasure.problem
+        assert not files_with(tmp_path, word)
+
+    monkeypatch.setattr(RealDisk, call, failing)
+    asyncio.run(main())
+
+
+@pytest.mark.slow
 @pytest.mark.parametrize("is_away", [False, True])
 def test_the_name_of_a_deleted_key_with_an_expiry_time_leaves_a_follower(
     tmp_path, later, monkeypatch, is_away
