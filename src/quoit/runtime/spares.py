@@ -188,7 +188,7 @@ class SparedEngine(RocksEngine):
                     self._copy(name, is_table=is_table)
                 except FileNotFoundError:
                     pass  # RocksDB has just deleted it.
-                except OSError as error:
+                except (OSError, DiskFault) as error:
                     failure = error  # The others need their copies all the more.
         if self._changed:
             self._spare.sync_directory()

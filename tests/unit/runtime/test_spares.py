@@ -1,5 +1,6 @@
 """The spare copies of the engine's files."""
 
+import random
 import shutil
 import time
 from contextlib import closing
@@ -7,6 +8,7 @@ from contextlib import closing
 import pytest
 
 from quoit.base.errors import DiskFault, EngineDamaged
+from quoit.runtime import spares
 from quoit.runtime.disk import RealDisk
 from quoit.runtime.lost import marks_of
 from quoit.runtime.manifest import check_manifest
@@ -43,6 +45,20 @@ def test_an_old_copy_is_removed_although_that_has_failed_before(
             old.unlink()
         engine.keep()
         assert tables(old.parent) == tables(tmp_path)
+
+
+def test_a_copy_that_does_not_fit_keeps_no_other_file_from_getting_its_own(tmp_path, monkeypatch):
+    """The files are copied in any order, so the test has several tables and several starts."""
+    monkeypatch.setattr(RealDisk, "free_bytes", lambda self: spares._ROOM_BYTES + 10_000)
+    rng = random.Random(1)
+    for start in range(8):
+        with closing(SparedEngine(str(tmp_path))) as engine:
+            keys = (b"m%d" % start + rng.randbytes(8) for _ in range(10_000))
+            engine.write([([], dict.fromkeys(keys, b""))])
+            engine.flush()
+            (manifest,) = tmp_path.glob("MANIFEST-*")
+            assert not tables(tmp_path / "spare")
+            assert has_copy(tmp_path, manifest.name)
 
 
 def test_copies_that_somebody_has_deleted_are_made_again(tmp_path):
