@@ -4,7 +4,7 @@ import os
 import shlex
 import sys
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from quoit.cli.interruption import interruptible
@@ -36,7 +36,9 @@ def print_next(directory: str, *, needed_tls: bool, was_encrypted: bool) -> None
         print('  cd "$PWD"')
     directory = expanded(directory)
     if ".." in Path(directory).parts:
-        directory = str(unambiguous(Path(directory)))
+        # A relative path has no real form once the current directory has been replaced.
+        with suppress(FileNotFoundError):
+            directory = str(unambiguous(Path(directory)))
     print(f"  quoit serve --data-dir {shlex.quote(directory)}")
     if needed_tls:
         print("unlike the old store, this one accepts connections without TLS")

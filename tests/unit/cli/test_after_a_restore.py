@@ -21,3 +21,20 @@ def test_the_command_names_the_restored_directory_if_dots_follow_a_link(tmp_path
     (tmp_path / "link").symlink_to("far/below")
     print_next(f"{tmp_path}/link/../then", needed_tls=False, was_encrypted=False)
     assert capsys.readouterr().out.split()[-1] == str(tmp_path.resolve() / "far/then")
+
+
+@pytest.mark.parametrize("target", [".", "../then"])
+def test_the_commands_are_printed_if_the_store_has_replaced_the_current_directory(
+    target, tmp_path, monkeypatch, capsys
+):
+    for name in ("then", "built"):
+        (tmp_path / name).mkdir()
+    monkeypatch.chdir(tmp_path / "then")
+    (tmp_path / "built").rename(tmp_path / "then")
+    print_next(target, needed_tls=True, was_encrypted=False)
+    lines = capsys.readouterr().out.splitlines()
+    assert [line.strip() for line in lines if line.startswith("  ")] == [
+        'cd "$PWD"',
+        f"quoit serve --data-dir {target}",
+        "quoit settings plain off",
+    ]
