@@ -39,6 +39,9 @@ SEVERAL = "You can only execute one statement at a time."
 _WRITES = CHANGES | {"CREATE", "DROP", "ALTER", "REINDEX", "VACUUM", "ANALYZE"}
 _CONTROL = frozenset({"BEGIN", "COMMIT", "END", "ROLLBACK", "SAVEPOINT", "RELEASE"})
 _CHECKED = frozenset({"PRAGMA", "ATTACH", "EXPLAIN"})
+_LOCAL_PRAGMAS = frozenset({b"foreign_keys", b"read_uncommitted"})
+"""These need no snapshot. Django sets the first one after a migration, and SQLAlchemy the second one when it
+resets an isolation level. An error then would say that nothing was applied, although the commit was."""
 _FIXED = {
     "journal_mode": ("memory",),
     "page_size": ("4096",),
@@ -287,8 +290,7 @@ class Session:
         """Run a statement with the locks that it needs. Returns its result, or its own error."""
         file = self._file
         file.denied = apsw.SQLITE_LOCK_NONE
-        # Django turns foreign keys on after a migration. An error then would say that nothing was applied.
-        is_local = word in _CONTROL or (word == "PRAGMA" and text.pragma_in(sql) == b"foreign_keys")
+        is_local = word in _CONTROL or (word == "PRAGMA" and text.pragma_in(sql) in _LOCAL_PRAGMAS)
         if self._snapshot is None and not is_local:
             # This is only a guess. If SQLite needs more, the file denies it, and the statement starts again.
             file.denied = apsw.SQLITE_LOCK_RESERVED if word in _WRITES else apsw.SQLITE_LOCK_SHARED
