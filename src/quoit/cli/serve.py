@@ -84,6 +84,9 @@ def serve(
 
     Each option can also be set by an environment variable (QUOIT_DATA_DIR) or in the TOML file (data_dir)."""
     flags = {name: value for name, value in given.items() if value not in (None, [])}
+    if WORKER in os.environ:
+        # The file of settings may have got this port since the machine started, and it is the first worker's.
+        flags.setdefault("cluster_port", 0)
     try:
         named = merged(flags, None, config, _warn)
         _check_supervisor(flags)

@@ -316,7 +316,10 @@ def _address(config: ServeConfig) -> PeerAddress:
 
 
 def _words(flags: Mapping[str, Any], config: ServeConfig, alone: bool) -> list[str]:
-    own = ["node_id", "name", "zone", "data_dir", "ready_file", "workers", *PORTS, "cluster_port"]
+    own = ["node_id", "name", "zone", "data_dir", "ready_file", "workers", *PORTS]
+    # A worker may return with a release that does not know this flag. Without it, workers open no such port.
+    if config.cluster_port:
+        own.append("cluster_port")
     if alone:
         own += ["peers", "replication_factor"]
     return as_words({**flags, **{key: getattr(config, key) for key in own}})

@@ -152,6 +152,20 @@ def test_a_worker_starts_with_the_arguments_of_its_supervisor(tmp_path: Path) ->
         assert serve.main(list(worker.words)) == 0
 
 
+@pytest.mark.usefixtures("marked_as_worker")
+@pytest.mark.parametrize(("given", "ports"), [({}, [0, 0]), ({"cluster_port": 7402}, [7402, 7412])])
+def test_a_restarted_worker_takes_no_cluster_port_from_a_changed_file(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, given: dict[str, int], ports: list[int]
+) -> None:
+    """All workers would take the same one."""
+    monkeypatch.setattr("quoit.cli.process.run_node", lambda _, own, *rest: own.cluster_port)
+    file = tmp_path / "quoit.toml"
+    file.write_text("cluster_port = 7502\n")
+    flags = {"data_dir": str(tmp_path / "data"), "workers": 2}
+    workers = workers_of({**flags, "config": str(file)}, {**flags, **given})
+    assert [serve.main(list(worker.words)) for worker in workers] == ports
+
+
 @pytest.mark.parametrize(
     ("environment", "words"),
     [

@@ -55,8 +55,7 @@ def test_each_worker_has_its_own_port_for_cluster_clients_if_the_machine_has_one
     values: dict[str, Any] = {"data_dir": str(tmp_path), "workers": 2}
     without = workers_of({}, values)
     assert [one.config.cluster_port for one in without] == [0, 0]
-    # A worker that restarts must not take the first one's port from a file of settings that has changed.
-    assert all("--cluster-port 0" in " ".join(one.words) for one in without)
+    assert not any("--cluster-port" in one.words for one in without)
     workers = workers_of({}, {**values, "cluster_port": 7402})
     assert [one.config.cluster_port for one in workers] == [7402, 7412]
     assert "--cluster-port 7412" in " ".join(workers[1].words)
