@@ -72,6 +72,11 @@ def master_key(key: str = "", file: str = "", command: str = "") -> bytes | None
             found = Path(file).read_bytes()
         except OSError as error:
             raise BadRequest(f"the key file {file} cannot be read: {error.strerror}") from None
+        if not found and Path(file).is_fifo():
+            # After damage to its disk, a node starts again by itself with the same command.
+            raise BadRequest(
+                f"{file} is an empty pipe; what was in it can be read only once: use a file or key_command"
+            )
     elif command:
         found = _output_of(command)
     elif key:

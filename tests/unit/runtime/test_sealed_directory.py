@@ -43,6 +43,18 @@ def test_a_bad_key_is_refused_without_being_shown(sources, message, capfd):
     assert "kkkk" not in str(refused.value) + str(capfd.readouterr())
 
 
+def test_a_pipe_that_is_read_again_does_not_lead_to_the_advice_to_make_a_new_key():
+    reading, writing = os.pipe()
+    os.write(writing, KEY.encode())
+    os.close(writing)
+    try:
+        assert master_key(file=f"/dev/fd/{reading}") == KEY.encode()
+        with pytest.raises(BadRequest, match="empty pipe"):
+            master_key(file=f"/dev/fd/{reading}")
+    finally:
+        os.close(reading)
+
+
 def test_a_file_system_that_cannot_encrypt_is_refused_and_left_empty(tmp_path, monkeypatch):
     def refuse(*args):
         raise OSError(errno.EOPNOTSUPP, "not supported")
