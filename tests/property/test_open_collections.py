@@ -155,3 +155,18 @@ def test_a_command_that_fails_after_a_change_has_changed_nothing():
     *_, error, reply = shard.run([*filled, broken, item(rng, "HGET hash half")])
     assert error.startswith(b"-ERR internal error")
     assert reply == b"$-1\r\n"
+
+
+@pytest.mark.parametrize(("command", "form"), [("ZADD", "1 {:0100}"), ("SADD", "{:0100}")])
+def test_a_command_that_fits_alone_also_fits_before_another_one(command, form):
+    """Its arguments are larger than a batch, but only one of its members is new."""
+
+    def parsed(*parts):
+        words = " ".join(parts).encode().split()
+        return Item(None, 0, find(words[0]), words, 0, 2)
+
+    shard, members = Shard(20_000), [form.format(number) for number in range(300)]
+    for one in members[:-1]:
+        shard.run([parsed(command, "key", one)])
+    replies = shard.run([parsed(command, "key", *members), parsed("EXISTS", "key")])
+    assert replies == [b":1\r\n", b":1\r\n"]

@@ -236,11 +236,15 @@ class Layers:
             self.held[db, key] = found, kept + size
         return found
 
-    def hold(self, db: int, key: bytes, collection: "Savable", size: int) -> None:
-        """Leave a changed collection open, for whose changes `size` bytes are enough. Raises BatchFull."""
+    def hold(self, db: int, key: bytes, collection: "Savable", size: int) -> bool:
+        """Leave a changed collection open, for whose changes `size` bytes are enough. Returns False if there
+        is not so much room. The changes may be far smaller, so the caller should write them at once."""
         if (db, key) not in self.held:
-            self.keep_room(size)
+            if self._bytes + size > self.bytes_max:
+                return False
+            self._bytes += size
             self.held[db, key] = collection, size
+        return True
 
     def keep_room(self, size: int) -> None:
         """Leave `size` bytes less for the effects of this batch. Raises BatchFull if there is no room."""

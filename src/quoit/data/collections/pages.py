@@ -152,9 +152,8 @@ class Collection:
         if not self.changed:
             return
         view = self.view
-        if view.may_hold and self.pages.generation and len(self) and not self.field_expire_ms:
-            view.hold(self.db, self.key, self, size + _CHANGE_BYTES)
-        else:
+        stays = view.may_hold and self.pages.generation and len(self) and not self.field_expire_ms
+        if not (stays and view.hold(self.db, self.key, self, size + _CHANGE_BYTES)):
             view.let_go(self.db, self.key)
             self.save()
 
