@@ -88,7 +88,7 @@ def _sizes(replica: Replica, db: int, share: float, slot: int) -> Iterator[tuple
                 with suppress(CommandError):  # The disk has lost its pages.
                     size += open_collection(
                         view, *split_physical(physical), raw[0] & TYPE
-                    ).about_bytes()
+                    ).about_stored_bytes()
             yield size, position_of(physical) >> (0 if db else 32)
             if left <= 0:
                 return

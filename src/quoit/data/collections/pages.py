@@ -178,6 +178,11 @@ class Collection:
         """About how many bytes the pages take, judging by a few of them."""
         raise NotImplementedError
 
+    def about_stored_bytes(self) -> int:
+        """Like `about_bytes`, but without the zeros that a string leaves out. It may miss parts of such a
+        string, so it does not tell whether reading all pages is cheap."""
+        return self.about_bytes()
+
     def __len__(self) -> int:
         raise NotImplementedError
 

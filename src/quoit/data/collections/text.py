@@ -16,6 +16,7 @@ from quoit.data.view import View
 __all__ = ["Text"]
 
 _WHOLE_BYTES_MAX = 8192
+_SAMPLED_CHUNKS = 16
 
 
 class Text(Collection):
@@ -33,8 +34,17 @@ class Text(Collection):
         return self._length
 
     def about_bytes(self) -> int:
-        """See Collection."""
+        """The length of a string with pages, including the zeros that are not stored."""
         return self._length if self.pages.generation else 0
+
+    def about_stored_bytes(self) -> int:
+        """See Collection. A sparse bitmap takes far less than its length."""
+        chunks = -(-self.about_bytes() // CHUNK_BYTES)
+        parts = min(chunks, _SAMPLED_CHUNKS)
+        # The last chunk is seldom empty, so the sample takes the middle of each part and not its end.
+        numbers = [(2 * part + 1) * chunks // (2 * parts) for part in range(parts)]
+        size = sum(len(self.pages.load(0, number) or b"") for number in numbers)
+        return size * chunks // max(parts, 1)
 
     def read(self, first: int, end: int) -> bytes:
         """The bytes from `first` to `end` (excluded). Beyond the end of the string they are zeros. Raises

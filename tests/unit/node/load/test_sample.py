@@ -177,3 +177,22 @@ def test_a_few_small_keys_do_not_hide_many_large_ones_with_tags():
     assert take_sample(client.node.serving[0], 2_000, 0).bytes_of(2_000) > 2_000_000
     client.ask("MSET", *[word for number in range(200) for word in (f"counter{number}", "1")])
     assert take_sample(client.node.serving[0], 2_200, 0).bytes_of(2_200) > 1_500_000
+
+
+def test_the_zeros_of_sparse_bitmaps_do_not_count():
+    """They are not stored, so they are no reason to split a shard."""
+    client = Client(Cluster(size=1), 1)
+    for number in range(20):
+        client.ask("SETBIT", f"seen:{number}", str(100_000_000 + 1_000 * number), "1")
+    assert take_sample(client.node.serving[0], 20, 0).bytes_of(20) < 100_000
+
+
+@pytest.mark.parametrize("chunks", [3, 17, 500])
+@pytest.mark.parametrize("is_half_empty", [False, True])
+def test_a_string_in_chunks_is_estimated_from_a_few_of_them(chunks, is_half_empty, monkeypatch):
+    client = Client(Cluster(size=1), 1)
+    size = chunks * 4096
+    client.ask("SETRANGE", "k", str(size if is_half_empty else 0), b"x" * size)
+    pages, estimate = pages_and_bytes_of_sample(client, monkeypatch)
+    assert pages <= 16
+    assert estimate == pytest.approx(size, rel=0.05)
