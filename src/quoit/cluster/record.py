@@ -158,6 +158,7 @@ class ClusterRecord(Service):
     announcer  the peer that has last announced a version while this copy was not `is_heard`, or 0
     users_changed  is called when the first copy arrives, and when a newer one has other users. It is told
                    whether versions were skipped
+    level_rose     is called when a newer copy has a higher level
     """
 
     number = 8
@@ -199,6 +200,7 @@ class ClusterRecord(Service):
         self.is_heard = remembered is None
         self.announcer = 0
         self.users_changed: Callable[[bool], None] = lambda skipped: None
+        self.level_rose: Callable[[], None] = lambda: None
         if remembered is not None:
             self.state = remembered
             self._follow(ClusterState(), remembered)
@@ -322,6 +324,8 @@ class ClusterRecord(Service):
         if is_heard and state.version >= version:
             # While a large record keeps changing, a node without a replica is behind at each announcement.
             self.confirmed_us = max(self.confirmed_us, announced_us)
+        if state.level > before.level:
+            self.level_rose()
         self._follow(before, state)
         if before.users != state.users or not before.nodes:
             self.users_changed(state.version != before.version + 1)

@@ -7,6 +7,7 @@ from quoit.cluster.changes import Join, SetState
 from quoit.cluster.state import DEAD, REMOVED, NodeRecord
 from quoit.node.config import PeerAddress
 from quoit.wire.handshake import PROTOCOL
+from tests.unit.cluster.site import Site
 from tests.unit.node import harness
 from tests.unit.node.harness import Cluster
 
@@ -139,3 +140,29 @@ def test_the_wait_for_a_successor_needs_no_right_clock_and_blames_nobody(without
         for member in cluster.members.values():
             assert member.levels.wanted == PROTOCOL - 1
             assert member.status().upgrade.held_by == {}
+
+
+def newcomer(sealed):
+    """A cluster at the newest level, and a node that has just joined it and has heard nothing yet."""
+    site = Site(sealed=PROTOCOL, way_back_us=0)
+    site.until(lambda: site.state.level == PROTOCOL)
+    site.cluster.settings["sealed"] = sealed
+    site.join(4)
+    return site, site.cluster.members[4]
+
+
+def test_a_new_node_uses_the_level_as_soon_as_it_has_the_record(monkeypatch):
+    """It looks ready by then, so its clients count on `CLIENT ONCE`."""
+    site, new = newcomer(PROTOCOL)
+    assert new.commands.level < PROTOCOL
+    monkeypatch.setattr(new.levels, "tick", lambda now_us: None)
+    site.until(lambda: new.cluster.state.nodes)
+    assert new.commands.level == PROTOCOL
+
+
+def test_a_new_node_uses_the_level_as_soon_as_it_is_sealed():
+    site, new = newcomer(PROTOCOL - 1)
+    site.until(lambda: new.cluster.state.nodes)
+    assert (new.commands.level, new.levels.wanted) == (PROTOCOL - 1, PROTOCOL)
+    new.levels.was_sealed(PROTOCOL)
+    assert new.commands.level == PROTOCOL
