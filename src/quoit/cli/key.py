@@ -17,6 +17,7 @@ from quoit.cli.every_node import ask_each, places
 from quoit.cli.shared import FAILED, OK, UNHEALTHY, USAGE, fail, new_app, print_json, run_app
 from quoit.runtime import sealed_directory
 from quoit.runtime.paths import expanded
+from quoit.runtime.process import is_started_again
 
 __all__ = ["Unsealed", "at_rest_text", "main", "unsealed"]
 
@@ -45,6 +46,9 @@ def unsealed(values: dict[str, Any], warn: Callable[[str], object]) -> Unsealed:
     outer = expanded(str(values.get("data_dir", ServeConfig().data_dir)))
     if WORKER in os.environ:
         return Unsealed(rest, outer)  # The supervisor has opened the directory of all workers.
+    if is_started_again() and sealed_directory.is_open(Path(outer)):
+        # The key of the first run may have been rotated since, or have come from a pipe.
+        return Unsealed(rest | {"data_dir": str(sealed_directory.files_of(Path(outer)))}, outer)
     key, file, command = (str(values.get(name, "")) for name in _KEY_SETTINGS)
     master = sealed_directory.master_key(key, expanded(file), command)
     unseal = partial(sealed_directory.unseal, Path(outer), master)

@@ -18,6 +18,7 @@ from quoit.runtime.threads import in_daemon_thread
 
 __all__ = [
     "ignore_hangup",
+    "is_started_again",
     "private_files",
     "run_process",
     "show_stacks_on_sigquit",
@@ -28,6 +29,9 @@ __all__ = [
 _SWITCH_INTERVAL_S = 0.0005
 _NEEDED_LATER = ("lupa.lua51", "quoit.paxos.paxos")
 """Modules that a node imports inside functions, so that stores in memory can do without them."""
+_AGAIN = "_QUOIT_STARTED_AGAIN"
+"""This variable has the id of a process that has replaced itself. Releases that do not know it would refuse a
+name that begins like those of settings."""
 
 _Result = TypeVar("_Result")
 
@@ -124,4 +128,10 @@ def start_again() -> NoReturn:
     for stream in (sys.stdout, sys.stderr):
         with contextlib.suppress(OSError, ValueError):
             stream.flush()
+    os.environ[_AGAIN] = str(os.getpid())
     os.execv(sys.executable, [sys.executable, *sys.orig_argv[1:]])
+
+
+def is_started_again() -> bool:
+    """Whether this process comes from `start_again`."""
+    return os.environ.get(_AGAIN) == str(os.getpid())

@@ -32,6 +32,7 @@ __all__ = [
     "advice_for_copy",
     "files_of",
     "is_encrypted",
+    "is_open",
     "is_sealed",
     "is_unused",
     "master_key",
@@ -73,7 +74,6 @@ def master_key(key: str = "", file: str = "", command: str = "") -> bytes | None
         except OSError as error:
             raise BadRequest(f"the key file {file} cannot be read: {error.strerror}") from None
         if not found and Path(file).is_fifo():
-            # After damage to its disk, a node starts again by itself with the same command.
             raise BadRequest(
                 f"{file} is an empty pipe; what was in it can be read only once: use a file or key_command"
             )
@@ -108,6 +108,11 @@ def _output_of(command: str) -> bytes:
 def is_sealed(directory: Path) -> bool:
     """Whether this data directory needs a key."""
     return any(os.path.exists(directory / name) for name in _FILES)
+
+
+def is_open(directory: Path) -> bool:
+    """Whether this data directory needs a key, and the kernel has it already."""
+    return is_sealed(directory) and _shows_data(files_of(directory))
 
 
 def is_unused(directory: Path) -> bool:

@@ -12,10 +12,11 @@ import pytest
 
 from quoit.base.errors import BadRequest
 from quoit.cli.config import ServeConfig
-from quoit.cli.key import at_rest_text, main
+from quoit.cli.key import at_rest_text, main, unsealed
 from quoit.cli.worker_settings import check_directory
 from quoit.client import directory_server
 from quoit.runtime import sealed_directory
+from quoit.runtime.process import start_again
 from quoit.runtime.sealed_directory import master_key, rotate, unseal, why_no_node, wrapping_key
 
 KEY = "k" * 32
@@ -346,3 +347,21 @@ def test_a_node_starts_if_one_key_file_is_that_of_another_node(sealed, monkeypat
     assert unseal(sealed, master) == sealed / "sealed"
     assert added == [data_key]
     assert [key for key, _ in sealed_directory._data_keys(sealed, master)] == [data_key] * 2
+
+
+def test_a_node_that_starts_again_by_itself_needs_no_key_that_was_rotated_since(
+    sealed, monkeypatch
+):
+    (sealed / "sealed" / "node.json").touch()
+    sealed_directory.rotate(sealed, KEY.encode(), b"n" * 32)
+    values = {"data_dir": str(sealed), "key": KEY}
+    with pytest.raises(BadRequest, match="key"):
+        unsealed(values, print)
+    monkeypatch.setattr(os, "environ", dict(os.environ))
+    monkeypatch.setattr(os, "execv", lambda *args: None)
+    start_again()
+    assert unsealed(values, print).values == {"data_dir": str(sealed / "sealed")}
+    # A process that inherits the variable needs the right key.
+    monkeypatch.setattr(os, "getpid", lambda: 0)
+    with pytest.raises(BadRequest, match="key"):
+        unsealed(values, print)
