@@ -5,8 +5,9 @@ import pytest
 from quoit.base import limits
 from quoit.node.services import expiry
 from quoit.storage.log import Log
-from tests.known_limits import limit
+from tests.known_limits import beyond, limit
 from tests.unit.node.harness import Client, Cluster
+from tests.unit.node.messages.test_tracking import Cache
 
 pytestmark = pytest.mark.slow
 
@@ -83,3 +84,16 @@ def test_expiry_pauses_while_the_log_has_no_room_for_deletions(monkeypatch):
     before = client.node.counters["batches"]
     client.cluster.pass_ms(1000)
     assert client.node.counters["batches"] - before <= 20
+
+
+@pytest.mark.parametrize("count", [0, beyond("caches learn only of removed fields", 1000)])
+def test_a_cache_hears_that_a_field_has_expired(monkeypatch, count):
+    lines = [*users(count), "HSET hash profile 1", "HSETEX hash PX 4500 FIELDS 1 token t"]
+    cluster = full_node(monkeypatch, lines).cluster
+    cache = Cache(cluster, 1)
+    cache.tracking.note(cache, [b"hash"])
+    cache.client.ask("HGET", "hash", "token")
+    cluster.pass_s(1)
+    cache.news()
+    cluster.pass_s(9)
+    assert cache.news()
