@@ -5,6 +5,7 @@ import pytest
 from quoit.runtime.lost import LossyEngine
 from quoit.shard import borrowed
 from quoit.shard.guesses import Guesses
+from tests.known_limits import beyond
 from tests.unit.node.damage.test_flush_after_loss import restart_without
 from tests.unit.node.harness import Client, Cluster
 from tests.unit.node.held_letters import key_in
@@ -105,3 +106,26 @@ def test_workers_fetch_the_following_jobs_whatever_their_size(queue, workers, gu
         cluster.pass_ms(100)
         assert {one.replies[ticket] for one, ticket in tickets.items()} == {b":100000\r\n"}
     assert (sum(sizes) > len(ids) * len(job)) == guesses
+
+
+@pytest.mark.parametrize(
+    ("prefix", "width"),
+    [
+        ("p:", 8),
+        beyond("the longest known part of a name is taken for its ID", "a-long-prefix:", 8),
+        beyond("long elements have no relatives", "", 140),
+    ],
+)
+def test_the_keys_of_a_list_are_found_in_a_few_rounds(rounds, prefix, width):
+    cluster = Cluster(shards=3)
+    cluster.turns_max = 20_000
+    client = Client(cluster, cluster.leader())
+    ids = [f"{number * 7919 % 1000}u".rjust(width, "x") for number in range(40)]
+    client.ask("RPUSH", "ids", *ids)
+    client.ask("MSET", *(word for one in ids for word in (prefix + one, "1")))
+    script = (
+        "local sum = 0 for _, id in ipairs(redis.call('LRANGE', KEYS[1], 0, -1)) do "
+        "sum = sum + redis.call('GET', ARGV[1] .. id) end return sum"
+    )
+    assert client.ask("EVAL", script, "1", "ids", prefix) == b":40\r\n"
+    assert len(rounds) < 10
