@@ -122,5 +122,5 @@ async def _answers(host: tuple[str, int], tls: Any) -> bool:
             # The garbage collector also ends the tasks of a closed loop, and those of a parent process.
             if loop is asyncio._get_running_loop() and not writer.is_closing():
                 writer.transport.abort()
-    except OSError:
+    except (OSError, UnicodeError):  # A malformed host name causes the second one.
         return False

@@ -341,6 +341,15 @@ class NodeConnection(_Node, Careful, Connection):
             self.disconnect()
         super().connect()
 
+    def _connect(self) -> Any:
+        try:
+            self.host.encode("idna")
+        except UnicodeError as error:
+            raise_own(error)
+            # The lookup would raise this error, which redis-py does not take for a failed connection.
+            raise socket.gaierror(socket.EAI_NONAME, "This is not a valid host name") from None
+        return super()._connect()
+
     def _is_suspect(self) -> bool:
         if self._unread < 0:
             # A subscriber loses messages when it moves, and notices by itself that its node has died.
