@@ -75,6 +75,9 @@ __all__ = [
     "sync_retry",
 ]
 
+_READ_AFTER_CLOSE = ("I/O operation on closed file", "Read on closed or unwrapped SSL socket")
+"""How a parser's buffer, and the TLS sockets of gevent and Eventlet, say that they were closed."""
+
 
 def _is_of_closed_socket(error: Exception) -> bool:
     """Whether a parser has used its socket or its reader after they were set to None."""
@@ -212,7 +215,7 @@ class Careful(Rule, NewsReader):
         if isinstance(error, OSError):
             return not self.is_connected
         if isinstance(error, ValueError):
-            return self._unread > 0 and str(error).startswith("I/O operation on closed file")
+            return self._unread > 0 and str(error).startswith(_READ_AFTER_CLOSE)
         return _is_of_closed_socket(error)
 
     def should_reconnect(self) -> bool:
