@@ -51,6 +51,7 @@ from quoit.client.careful_async import AsyncCareful
 from quoit.client.clock import real_s
 from quoit.client.descriptors import Descriptors
 from quoit.client.duplex import while_reading
+from quoit.client.greenlets import has_greenlets
 from quoit.client.interrupts import raise_own
 from quoit.client.kinds import READS, Sent, effective_name, kind_of, name_of, state_words
 from quoit.client.news import NewsReader
@@ -240,7 +241,9 @@ class Careful(Rule, NewsReader):
             # threads could log in at once, or a transaction would go on without its WATCH.
             self.forget_cached()
             return False
-        descriptors, waits = self._descriptors, timeout != 0
+        descriptors = self._descriptors
+        # With Eventlet, even a poll waits in the hub while other greenlets run.
+        waits = timeout != 0 or (has_greenlets() and not descriptors.reader)
         try:
             if waits:
                 descriptors.reader = get_ident()

@@ -2,6 +2,7 @@
 
 Python waits for a socket in poll(). A shutdown wakes that call, which then looks its descriptor up again. If
 the socket is closed by then, and a new one has got its number, the thread sleeps until its time-out.
+Eventlet waits in epoll, which reports nothing at all for a closed descriptor.
 """
 
 import socket
@@ -12,6 +13,17 @@ from typing import Any
 from quoit.client.interrupts import raise_own
 
 __all__ = ["Descriptors"]
+
+
+def _to_keep(sock: Any) -> Any:
+    """The socket that owns the descriptor of `sock`, or None if that need not stay open."""
+    if type(sock).__module__.startswith("eventlet."):
+        # Its socket without TLS wraps a real one.
+        return getattr(sock, "fd", sock)
+    # gevent wakes its readers itself, and a simulated cluster has no real sockets.
+    # A test suite may have replaced `socket.socket` with something that is no class.
+    is_standard = getattr(socket.socket, "__module__", None) == "socket"
+    return sock if is_standard and isinstance(sock, socket.SocketType) else None
 
 
 class Descriptors:
@@ -30,11 +42,7 @@ class Descriptors:
     def close(self, sock: Any, disconnect: Callable[[], object]) -> None:
         """Call `disconnect`, which shuts `sock` down and closes it. If another thread is reading or sending,
         leave the descriptor to that thread."""
-        # gevent and Eventlet wake their readers themselves, and a simulated cluster has no real sockets.
-        # A test suite may have replaced `socket.socket` with something that is no class.
-        is_standard = getattr(socket.socket, "__module__", None) == "socket"
-        is_real = isinstance(sock, socket.SocketType)
-        if not (is_standard and is_real):
+        if (sock := _to_keep(sock)) is None:
             disconnect()
             return
         # A read can begin until `disconnect` has taken the socket from the parser.
