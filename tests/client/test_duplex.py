@@ -13,6 +13,7 @@ from redis._parsers import _RESP3Parser
 import quoit
 from quoit.client import duplex
 from tests.client.fake import HANG_UP, STAND_STILL, FakeNode
+from tests.known_limits import limit
 
 Connect = Callable[..., Any]
 
@@ -47,6 +48,16 @@ def test_a_long_pipeline_needs_no_poll(monkeypatch: pytest.MonkeyPatch, connect:
     for _ in range(100):
         pipeline.set("k", bytes(10_000))
     assert pipeline.execute() == [True] * 100
+
+
+@pytest.mark.slow
+@limit("without poll(), a client does not read while it sends", quoit.OutcomeUnknown)
+def test_early_replies_are_read_without_poll(
+    monkeypatch: pytest.MonkeyPatch, connect: Connect
+) -> None:
+    monkeypatch.setattr(duplex, "select", object())
+    db = connect(f"redis://{FakeNode(*_answers()).address}", socket_timeout=0.3)
+    assert len(_exchange(db)) == COUNT
 
 
 @pytest.mark.slow
