@@ -52,12 +52,10 @@ def test_a_long_pipeline_needs_no_poll(monkeypatch: pytest.MonkeyPatch, connect:
 
 @pytest.mark.slow
 @limit("without poll(), a client does not read while it sends", quoit.OutcomeUnknown)
-def test_early_replies_are_read_without_poll(
-    monkeypatch: pytest.MonkeyPatch, connect: Connect
-) -> None:
+def test_early_replies_are_read_without_poll(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(duplex, "select", object())
-    db = connect(f"redis://{FakeNode(*_answers()).address}", socket_timeout=0.3)
-    assert len(_exchange(db)) == COUNT
+    with quoit.connect(f"redis://{FakeNode(*_answers()).address}", socket_timeout=0.3) as db:
+        assert len(_exchange(db)) == COUNT
 
 
 @pytest.mark.slow
