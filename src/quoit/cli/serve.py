@@ -84,11 +84,11 @@ def serve(
 
     Each option can also be set by an environment variable (QUOIT_DATA_DIR) or in the TOML file (data_dir)."""
     flags = {name: value for name, value in given.items() if value not in (None, [])}
-    if WORKER in os.environ:
-        # The file of settings may have got this port since the machine started, and it is the first worker's.
-        flags.setdefault("cluster_port", 0)
     try:
         named = merged(flags, None, config, _warn)
+        if WORKER in os.environ and "cluster_port" not in flags:
+            # The file may have got this port since the machine started, and it is the first worker's.
+            named.pop("cluster_port", None)
         _check_supervisor(flags)
         directory = unsealed(named, _warn)
         # The next steps complete the settings from the directory, so its data must stay from here on.

@@ -2,6 +2,7 @@
 
 import os
 from pathlib import Path
+from typing import Any
 
 import pytest
 
@@ -164,6 +165,23 @@ def test_a_restarted_worker_takes_no_cluster_port_from_a_changed_file(
     flags = {"data_dir": str(tmp_path / "data"), "workers": 2}
     workers = workers_of({**flags, "config": str(file)}, {**flags, **given})
     assert [serve.main(list(worker.words)) for worker in workers] == ports
+
+
+@pytest.mark.usefixtures("marked_as_worker")
+@pytest.mark.parametrize("text", ["", "cluster_port = 7502\n"])
+def test_a_worker_without_a_cluster_port_shows_that_as_the_default(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, text: str
+) -> None:
+    shown: list[Any] = []
+    monkeypatch.setattr(
+        "quoit.cli.process.run_node", lambda options, *rest: shown.extend(options.shown())
+    )
+    file = tmp_path / "quoit.toml"
+    file.write_text(text)
+    flags = {"data_dir": str(tmp_path / "data"), "workers": 2}
+    serve.main(list(workers_of({**flags, "config": str(file)}, flags)[1].words))
+    (port,) = (one for one in shown if one.name == "cluster_port")
+    assert (port.value, port.source) == (0, "default")
 
 
 @pytest.mark.parametrize(
