@@ -111,8 +111,9 @@ def is_sealed(directory: Path) -> bool:
 
 
 def is_open(directory: Path) -> bool:
-    """Whether this data directory needs a key, and the kernel has it already."""
-    return is_sealed(directory) and _shows_data(files_of(directory))
+    """Whether this data directory needs a key, and the kernel has it already. False for a plain copy."""
+    sealed = files_of(directory)
+    return is_sealed(directory) and _shows_data(sealed) and is_encrypted(sealed)
 
 
 def is_unused(directory: Path) -> bool:

@@ -365,3 +365,18 @@ def test_a_node_that_starts_again_by_itself_needs_no_key_that_was_rotated_since(
     monkeypatch.setattr(os, "getpid", lambda: 0)
     with pytest.raises(BadRequest, match="key"):
         unsealed(values, print)
+
+
+def test_a_node_that_starts_again_by_itself_refuses_a_plain_copy(sealed, monkeypatch):
+    """Somebody may have put the copy into the file of settings, for the next start."""
+
+    def refuse(*args):
+        raise OSError(errno.ENODATA, "no policy")
+
+    (sealed / "sealed" / "node.json").touch()
+    monkeypatch.setattr(fcntl, "ioctl", refuse)
+    monkeypatch.setattr(os, "environ", dict(os.environ))
+    monkeypatch.setattr(os, "execv", lambda *args: None)
+    start_again()
+    with pytest.raises(BadRequest, match="not encrypted, probably because they were copied"):
+        unsealed({"data_dir": str(sealed), "key": KEY}, print)
