@@ -16,6 +16,7 @@ from quoit.cli.config import WORKER, ServeConfig
 from quoit.cli.every_node import ask_each, places
 from quoit.cli.shared import FAILED, OK, UNHEALTHY, USAGE, fail, new_app, print_json, run_app
 from quoit.runtime import sealed_directory
+from quoit.runtime.disk import survived
 from quoit.runtime.paths import expanded
 from quoit.runtime.process import is_started_again
 
@@ -99,7 +100,7 @@ def rotate(
         fail(USAGE, "USAGE", str(error), as_json=json)
     except (QuoitError, OSError) as error:
         hint = "keep both keys until this command has succeeded"
-        fail(FAILED, "NOT_ROTATED", str(error), hint, as_json=json)
+        fail(FAILED, "NOT_ROTATED", survived(error), hint, as_json=json)
     if json:
         print_json("KeyRotation", {"directory": data_dir, "old_key_works": keep_old})
     elif advice := sealed_directory.advice_for_copy(Path(expanded(data_dir))):

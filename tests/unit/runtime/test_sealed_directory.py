@@ -380,3 +380,15 @@ def test_a_node_that_starts_again_by_itself_refuses_a_plain_copy(sealed, monkeyp
     start_again()
     with pytest.raises(BadRequest, match="not encrypted, probably because they were copied"):
         unsealed({"data_dir": str(sealed), "key": KEY}, print)
+
+
+@pytest.mark.parametrize("code", [errno.ENOSPC, errno.EIO])
+def test_a_failed_rotation_does_not_ask_to_restart_the_node(sealed, monkeypatch, capsys, code):
+    def refuse(*args):
+        raise OSError(code, os.strerror(code))
+
+    monkeypatch.setattr(os, "pwrite", refuse)
+    keys = ["--key-command", f"echo {KEY}", "--new-key-command", f"echo new{KEY}"]
+    assert main(["rotate", "--data-dir", str(sealed), *keys]) == 1
+    said = capsys.readouterr().err
+    assert "writing key.json.new" in said and "the node" not in said
