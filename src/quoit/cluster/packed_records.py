@@ -12,6 +12,10 @@ import msgspec
 
 __all__ = ["PackedRecords"]
 
+_SPARE = 1
+"""Unused bytes before the first record. A bytearray that loses its very first bytes keeps their memory, and
+goes on at its end until it has to move. With this byte, it closes the gap at once and stays in its place."""
+
 
 class _Timed(Protocol):
     @property
@@ -30,7 +34,7 @@ class PackedRecords(Generic[R]):
 
     def __init__(self, kind: type[R], records: Iterable[R] = ()) -> None:
         self._decode = msgspec.msgpack.Decoder(kind).decode
-        self._data = bytearray()
+        self._data = bytearray(_SPARE)
         self._sizes = array("I")
         self.times = array("d")
         for record in records:
@@ -39,7 +43,7 @@ class PackedRecords(Generic[R]):
     @property
     def size(self) -> int:
         """The bytes of all records."""
-        return len(self._data)
+        return len(self._data) - _SPARE
 
     def __len__(self) -> int:
         return len(self._sizes)
@@ -51,7 +55,7 @@ class PackedRecords(Generic[R]):
         del self._data[self._span(place)], self._sizes[place], self.times[place]
 
     def __iter__(self) -> Iterator[R]:
-        start = 0
+        start = _SPARE
         for size in self._sizes:
             yield self._decode(self._data[start : start + size])
             start += size
@@ -77,5 +81,5 @@ class PackedRecords(Generic[R]):
     def _start(self, place: int) -> int:
         """Counts from the nearer end, because nearly all changes happen at the ends."""
         if place < len(self) // 2:
-            return sum(self._sizes[:place])
+            return _SPARE + sum(self._sizes[:place])
         return len(self._data) - sum(self._sizes[place:])

@@ -7,6 +7,7 @@ nodes that join or leave do not change the order of the others. Positions are BL
 `hash()` differs between processes.
 """
 
+from array import array
 from bisect import bisect_left
 from collections.abc import Iterator, Sequence
 from functools import lru_cache
@@ -46,10 +47,10 @@ def position(text: str) -> int:
 
 # Nobody plans only once: each step of a change computes the ring of nearly the same nodes again.
 @lru_cache(maxsize=128)
-def _positions(name: str, weight: float) -> tuple[int, ...]:
-    """The positions of a node's tokens."""
+def _positions(name: str, weight: float) -> Sequence[int]:
+    """The positions of a node's tokens. They are packed, because those of removed nodes stay in the cache."""
     count = max(1, round(TOKENS_PER_WEIGHT * weight))
-    return tuple(position(f"{name}/{number}") for number in range(count))
+    return array("Q", [position(f"{name}/{number}") for number in range(count)])
 
 
 class Ring:

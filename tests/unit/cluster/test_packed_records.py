@@ -3,6 +3,7 @@
 import gc
 import random
 import sys
+import tracemalloc
 
 import msgspec
 import pytest
@@ -46,3 +47,17 @@ def test_the_chronicle_keeps_no_object_for_each_record():
         chronicle.add(Event(t, "note", "info", f"note {number}"))
     assert sys.getallocatedblocks() - before < 2000
     assert len(list(chronicle.events())) == 2000
+
+
+def test_a_full_buffer_stays_in_its_place_while_new_records_displace_old_ones():
+    """Otherwise it creeps through new memory, and leaves a hole of its own size whenever it has to move."""
+    packed = PackedRecords(Scene, [Scene(1.0, bytes(1000), b"")] * 101)
+    del packed[0]
+    tracemalloc.start()
+    try:
+        for _ in range(100):
+            packed.insert(len(packed), Scene(1.0, bytes(1000), b""))
+            del packed[0]
+        assert tracemalloc.get_traced_memory()[1] < packed.size // 4
+    finally:
+        tracemalloc.stop()

@@ -1,5 +1,7 @@
 """The ring: order of preference, tokens by weight, what is refused."""
 
+import gc
+import sys
 from collections import Counter
 
 import pytest
@@ -63,3 +65,11 @@ def test_a_weight_out_of_range_is_refused(weight):
 def test_an_id_twice_is_refused():
     with pytest.raises(InvariantViolated, match="unique"):
         Ring([NodeInfo(1, "a"), NodeInfo(2, "b"), NodeInfo(1, "c")])
+
+
+def test_former_nodes_leave_no_object_for_each_token():
+    gc.collect()
+    before = sys.getallocatedblocks()
+    for number in range(20):
+        Ring([NodeInfo(1, f"former{number}")])
+    assert sys.getallocatedblocks() - before < 1000
