@@ -170,3 +170,32 @@ def test_a_command_that_fits_alone_also_fits_before_another_one(command, form):
         shard.run([parsed(command, "key", one)])
     replies = shard.run([parsed(command, "key", *members), parsed("EXISTS", "key")])
     assert replies == [b":1\r\n", b":1\r\n"]
+
+
+@pytest.mark.parametrize(
+    ("lines", "change"),
+    [
+        (["HSET {key} data {large} user 1"], "HSET {key} seen 1"),
+        (["RPUSH {key} first {large}"], "RPUSH {key} last"),
+        # This leaves the large value in the record.
+        (["RPUSH {key} first {large} last", "LPOP {key}", "RPOP {key}"], "RPUSH {key} last"),
+    ],
+)
+def test_a_batch_does_not_collect_more_large_values_than_it_can_write(lines, change, monkeypatch):
+    """Each small change writes its large neighbour again. A thousand of them could take a gigabyte."""
+
+    def parsed(line, number):
+        words = line.format(key=number, large="x" * 70_000).encode().split()
+        return Item(None, 0, find(words[0]), words, 0, 2)
+
+    shard, keys = Shard(250_000), range(20)
+    for number in keys:
+        for line in lines:
+            shard.run([parsed(line, number)])
+    held, write_held = [], View.write_held
+    monkeypatch.setattr(
+        View, "write_held", lambda view: held.append(len(view.held)) or write_held(view)
+    )
+    replies = shard.run([parsed(change, number) for number in keys])
+    assert all(reply.startswith(b":") for reply in replies)
+    assert max(held, default=0) <= 3
