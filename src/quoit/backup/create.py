@@ -339,14 +339,15 @@ class _Run:
 
     # Logs
 
-    def follow_all(self, moment: int) -> None:
-        """Copy all logs until they have passed the moment, or as far as they go."""
+    def follow_all(self, moment: int, *, marks: bool = True) -> None:
+        """Copy all logs until they have passed the moment, or as far as they go. With `marks`, a shard that
+        has not reached the moment is asked to write an entry."""
         followed: dict[int, int] = {}
         while waiting := [one for one in self._goals(moment) if one not in followed.items()]:
             for shard, goal in waiting:
                 followed[shard] = goal
                 try:
-                    self._follow(shard, goal)
+                    self._follow(shard, goal, marks=marks)
                 except Gone:
                     del self.tips[shard]
                 if not self.bases:
@@ -358,7 +359,7 @@ class _Run:
         taken = {giver for tip in self.tips.values() for giver in tip.position.taken}
         return [(shard, 0 if shard in taken else moment) for shard in self.tips]
 
-    def _follow(self, shard: int, moment: int) -> None:
+    def _follow(self, shard: int, moment: int, *, marks: bool) -> None:
         """Copy the log until it has passed the moment; with 0, until its present end."""
         end_s = time.monotonic() + self.source.wait_s
         start = self.tips[shard].position
@@ -380,7 +381,7 @@ class _Run:
                     start, entries, size = at, [], 0
                 if part.more:
                     end_s = time.monotonic() + self.source.wait_s
-                elif at.moment >= moment or at.given is not None:
+                elif not marks or at.moment >= moment or at.given is not None:
                     break
                 else:
                     if marked:
@@ -448,6 +449,11 @@ class _Run:
         caught_up_s = time.monotonic()
         for number, head in enumerate(heads):
             shard = head.position.shard
+            if number and time.monotonic() > caught_up_s + _CATCH_UP_S:
+                # A log can grow faster than it is copied, so only a fixed moment ends this.
+                with suppress(Gone):
+                    self.follow_all(self.source.mark(shard).position.moment, marks=False)
+                    caught_up_s = time.monotonic()
             if shard in self.tips:
                 continue
             self.bases[shard] += 1
@@ -461,9 +467,6 @@ class _Run:
                 self.pieces.append(base)
                 self.tips[shard] = Tip(base.start)
                 self._know(base.start, base.moment, base.moment)
-            if time.monotonic() > caught_up_s + _CATCH_UP_S:
-                self.follow_all(0)
-                caught_up_s = time.monotonic()
 
     def _left_base(self, head: Head) -> Piece | None:
         """A base that an interrupted run has left, if it is whole and the log still continues it."""
