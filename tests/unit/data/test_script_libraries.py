@@ -1,6 +1,7 @@
 """The libraries of scripts answer as those of Redis 7.0 do, also to unusual arguments."""
 
 import pytest
+from tests.known_limits import beyond
 from tests.unit.data.conftest import Shard
 
 from quoit.data.commands import scripting
@@ -96,8 +97,12 @@ def test_gsub_drops_the_fraction_of_its_limit(length: int) -> None:
     assert text_of(f"return select(2, ('ab'):rep({length}):gsub('a.-b', '', 1.5))") == "1"
 
 
+@pytest.mark.parametrize(
+    ("size", "parts"),
+    [(990, 1000), beyond("a larger first copy would leave more garbage", 11_000, 200)],
+)
 def test_splitting_a_long_string_does_not_copy_it_for_each_part(
-    monkeypatch: pytest.MonkeyPatch,
+    monkeypatch: pytest.MonkeyPatch, size: int, parts: int
 ) -> None:
     copied, locate = [], interpreter.locate
 
@@ -106,15 +111,15 @@ def test_splitting_a_long_string_does_not_copy_it_for_each_part(
         return locate(text, part, position)
 
     monkeypatch.setattr(interpreter, "locate", counted)
-    source = """
-        local text, count, at = (('x'):rep(990) .. '--boundary--'):rep(1000), 0, 1
+    source = f"""
+        local text, count, at = (('x'):rep({size}) .. '--boundary--'):rep({parts}), 0, 1
         while true do
           local _, last = text:find('--boundary--', at, true)
           if not last then return count end
           count, at = count + 1, last + 1
         end"""
-    assert text_of(source) == "1000"
-    assert sum(copied) < 20_000_000
+    assert text_of(source) == str(parts)
+    assert sum(copied) < 20 * size * parts
 
 
 @pytest.mark.parametrize("before", [0, 9_988, 9_989, 10_000, 50_000])
