@@ -350,12 +350,13 @@ class ClusterRecord(Service):
     def connection(self, peer: int, connected: bool, now_us: int) -> None:
         """A node that is new or was away must know the users before it can forward a command to this one.
         One that was taken back must know that before it finds its removal in the log, or it would stop. A
-        busy leader announces nothing, so its peers would not learn that the last user was deleted."""
+        busy leader announces nothing, so its peers would not learn that the last user was deleted. A
+        joining node must know the level before it hears of the shards' leaders, because it is ready then."""
         node = self.state.node(peer)
-        returns = self.is_heard and node is not None and node.state == DEAD
+        comes = self.is_heard and node is not None and node.state in (JOINING, DEAD)
         if connected and self.state.users:
             self._send_copy(peer)
-        elif connected and (returns or self._may_be_replaced(now_us)):
+        elif connected and (comes or self._may_be_replaced(now_us)):
             # This node may be cut off, so the peer must not conclude that there are no users.
             copy = RecordMessage(encode_cluster(self.state), from_file=True)
             self.links.send(peer, self.number, copy)

@@ -5,6 +5,7 @@ import pytest
 from quoit.base.slots import META_SHARD
 from quoit.cluster.changes import Join, SetState
 from quoit.cluster.state import DEAD, REMOVED, NodeRecord
+from quoit.gateways.admin.health import readiness
 from quoit.node.config import PeerAddress
 from quoit.wire.handshake import PROTOCOL
 from tests.unit.cluster.site import Site
@@ -166,3 +167,19 @@ def test_a_new_node_uses_the_level_as_soon_as_it_is_sealed():
     assert (new.commands.level, new.levels.wanted) == (PROTOCOL - 1, PROTOCOL)
     new.levels.was_sealed(PROTOCOL)
     assert new.commands.level == PROTOCOL
+
+
+def test_a_new_node_has_the_level_by_the_time_it_is_ready(monkeypatch):
+    """The leaders announce themselves as soon as it connects, but it is taken in only at a later check."""
+    site, new = newcomer(PROTOCOL)
+    on_frame, levels = new.node.on_frame, set()
+
+    def look_after_each_frame(peer, payload):
+        on_frame(peer, payload)
+        if all(readiness(new.status(), False).values()):
+            levels.add(new.commands.level)
+
+    monkeypatch.setattr(new.node, "on_frame", look_after_each_frame)
+    site.wait(1)
+    assert levels == {PROTOCOL}
+    assert new.cluster.is_heard
