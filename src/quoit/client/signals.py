@@ -122,6 +122,12 @@ def _can_set_handlers() -> bool:
     return True
 
 
+def _is_main_thread_of_eventlet() -> bool:
+    """Whether the caller is one of Eventlet's greenlets in the main thread. Its `get_ident` names the
+    greenlet, while `threading.main_thread` still has the ident of the thread."""
+    return get_ident.__module__.startswith("eventlet.") and _can_set_handlers()
+
+
 _handlers = _Handlers()
 
 
@@ -129,7 +135,7 @@ def uninterrupted(function: Callable[..., object], *arguments: object) -> None:
     """Call `function`, and let the program's signal handlers wait until it returns. Only a second Ctrl-C does
     not wait."""
     handlers = _handlers
-    if handlers.holds or get_ident() != handlers.main_thread:
+    if handlers.holds or not (get_ident() == handlers.main_thread or _is_main_thread_of_eventlet()):
         function(*arguments)
         return
     seen = [*map(_signal.getsignal, _NUMBERS)]
