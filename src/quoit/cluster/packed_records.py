@@ -14,7 +14,10 @@ __all__ = ["PackedRecords"]
 
 _SPARE = 1
 """Unused bytes before the first record. A bytearray that loses its very first bytes keeps their memory, and
-goes on at its end until it has to move. With this byte, it closes the gap at once and stays in its place."""
+goes on at its end until it has to move. With this byte, it closes the gap and stays in its place."""
+_GAP_DIVISOR = 64
+"""The gap that the oldest records leave may grow to this part of the others. Closing it moves all of them,
+and a start displaces thousands of records in a row."""
 
 
 class _Timed(Protocol):
@@ -30,11 +33,13 @@ class PackedRecords(Generic[R]):
 
     times   the `t` of each record, for searches that decode nothing; read only
     _sizes  the bytes of each record in `_data`
+    _first  where the first record begins in `_data`; Invariant: at least _SPARE
     """
 
     def __init__(self, kind: type[R], records: Iterable[R] = ()) -> None:
         self._decode = msgspec.msgpack.Decoder(kind).decode
         self._data = bytearray(_SPARE)
+        self._first = _SPARE
         self._sizes = array("I")
         self.times = array("d")
         for record in records:
@@ -43,7 +48,7 @@ class PackedRecords(Generic[R]):
     @property
     def size(self) -> int:
         """The bytes of all records."""
-        return len(self._data) - _SPARE
+        return len(self._data) - self._first
 
     def __len__(self) -> int:
         return len(self._sizes)
@@ -52,10 +57,18 @@ class PackedRecords(Generic[R]):
         return self._decode(self._data[self._span(place)])
 
     def __delitem__(self, place: int) -> None:
-        del self._data[self._span(place)], self._sizes[place], self.times[place]
+        span = self._span(place)
+        del self._sizes[place], self.times[place]
+        if span.start == self._first:
+            self._first = span.stop
+        else:
+            del self._data[span]
+        if self._first > _SPARE + self.size // _GAP_DIVISOR:
+            del self._data[_SPARE : self._first]
+            self._first = _SPARE
 
     def __iter__(self) -> Iterator[R]:
-        start = _SPARE
+        start = self._first
         for size in self._sizes:
             yield self._decode(self._data[start : start + size])
             start += size
@@ -81,5 +94,5 @@ class PackedRecords(Generic[R]):
     def _start(self, place: int) -> int:
         """Counts from the nearer end, because nearly all changes happen at the ends."""
         if place < len(self) // 2:
-            return _SPARE + sum(self._sizes[:place])
+            return self._first + sum(self._sizes[:place])
         return len(self._data) - sum(self._sizes[place:])

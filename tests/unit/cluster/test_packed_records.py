@@ -61,3 +61,24 @@ def test_a_full_buffer_stays_in_its_place_while_new_records_displace_old_ones():
         assert tracemalloc.get_traced_memory()[1] < packed.size // 4
     finally:
         tracemalloc.stop()
+
+
+def test_displacing_the_oldest_record_seldom_moves_all_others():
+    """A start reads up to twice as many records as the chronicle keeps, which would take seconds."""
+    moves = []
+
+    class Watched(bytearray):
+        def __delitem__(self, span):
+            moves.append(span)
+            super().__delitem__(span)
+
+    model = [Scene(float(t), b"frame %d" % t, b"") for t in range(4000)]
+    packed = PackedRecords(Scene, model[:2000])
+    packed._data = Watched(packed._data)
+    for number, scene in enumerate(model[2000:], 1):
+        packed.insert(len(packed), scene)
+        del packed[0]
+        assert (packed[0], packed[1]) == (model[number], model[number + 1])
+    assert 0 < len(moves) < 100
+    assert list(packed) == model[2000:]
+    assert packed.size == sum(len(msgspec.msgpack.encode(scene)) for scene in model[2000:])
