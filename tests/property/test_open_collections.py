@@ -199,3 +199,24 @@ def test_a_batch_does_not_collect_more_large_values_than_it_can_write(lines, cha
     replies = shard.run([parsed(change, number) for number in keys])
     assert all(reply.startswith(b":") for reply in replies)
     assert max(held, default=0) <= 3
+
+
+@pytest.mark.parametrize("value_bytes", [300, 10_000])
+def test_a_batch_does_not_collect_more_ordinary_pages_than_it_can_write(value_bytes, monkeypatch):
+    """No page is large, but each command changes many of them with short arguments."""
+
+    def hset(key, names, value):
+        words = [b"HSET", b"%d" % key, *[word for name in names for word in (b"%d" % name, value)]]
+        return Item(None, 0, find(b"HSET"), words, 0, 2)
+
+    shard, keys, names = Shard(500_000), range(20), range(200_000 // value_bytes)
+    for key in keys:
+        shard.run([hset(key, names, bytes(value_bytes))])
+    held, write_held = [], View.write_held
+    monkeypatch.setattr(
+        View, "write_held", lambda view: held.append(len(view.held)) or write_held(view)
+    )
+    added = range(1_000, 1_000 + 2 * len(names))
+    replies = shard.run([hset(key, added, b"") for key in keys])
+    assert replies == [b":%d\r\n" % len(added)] * len(keys)
+    assert max(held, default=0) <= 5

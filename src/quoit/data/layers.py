@@ -105,7 +105,7 @@ class Layers:
     _firsts    engine key -> its first item in the undo log, for the commands of a script that have succeeded
     _bytes     upper bound of the encoded size of the effects so far, and of what the scripts of this batch or
                read have published; Invariant: <= bytes_max
-    _large_bytes  the size of the large records and pages that were read since the last `reopen`
+    _read_bytes  the size of the pages and large records that were read since the last `reopen`
     _last      the engine key that was read last, and `_last_raw` its record, so that a command which
                reads a key and then writes it reads the engine once
     _transactions  engine key -> intent or decision, None if deleted (shard/intents.py)
@@ -114,8 +114,8 @@ class Layers:
     __slots__ = (
         "_batch", "_below", "_below_deletions", "_bytes", "_clock", "_deleted", "_deltas", "_drops",
         "_engine_get", "_engine_get_many", "_engine_scan", "_expiries", "_expiring", "_first_seq",
-        "_firsts", "_generations", "_large_bytes", "_last", "_last_raw", "_new_pages", "_now_ms", "_order",
-        "_overlay", "_ranges", "_ranges_before", "_seq", "_touched", "_transactions", "_undo", "bytes_max",
+        "_firsts", "_generations", "_last", "_last_raw", "_new_pages", "_now_ms", "_order", "_overlay",
+        "_ranges", "_ranges_before", "_read_bytes", "_seq", "_touched", "_transactions", "_undo", "bytes_max",
         "counts", "deadline", "has_reopened", "held", "left_expired", "may_hold", "saw_expired", "wary",
     )  # fmt: skip
 
@@ -130,7 +130,7 @@ class Layers:
         self._engine_get_many = engine_get_many or partial(map, engine_get)
         self._engine_scan = engine_scan
         self.bytes_max = bytes_max or limits.ENTRY_BYTES_MAX
-        self.wary = self._large_bytes = 0
+        self.wary = self._read_bytes = 0
         self._clock: Callable[[], int] = lambda: 0
         self._reset(0, 0, None, batch=False)
 
@@ -228,7 +228,7 @@ class Layers:
     def reopen(self, db: int, key: bytes, size: int) -> Any:
         """The open collection of a key, or None. Keeps room for `size` more bytes of its changes. Raises
         BatchFull if there is none."""
-        self._large_bytes = 0
+        self._read_bytes = 0
         if not self.held:
             return None
         found, kept = self.held.get((db, key), (None, 0))
@@ -239,12 +239,14 @@ class Layers:
         return found
 
     def hold(self, db: int, key: bytes, collection: "Savable", size: int) -> bool:
-        """Leave a changed collection open, and keep room for `size` bytes unless `reopen` has done so. Large
-        records and pages that the command has read need room, too, because they may stay in memory until they
-        are written again. Returns False if there is not so much room. The changes may be far smaller, so the
-        caller should write them at once."""
+        """Leave a changed collection open, and keep room for `size` bytes unless `reopen` has done so. The
+        pages and large records that the command has read need room, too, because they may stay in memory
+        until they are written again. Returns False if there is not so much room. The changes may be far
+        smaller, so the caller should write them at once."""
         _, kept = self.held.get((db, key), (None, 0))
-        more = self._large_bytes if kept else self._large_bytes + size
+        # Small amounts cannot add up to much, and should not close a collection if the disk is full.
+        read = self._read_bytes if self._read_bytes > LARGE_BYTES else 0
+        more = read if kept else read + size
         if self._bytes + more > self.bytes_max:
             return False
         self._bytes += more
@@ -466,10 +468,12 @@ class Layers:
         raw = self._overlay.get(address, UNTOUCHED) if self._batch else UNTOUCHED
         if raw is UNTOUCHED:
             raw = self._raw_below(address) if self._below else self._engine_get(address)
-        if raw is not None and len(raw) > LARGE_BYTES:
-            self.wary = WARY_COMMANDS
-            self._large_bytes += len(raw)
-            self.spend(len(raw) >> 10)
+        if raw is not None:
+            size = len(raw)
+            self._read_bytes += size
+            if size > LARGE_BYTES:
+                self.wary = WARY_COMMANDS
+                self.spend(size >> 10)
         return raw
 
     def is_excerpt(self, address: bytes) -> bool:

@@ -183,7 +183,7 @@ class View(Layers):
             return None
         if len(raw) > LARGE_BYTES:
             self.wary = WARY_COMMANDS
-            self._large_bytes += len(raw)
+            self._read_bytes += len(raw)
         if raw[0] & EXPIRES:
             if self.now_ms > expiry_of(raw):
                 self._expired(physical)
