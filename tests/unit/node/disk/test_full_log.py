@@ -459,3 +459,16 @@ def test_reads_that_remove_fields_or_lock_keys_need_room_in_the_log(monkeypatch,
     assert not client.ask(*line.split()).startswith(b"-")
     expire_without_room(cluster, monkeypatch)
     assert client.ask(*line.split()).startswith(b"-DISKFULL")
+
+
+@pytest.mark.parametrize("count", [2, beyond("the last page moves into the key's record", 1)])
+def test_a_queue_of_large_jobs_can_be_drained(count):
+    cluster = Cluster(size=1)
+    client = Client(cluster, 1)
+    for _ in range(4):
+        client.ask("RPUSH", "queue", JOB)
+    cluster.pass_s(1)
+    fill(cluster)
+    for _ in range(4 // count):
+        client.ask("LPOP", "queue", str(count))
+    assert client.ask("LLEN", "queue") == b":0\r\n"
