@@ -77,3 +77,22 @@ def test_the_long_names_of_deleted_libraries_are_freed():
     finally:
         tracemalloc.stop()
     assert kept < 1_000_000
+
+
+@pytest.mark.parametrize("body", ["redis.call('PING')", "loadstring('', {})"])
+def test_a_failed_coroutine_that_a_library_keeps_does_not_delay_later_collections(body):
+    shard = Shard()
+    library = (
+        "#!lua name=shop\nlocal thread redis.register_function('f', function() "
+        f"thread = coroutine.create(function() {body} end) coroutine.resume(thread) end)"
+    )
+    assert shard.run("FUNCTION", "LOAD", library) == b"$4\r\nshop\r\n"
+    usual_us, shard.scripts.run_us_max = shard.scripts.run_us_max, 1  # A command takes longer.
+    shard.run("FCALL", "f", 0)
+    shard.scripts.run_us_max = usual_us
+    script = (
+        "local text, kept = 'x', {} for i = 1, 20 do text = text .. text end "
+        "for i = 1, 34 do kept[i] = text .. i end "
+        "for i = 1, 60 do local garbage = text .. 'y' .. i end return 1"
+    )
+    assert shard.run("EVAL", script, 0) == b":1\r\n"

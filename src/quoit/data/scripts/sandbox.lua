@@ -1225,7 +1225,13 @@ local function start(chunk, client_proto)
   if hooks > HOOKS_MAX then
     forget_hooks()
   end
-  traps[1] = traps[1] or newproxy(trap_model)
+  -- A library may keep a coroutine that failed with the trap in a local variable, so each script gets a new trap. The
+  -- old one loses its finalizer, which could otherwise run while Python creates a string.
+  local trap = traps[1]
+  if trap then
+    debug.setmetatable(trap, nil)
+  end
+  traps[1] = newproxy(trap_model)
   seen_kb = collectgarbage('count')
   hook.pause = seen_kb > SMALL_KB and EARLY_LOOK or FIRST_LOOK
   sethook(watch, '', hook.pause)
