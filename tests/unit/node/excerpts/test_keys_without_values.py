@@ -40,6 +40,12 @@ def test_a_transaction_that_needs_values_gets_them(cluster):
     assert client.transact(f"DEL {keys[1]}", f"EXISTS {keys[0]}") == b"*2\r\n:1\r\n:1\r\n"
 
 
+def test_a_script_gets_the_values_of_keys_that_it_only_deletes(cluster):
+    keys = [key_of(cluster, shard) for shard in (0, 1)]
+    reply = Client(cluster, 1).ask("EVAL", "return redis.call('DEL', unpack(KEYS))", "2", *keys)
+    assert reply.startswith(b"-ERR too much")
+
+
 def test_a_key_that_expires_does_not_count(cluster):
     client = Client(cluster, 1)
     keys = [key_of(cluster, shard) for shard in (0, 1)]
