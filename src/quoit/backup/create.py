@@ -446,14 +446,19 @@ class _Run:
     # Bases
 
     def _copy_bases(self, heads: list[Head]) -> None:
-        caught_up_s = time.monotonic()
+        marked_s = paused_until_s = time.monotonic()
         for number, head in enumerate(heads):
             shard = head.position.shard
-            if number and time.monotonic() > caught_up_s + _CATCH_UP_S:
+            if number and (began_s := time.monotonic()) > paused_until_s + _CATCH_UP_S:
                 # A log can grow faster than it is copied, so only a fixed moment ends this.
                 with suppress(Gone):
                     self.follow_all(self.source.mark(shard).position.moment, marks=False)
-                    caught_up_s = time.monotonic()
+                    paused_until_s = time.monotonic()
+                    if (took_s := paused_until_s - began_s) > began_s - marked_s:
+                        # The copy has fallen further behind. If this followed every base, its time would
+                        # multiply with each shard, so the bases now get as much time.
+                        paused_until_s += took_s
+                    marked_s = began_s
             if shard in self.tips:
                 continue
             self.bases[shard] += 1
