@@ -351,9 +351,12 @@ class ClusterRecord(Service):
         """A node that is new or was away must know the users before it can forward a command to this one.
         One that was taken back must know that before it finds its removal in the log, or it would stop. A
         busy leader announces nothing, so its peers would not learn that the last user was deleted. A
-        joining node must know the level before it hears of the shards' leaders, because it is ready then."""
+        joining node must know the level before it hears of the shards' leaders, because it is ready then.
+        Only the record's leader tells it, because a node locks early clients out only at its first copy,
+        and another peer may have missed the password."""
         node = self.state.node(peer)
-        comes = self.is_heard and node is not None and node.state in (JOINING, DEAD)
+        states = (JOINING, DEAD) if self.leads else (DEAD,)
+        comes = self.is_heard and node is not None and node.state in states
         if connected and self.state.users:
             self._send_copy(peer)
         elif connected and (comes or self._may_be_replaced(now_us)):
