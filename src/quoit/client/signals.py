@@ -44,7 +44,7 @@ class _Substitute:
             del waiting[number]
             self.handler(number, frame)
         else:
-            waiting[number] = None
+            waiting[number] = True
 
 
 class _Handlers:
@@ -61,7 +61,7 @@ class _Handlers:
         self.holds = False
         self.seen: list[Any] = []
         self.own: dict[int, _Substitute] = {}
-        self.waiting: dict[int, None] = {}
+        self.waiting: dict[int, bool] = {}
 
     def look(self, seen: list[Any]) -> None:
         """Note the program's handlers, of which some have changed."""
@@ -99,9 +99,10 @@ class _Handlers:
     def run_waiting(self) -> None:
         """Run the program's handlers for the signals that have arrived. All of them run, even if some raise
         exceptions; the last exception continues."""
-        while self.waiting:
-            number = next(iter(self.waiting))
-            del self.waiting[number]
+        for number in list(self.waiting):
+            # The handler of a further signal may have sent a command, which has run the waiting ones.
+            if not self.waiting.pop(number, False):
+                continue
             handler = _signal.getsignal(number)
             try:
                 if callable(handler):
