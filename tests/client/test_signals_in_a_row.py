@@ -1,4 +1,4 @@
-"""A signal arrives while an earlier one, which has waited for a command in memory, is being passed on."""
+"""Two signals arrive shortly after each other, around a command in memory."""
 
 import itertools
 import signal
@@ -13,7 +13,8 @@ from quoit.client.store import Store
 
 @pytest.fixture(autouse=True)
 def usual_handlers():
-    before = {number: signal.getsignal(number) for number in (signal.SIGUSR1, signal.SIGUSR2)}
+    numbers = (signal.SIGTERM, signal.SIGUSR1, signal.SIGUSR2)
+    before = {number: signal.getsignal(number) for number in numbers}
     yield
     for number, handler in before.items():
         signal.signal(number, handler)
@@ -58,3 +59,43 @@ def test_a_write_gets_its_reply_although_the_handler_of_a_second_signal_uses_the
         if place not in sent:
             break
     assert int(other.get("second")) == len(sent) > 0
+
+
+def test_a_signal_waits_for_the_command_of_a_handler_that_runs_while_handlers_are_replaced(
+    quoit_memory,
+):
+    db = quoit.connect(quoit_memory.url)
+    assert db.ping()
+    events, sent = [], []
+
+    def command():
+        signal.raise_signal(signal.SIGUSR1)
+        events.append("command")
+
+    def first(*_):
+        events.append("handler")
+
+    def second(*_):
+        signals.uninterrupted(command)
+        # A handler may also turn a signal off for one of its commands.
+        before = signal.signal(signal.SIGTERM, signal.SIG_IGN)
+        signals.uninterrupted(int)
+        signal.signal(signal.SIGTERM, before)
+
+    signal.signal(signal.SIGTERM, first)
+    signal.signal(signal.SIGUSR1, first)
+    signal.signal(signal.SIGUSR2, second)
+    for place in itertools.count():
+        assert db.ping()  # Noticing new handlers would shift the places.
+        events.clear()
+        sys.setprofile(signal_after_call(place, sent))
+        try:
+            assert db.ping()
+        finally:
+            sys.setprofile(None)
+        if place not in sent:
+            break
+        assert events == ["command", "handler"], place
+        assert signal.getsignal(signal.SIGTERM) is signal.getsignal(signal.SIGUSR1) is first
+        assert signal.getsignal(signal.SIGUSR2) is second
+    assert sent

@@ -51,6 +51,7 @@ class _Handlers:
     """The handlers of this process.
 
     holds    signals have to wait, because the main thread is in `uninterrupted`
+    covers   all substitutes are in place. While they are set or removed, only `holds` is true
     seen     what getsignal returned for _NUMBERS at the last call
     own      signal -> the substitute for the program's handler, for the signals that have one
     waiting  signals that have arrived while `holds` was set (a dict used as an ordered set)
@@ -58,7 +59,7 @@ class _Handlers:
 
     def __init__(self) -> None:
         self.main_thread = threading.main_thread().ident
-        self.holds = False
+        self.holds = self.covers = False
         self.seen: list[Any] = []
         self.own: dict[int, _Substitute] = {}
         self.waiting: dict[int, bool] = {}
@@ -76,25 +77,41 @@ class _Handlers:
         # An exception can come before this. Then the next call looks again.
         self.own, self.seen = own, seen
 
-    def replace(self) -> None:
+    def replace(self, substitutes: dict[int, _Substitute]) -> None:
         """Put the substitutes in the place of the program's handlers."""
-        for number, substitute in self.own.items():
+        for number, substitute in substitutes.items():
             found = _signal.signal(number, substitute)
             if found is not substitute.handler:
                 # The program's handler has run since `look`, and has set another one.
                 substitute.handler = found
                 self.seen = []
 
-    def put_back(self) -> None:
+    def put_back(self, substitutes: dict[int, _Substitute]) -> None:
         """Put the program's handlers back, unless the program has set others meanwhile."""
         try:
-            for number, substitute in self.own.items():
+            for number, substitute in substitutes.items():
                 if _signal.getsignal(number) is substitute:
                     _signal.signal(number, substitute.handler)
         except BaseException:
             # A handler that is back has run and raised this. The others must come back all the same.
-            self.put_back()
+            self.put_back(substitutes)
             raise
+
+    def cover(self, function: Callable[..., object], arguments: tuple[object, ...]) -> None:
+        """Call `function` for a handler that has interrupted `replace` or `put_back`. Only some substitutes
+        are in place then, and the interrupted call expects to find the same ones afterwards."""
+        missing = {
+            number: _Substitute(usual.handler)
+            for number, usual in self.own.items()
+            if _signal.getsignal(number) is usual.handler
+        }
+        try:
+            self.replace(missing)
+            self.covers = True
+            function(*arguments)
+        finally:
+            self.covers = False
+            self.put_back(missing)
 
     def run_waiting(self) -> None:
         """Run the program's handlers for the signals that have arrived. All of them run, even if some raise
@@ -136,19 +153,26 @@ def uninterrupted(function: Callable[..., object], *arguments: object) -> None:
     """Call `function`, and let the program's signal handlers wait until it returns. Only a second Ctrl-C does
     not wait."""
     handlers = _handlers
-    if handlers.holds or not (get_ident() == handlers.main_thread or _is_main_thread_of_eventlet()):
+    if handlers.covers or not (
+        get_ident() == handlers.main_thread or _is_main_thread_of_eventlet()
+    ):
         function(*arguments)
+        return
+    if handlers.holds:
+        handlers.cover(function, arguments)
         return
     seen = [*map(_signal.getsignal, _NUMBERS)]
     if seen != handlers.seen:
         handlers.look(seen)
     try:
         handlers.holds = True
-        handlers.replace()
+        handlers.replace(handlers.own)
+        handlers.covers = True
         function(*arguments)
     finally:
         try:
-            handlers.put_back()
+            handlers.covers = False
+            handlers.put_back(handlers.own)
         finally:
             handlers.holds = False
             if handlers.waiting:
@@ -159,10 +183,10 @@ def _forked() -> None:
     """Put the handlers back in a child process. The main thread of the parent may have been in a command, and
     it does not exist here."""
     handlers = _handlers
-    handlers.holds = False
+    handlers.holds = handlers.covers = False
     handlers.waiting.clear()
     handlers.main_thread = get_ident()
-    handlers.put_back()
+    handlers.put_back(handlers.own)
 
 
 os.register_at_fork(after_in_child=_forked)
