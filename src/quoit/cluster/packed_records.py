@@ -13,11 +13,11 @@ import msgspec
 __all__ = ["PackedRecords"]
 
 _SPARE = 1
-"""Unused bytes before the first record. A bytearray that loses its very first bytes keeps their memory, and
-goes on at its end until it has to move. With this byte, it closes the gap and stays in its place."""
+"""One unused byte stays at the start. If a deletion begins at index 0, a bytearray only skips those bytes,
+and later has to be copied to new memory. After any other deletion, it reuses the same memory."""
 _GAP_DIVISOR = 64
-"""The gap that the oldest records leave may grow to this part of the others. Closing it moves all of them,
-and a start displaces thousands of records in a row."""
+"""The gap that deleted records leave at the start is closed only when it exceeds `size` divided by this.
+Closing it moves all other records, and a starting node deletes thousands in a row."""
 
 
 class _Timed(Protocol):

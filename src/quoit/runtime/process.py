@@ -30,8 +30,8 @@ _SWITCH_INTERVAL_S = 0.0005
 _NEEDED_LATER = ("lupa.lua51", "quoit.paxos.paxos")
 """Modules that a node imports inside functions, so that stores in memory can do without them."""
 _AGAIN = "_QUOIT_STARTED_AGAIN"
-"""This variable has the id of a process that has replaced itself. Releases that do not know it would refuse a
-name that begins like those of settings."""
+"""`start_again` puts the process id into this environment variable. Its name must not begin with `QUOIT_`,
+because older releases would refuse it as an unknown setting."""
 
 _Result = TypeVar("_Result")
 
