@@ -41,6 +41,13 @@ def long(tmp_path: Path) -> NodeOptions:
     return options(tmp_path, engine="rocks", cache_bytes=0)
 
 
+async def wait_for_compaction(log, index: int) -> None:
+    """A log forgets entries only after a flush, which runs in another thread. The next write syncs that."""
+    async with asyncio.timeout(60):
+        while log.compacted_index < index:
+            await asyncio.sleep(0.005)
+
+
 async def fill(node: NodeOptions) -> None:
     driver = Driver(node)
     await driver.start()
@@ -48,6 +55,8 @@ async def fill(node: NodeOptions) -> None:
     for low in range(0, KEYS, 50):
         sent = [client.send("SET", f"k{number}", value(number)) for number in range(low, low + 50)]
         assert set(await asyncio.gather(*sent)) == {OK}
+    if node.node.log_tail_entries < KEYS:
+        await wait_for_compaction(driver.node.replicas[0].core.log, 1)
     await client.ask("RPUSH", "list", *[value(number) for number in range(200)])
     await driver.stop()
 

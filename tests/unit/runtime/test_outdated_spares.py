@@ -16,7 +16,15 @@ from quoit.runtime.quarantine import Quarantine
 from quoit.runtime.spares import SparedEngine, read_copy
 from quoit.storage.room import Room
 from tests.known_limits import beyond
-from tests.unit.runtime.test_damage_alone import KEYS, fill, long, serve, short, value
+from tests.unit.runtime.test_damage_alone import (
+    KEYS,
+    fill,
+    long,
+    serve,
+    short,
+    value,
+    wait_for_compaction,
+)
 from tests.unit.runtime.test_driver import OK, Client, run
 from tests.unit.runtime.test_manifest import records
 from tests.unit.runtime.test_salvage import spoil
@@ -86,8 +94,9 @@ def overwrite(node, *, shortens_log=False):
         if shortens_log:
             log = driver.node.replicas[0].core.log
             written = log.last_index
-            while log.compacted_index < written:
-                await client.ask("SET", "filler", "x" * 5000)
+            # Enough for one flush. Writing until it ends would fill whole segments if the disk is slow.
+            await client.ask("SET", "filler", "x" * node.node.flush_log_bytes)
+            await wait_for_compaction(log, written)
             await client.ask("DEL", "filler")
         await driver.stop()
 
