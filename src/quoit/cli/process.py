@@ -33,7 +33,7 @@ from quoit.gateways.admin.server import serve_admin
 from quoit.gateways.resp.gateway import RespGateway, settings_of_process
 from quoit.runtime.directory import take_over
 from quoit.runtime.driver import REMOVED_HELP, Driver
-from quoit.runtime.memory import started
+from quoit.runtime.memory import share_one_heap, started
 from quoit.runtime.nodes_file import view_of
 from quoit.runtime.options import NodeOptions
 from quoit.runtime.output import Output
@@ -67,6 +67,7 @@ def run_node(
 ) -> int:
     """Run the node until a signal or a failure, and return the exit code. `sockets` are its ports that are
     already open."""
+    share_one_heap()
     output = configure_logging(settings)
     if protection.on_command_line:
         logger.warning(

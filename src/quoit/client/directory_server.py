@@ -28,7 +28,7 @@ from quoit.runtime.directory import DirectoryLock, connected_socket
 from quoit.runtime.disk import PatientDisk
 from quoit.runtime.driver import Driver
 from quoit.runtime.foreign_data import keep_foreign_data
-from quoit.runtime.memory import started
+from quoit.runtime.memory import share_one_heap, started
 from quoit.runtime.nodes_file import config_of, read_view
 from quoit.runtime.options import NodeOptions
 from quoit.runtime.output import Output
@@ -56,6 +56,7 @@ _NO = ("", "0", "false", "no", "off")
 def main(directory: Path, idle_s: float) -> int:
     """Serve the directory until it has had no clients for `idle_s` seconds, and return the exit code. If no
     server can run, write the reason to standard output, which the client that started this process reads."""
+    share_one_heap()
     output = log_to(sys.stderr)
     try:
         lock = _lock(directory)

@@ -3,11 +3,12 @@
 import asyncio
 import contextlib
 import gc
+import os
 from time import thread_time
 
 from quoit.runtime.machine import resident_bytes
 
-__all__ = ["started"]
+__all__ = ["share_one_heap", "started"]
 
 _COLLECT_S = 60.0
 """The shortest time between two full garbage collections."""
@@ -17,14 +18,25 @@ _WAIT_RATIO = 2000
 """After a collection or a return of memory, the node waits this many times its duration before the next."""
 _TRIMMED_BYTES_MAX = 512 * 1024 * 1024
 """A larger process keeps its free memory. Giving it back could block the node long enough for an election."""
+_M_ARENA_MAX = -8
+"""From glibc's malloc.h."""
 
-_malloc_trim = None
-# Some builds of Python lack ctypes, and only glibc has this function.
+_malloc_trim = _mallopt = None
+# Some builds of Python lack ctypes, and only glibc has `malloc_trim`.
 with contextlib.suppress(ImportError, OSError, AttributeError):
     import ctypes
 
     _malloc_trim = ctypes.CDLL(None).malloc_trim
     _malloc_trim.argtypes = [ctypes.c_size_t]
+    _mallopt = ctypes.CDLL(None).mallopt
+
+
+def share_one_heap() -> None:
+    """Call this before the node starts its threads. glibc would give each of them a heap of its own, whose free
+    end `malloc_trim` does not give back. A number of heaps that the operator has chosen stays."""
+    is_chosen = "MALLOC_ARENA_MAX" in os.environ or "arena_max" in os.getenv("GLIBC_TUNABLES", "")
+    if _mallopt is not None and not is_chosen:
+        _mallopt(_M_ARENA_MAX, 1)
 
 
 def started() -> None:

@@ -1,7 +1,10 @@
 """A running node collects its garbage from time to time, and gives free memory back."""
 
 import gc
+import os
 import platform
+import subprocess
+import sys
 import weakref
 
 import pytest
@@ -67,6 +70,38 @@ def test_free_memory_between_living_values_goes_back_to_the_system(loop, monkeyp
     values[:] = values[9::10]
     loop.run(memory._trim)
     assert resident_bytes() < before - 20_000_000
+
+
+THREADS = """
+import threading
+from quoit.runtime import memory
+
+def hold():
+    value = b"x" * 6_000_000
+    together.wait()
+
+memory.share_one_heap()
+bytearray(8_000_000)  # From now on, glibc takes smaller values from its heaps.
+before, together = memory.resident_bytes(), threading.Barrier(4)
+threads = [threading.Thread(target=hold) for _ in range(4)]
+for act in (threading.Thread.start, threading.Thread.join):
+    for thread in threads:
+        act(thread)
+memory._malloc_trim(0)
+print(memory.resident_bytes() - before)
+"""
+
+
+@pytest.mark.slow
+@pytest.mark.skipif(platform.libc_ver()[0] != "glibc", reason="other allocators need no help")
+@pytest.mark.parametrize(
+    "chosen", ["", "MALLOC_ARENA_MAX=8", "GLIBC_TUNABLES=glibc.malloc.arena_max=8"]
+)
+def test_what_threads_have_freed_goes_back_unless_the_operator_wants_several_heaps(chosen):
+    inherited = {"PYTHONPATH": os.getenv("PYTHONPATH", "")}
+    environment = inherited | dict([chosen.split("=", 1)] if chosen else [])
+    kept = int(subprocess.check_output([sys.executable, "-c", THREADS], env=environment))
+    assert (kept > 10_000_000) == bool(chosen)
 
 
 @pytest.mark.parametrize(("took_s", "delay_s"), [(0.001, 60), (0.25, 500)])
