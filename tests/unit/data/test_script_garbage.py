@@ -96,3 +96,21 @@ def test_a_failed_coroutine_that_a_library_keeps_does_not_delay_later_collection
         "for i = 1, 60 do local garbage = text .. 'y' .. i end return 1"
     )
     assert shard.run("EVAL", script, 0) == b":1\r\n"
+
+
+@pytest.mark.parametrize(
+    "before",
+    [
+        "redis.call('PING')",
+        "local thread = coroutine.create(loadstring('loadstring([[]], {})')) coroutine.resume(thread)",
+    ],
+)
+def test_a_call_does_not_delay_the_later_collections_of_its_own_script(before):
+    """The long table gives the script a large stack frame, which keeps what a call has left there."""
+    script = (
+        f"local text, kept = 'x', {{}} for i = 1, 20 do text = text .. text end {before} "
+        "for i = 1, 40 do kept[i] = text .. i end "
+        "for i = 1, 60 do local garbage = text .. 'y' .. i end "
+        f"return #{{{'1, ' * 20}}}"
+    )
+    assert Shard().run("EVAL", script, 0) == b":20\r\n"

@@ -46,6 +46,7 @@ local watch -- the hook
 local SMALL_KB = 512 -- With less memory than this, no instruction takes long.
 local seen_kb = 0 -- the memory in use when the hook last ran, or when the script started
 local hook = {pause = FIRST_LOOK} -- the number of instructions that was then allowed until the next look
+local held -- the trap (see below) while it must not be collected, else nil
 
 -- Return the result of a Python function, or stop the script if it is true. The result may be a long string, of which
 -- the trap (see below) does not tell, because the caller keeps it.
@@ -63,12 +64,14 @@ local function given(value, ...)
       sethook(watch, '', 1)
     end
   end
+  held = nil
   return value, ...
 end
 
 -- Stop the script if its time is over. Called where no hook runs: after errors, because the hook itself fails near the
 -- limit of the stack, and after functions in C or Python that may take long. `count` is a number of instructions.
 local function check(count)
+  held = nil -- A caught error may have ended the function that held the trap.
   if python.late(count or 0) then
     stop()
   end
@@ -79,7 +82,8 @@ end
 -- after each garbage collection, too: that collects the trap, and Lua calls its finalizer.
 --
 -- An error in a finalizer must not reach Python. So functions that call Python and let it create strings keep the trap
--- in a local variable meanwhile.
+-- in `held` until `given` has the result. A local variable would leave the trap on the stack, where a large frame of the
+-- caller or a failed coroutine keeps it alive.
 local traps = setmetatable({}, {__mode = 'v'})
 local trap_model = newproxy(true)
 
@@ -249,8 +253,11 @@ function base.loadstring(source, name)
   elseif python.tangled(source) then
     return nil, 'the source has too many branches'
   end
-  local trap = traps[1]
-  local chunk, problem = compile(given(python.rewritten(source)), name or source)
+  held = traps[1]
+  local safe = given(python.rewritten(source))
+  held = traps[1] -- No finalizer may run during compilation either.
+  local chunk, problem = compile(safe, name or source)
+  held = nil
   if chunk then
     return setfenv(chunk, env)
   elseif is_fatal(problem) then
@@ -414,7 +421,7 @@ local LAST_OPTIONAL = {band = math.huge, bor = math.huge, bxor = math.huge, tohe
 local function call_without(place, name, body, ...)
   local args = {...}
   if place > (LAST_OPTIONAL[name] or 0) then
-    local trap = traps[1]
+    held = traps[1]
     local results = {given(body(unpack(args, 1, place - 1)))}
     if results[1] ~= nil then
       return results
@@ -439,7 +446,7 @@ local function imported(functions)
         end
       end
       check_size(size)
-      local trap = traps[1]
+      held = traps[1]
       return checked(given(body(...)))
     end
   end
@@ -789,7 +796,7 @@ function redis.pcall(...)
     end
   end
   check_size(size)
-  local trap = traps[1]
+  held = traps[1]
   local value, raw
   owes_reply = true
   if count < MANY then
@@ -849,10 +856,11 @@ function redis.sha1hex(...)
     fail('wrong number of arguments')
   end
   local kind = type((...))
-  local text, trap = (kind == 'string' or kind == 'number') and tostring((...)) or '', traps[1]
+  local text = (kind == 'string' or kind == 'number') and tostring((...)) or ''
   if #text > 1e4 then
     check()
   end
+  held = traps[1]
   return (given(python.sha1hex(text)))
 end
 
@@ -1113,7 +1121,7 @@ local function encode_table(out, value, depth)
   elseif of('ok', 'string') then
     out[head] = line('+', value.ok)
   elseif of('double', 'number') then
-    local trap = traps[1]
+    held = traps[1]
     local text = given(python.number(value.double))
     out[head] = proto == 3 and ',' .. text .. '\r\n' or bulk(text)
   elseif of('big_number', 'string') then
@@ -1225,11 +1233,12 @@ local function start(chunk, client_proto)
   if hooks > HOOKS_MAX then
     forget_hooks()
   end
-  -- A library may keep a coroutine that failed with the trap in a local variable, so each script gets a new trap. The
-  -- old one loses its finalizer, which could otherwise run while Python creates a string.
-  local trap = traps[1]
-  if trap then
-    debug.setmetatable(trap, nil)
+  held = nil
+  -- A coroutine that a library keeps may have the trap in an unused register, so each script gets a new trap. The old
+  -- one loses its finalizer, which could otherwise run while Python creates a string.
+  local old = traps[1]
+  if old then
+    debug.setmetatable(old, nil)
   end
   traps[1] = newproxy(trap_model)
   seen_kb = collectgarbage('count')
