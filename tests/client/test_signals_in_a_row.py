@@ -13,7 +13,7 @@ from quoit.client.store import Store
 
 @pytest.fixture(autouse=True)
 def usual_handlers():
-    numbers = (signal.SIGTERM, signal.SIGUSR1, signal.SIGUSR2)
+    numbers = (signal.SIGTERM, signal.SIGUSR1, signal.SIGUSR2, signal.SIGCHLD)
     before = {number: signal.getsignal(number) for number in numbers}
     yield
     for number, handler in before.items():
@@ -98,4 +98,21 @@ def test_a_signal_waits_for_the_command_of_a_handler_that_runs_while_handlers_ar
         assert events == ["command", "handler"], place
         assert signal.getsignal(signal.SIGTERM) is signal.getsignal(signal.SIGUSR1) is first
         assert signal.getsignal(signal.SIGUSR2) is second
+    assert sent
+
+
+def test_a_handler_that_another_handler_has_set_stays(quoit_memory):
+    db, sent = quoit.connect(quoit_memory.url), []
+    signal.signal(signal.SIGUSR2, lambda *_: signal.signal(signal.SIGCHLD, signal.SIG_DFL))
+    for place in itertools.count():
+        signal.signal(signal.SIGCHLD, print)
+        assert db.ping()  # Noticing new handlers would shift the places.
+        sys.setprofile(signal_after_call(place, sent))
+        try:
+            assert db.ping()
+        finally:
+            sys.setprofile(None)
+        if place not in sent:
+            break
+        assert signal.getsignal(signal.SIGCHLD) is signal.SIG_DFL, place
     assert sent

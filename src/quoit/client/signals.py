@@ -91,7 +91,10 @@ class _Handlers:
         try:
             for number, substitute in substitutes.items():
                 if _signal.getsignal(number) is substitute:
-                    _signal.signal(number, substitute.handler)
+                    found = _signal.signal(number, substitute.handler)
+                    if found is not substitute:
+                        # A handler that is back has run just now, and has set this one.
+                        _signal.signal(number, found)
         except BaseException:
             # A handler that is back has run and raised this. The others must come back all the same.
             self.put_back(substitutes)
