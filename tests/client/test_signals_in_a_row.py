@@ -116,3 +116,31 @@ def test_a_handler_that_another_handler_has_set_stays(quoit_memory):
             break
         assert signal.getsignal(signal.SIGCHLD) is signal.SIG_DFL, place
     assert sent
+
+
+@pytest.mark.parametrize("is_in_command", [False, True])
+def test_a_handler_can_wait_for_another_signal(quoit_memory, is_in_command):
+    """A handler that ends a program may wait until the handler of SIGCHLD has seen its workers end."""
+    db, sent, events = quoit.connect(quoit_memory.url), [], []
+
+    def stop(*_):
+        if is_in_command:
+            signals.uninterrupted(lambda: signal.raise_signal(signal.SIGCHLD))
+        else:
+            signal.raise_signal(signal.SIGCHLD)
+        events.append("stopped")
+
+    signal.signal(signal.SIGUSR2, stop)
+    signal.signal(signal.SIGCHLD, lambda *_: events.append("child"))
+    assert db.ping()
+    for place in itertools.count():
+        events.clear()
+        sys.setprofile(signal_after_call(place, sent))
+        try:
+            assert db.ping()
+        finally:
+            sys.setprofile(None)
+        if place not in sent:
+            break
+        assert events == ["child", "stopped"], place
+    assert sent

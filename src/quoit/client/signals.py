@@ -37,7 +37,10 @@ class _Substitute:
 
     def __call__(self, number: int, frame: FrameType | None) -> None:
         waiting = _handlers.waiting
-        if not _handlers.holds:
+        # Other code runs in `replace` or `put_back` only if it has interrupted them. It may be a handler
+        # that waits for this signal.
+        is_here = frame is not None and frame.f_globals is globals()
+        if not (_handlers.covers or (_handlers.holds and is_here)):
             self.handler(number, frame)
         elif number == _SIGINT and number in waiting:
             # Somebody presses Ctrl-C again, because the command takes too long.
@@ -50,7 +53,7 @@ class _Substitute:
 class _Handlers:
     """The handlers of this process.
 
-    holds    signals have to wait, because the main thread is in `uninterrupted`
+    holds    the main thread is in `uninterrupted`, so signals may have to wait
     covers   all substitutes are in place. While they are set or removed, only `holds` is true
     seen     what getsignal returned for _NUMBERS at the last call
     own      signal -> the substitute for the program's handler, for the signals that have one
@@ -113,8 +116,11 @@ class _Handlers:
             self.covers = True
             function(*arguments)
         finally:
-            self.covers = False
-            self.put_back(missing)
+            try:
+                self.covers = False
+                self.put_back(missing)
+            finally:
+                self.run_waiting()
 
     def run_waiting(self) -> None:
         """Run the program's handlers for the signals that have arrived. All of them run, even if some raise
@@ -124,6 +130,8 @@ class _Handlers:
             if not self.waiting.pop(number, False):
                 continue
             handler = _signal.getsignal(number)
+            if isinstance(handler, _Substitute):
+                handler = handler.handler
             try:
                 if callable(handler):
                     handler(number, sys._getframe())
