@@ -39,6 +39,23 @@ def test_a_write_with_tls_is_sent_again(node, tls_url, monkeypatch, options):
     db.close()
 
 
+def test_a_subscriber_with_tls_subscribes_again(node, tls_url, monkeypatch):
+    monkeypatch.setattr(nodes, "keep_encrypted", lambda sock: None)
+    db = quoit.connect(tls_url, socket_connect_timeout=30)
+    with db, db.pubsub() as subscriber:
+        subscriber.subscribe("news")
+        own = subscriber.connection._sock
+
+        def close_and_read(*args):
+            db.connection_pool.disconnect()
+            return ssl.SSLSocket.read(own, *args)
+
+        own.read = close_and_read
+        assert subscriber.parse_response()
+        assert subscriber.connection._sock is not own
+        assert node.names[-1] == b"SUBSCRIBE"
+
+
 class _GreenSocket:
     """Eventlet's plain socket, which wraps a real one."""
 

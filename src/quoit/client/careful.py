@@ -76,8 +76,10 @@ __all__ = [
     "sync_retry",
 ]
 
-_READ_AFTER_CLOSE = ("I/O operation on closed file", "Read on closed or unwrapped SSL socket")
-"""How a parser's buffer, and the TLS sockets of gevent and Eventlet, say that they were closed."""
+_CLOSED_BUFFER = "I/O operation on closed file"
+"""How a parser's buffer says that it was closed."""
+_CLOSED_TLS = "Read on closed or unwrapped SSL socket"
+"""The same for the TLS sockets of gevent and Eventlet."""
 
 
 def _is_of_closed_socket(error: Exception) -> bool:
@@ -216,7 +218,9 @@ class Careful(Rule, NewsReader):
         if isinstance(error, OSError):
             return not self.is_connected
         if isinstance(error, ValueError):
-            return self._unread > 0 and str(error).startswith(_READ_AFTER_CLOSE)
+            if str(error).startswith(_CLOSED_TLS):
+                return self._unread != 0  # A subscriber's count is below 0.
+            return self._unread > 0 and str(error).startswith(_CLOSED_BUFFER)
         return _is_of_closed_socket(error)
 
     def should_reconnect(self) -> bool:
