@@ -57,6 +57,8 @@ OWNER_GONE_S = 10.0
 FOUNDERS_S = 3.0
 """How long a new node waits for the others before it says so, and how often it looks."""
 READY_POLL_S = 0.02
+_FIRST_RECORD_MS = 3_000
+"""How long after its start a node that has joined is not ready without the cluster's record."""
 _STOP_SIGNALS = (signal.SIGTERM, signal.SIGINT)
 
 logger = structlog.get_logger("quoit")
@@ -321,7 +323,12 @@ class _Process:
             )
 
     def _serves_data(self) -> bool:
-        status = self.driver.member.status()
+        member = self.driver.member
+        status, founders = member.status(), member.config.founders
+        has_joined = bool(founders) and status.node_id not in founders
+        # The record brings the cluster's level, and its leader may connect later than those of the shards.
+        if has_joined and not member.cluster.state.nodes and status.uptime_ms < _FIRST_RECORD_MS:
+            return False
         checks = readiness(status, False)
         # systemd stops a node that does not become ready in time. A node that restarts while the cluster's
         # record has no leader can still serve clients, so it must not wait for that leader.
