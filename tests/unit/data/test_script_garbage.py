@@ -114,3 +114,14 @@ def test_a_call_does_not_delay_the_later_collections_of_its_own_script(before):
         f"return #{{{'1, ' * 20}}}"
     )
     assert Shard().run("EVAL", script, 0) == b":20\r\n"
+
+
+def test_a_collection_while_a_library_is_compiled_does_not_delay_the_later_ones():
+    names = ", ".join(f"'name number {number}'" for number in range(3000))
+    library = (
+        f"#!lua name=shop\nredis.register_function('names', function() return {{{names}}} end) "
+        "local text, kept = 'x', {} for i = 1, 20 do text = text .. text end "
+        "for i = 1, 40 do kept[i] = text .. i end "
+        "for i = 1, 60 do local garbage = text .. 'y' .. i end"
+    )
+    assert Shard().run("FUNCTION", "LOAD", library) == b"$4\r\nshop\r\n"

@@ -1280,7 +1280,9 @@ local loaded = {}
 -- Run the source of a library, which registers its functions. Returns an error message or nil.
 local function load_library(digest, source)
   start('@user_function', 2)
+  held = traps[1] -- Without `env`, its finalizer would not ask the hook for a new one.
   local chunk, problem = compile(source, '@user_function')
+  held = nil
   problem = problem and 'Error compiling function: ' .. problem
   if chunk then
     env, loading = globals({}), {}
