@@ -207,6 +207,29 @@ def _may_follow(last: Entry, entry: Entry) -> bool:
     return True
 
 
+class _CatchUps:
+    """Decides when a run that copies bases reads the logs of the finished ones.
+
+    began_s   when the last catch-up began. The next one copies what was written since then
+    paused_s  the end of that catch-up, or of the pause behind it
+    """
+
+    def __init__(self, now_s: float) -> None:
+        self.began_s = self.paused_s = now_s
+
+    def is_due(self, now_s: float) -> bool:
+        """Whether the logs should be read before the next base."""
+        return now_s > self.paused_s + _CATCH_UP_S
+
+    def done(self, began_s: float, now_s: float) -> None:
+        """Note a catch-up that has just ended."""
+        took_s, written_s = now_s - began_s, began_s - self.began_s
+        # If it took longer than the writes that it copied, its time would multiply with each shard. So the
+        # bases then get as much time.
+        self.paused_s = now_s + took_s if took_s > written_s else now_s
+        self.began_s = began_s
+
+
 class _Run:
     """The making of one backup.
 
@@ -446,19 +469,14 @@ class _Run:
     # Bases
 
     def _copy_bases(self, heads: list[Head]) -> None:
-        marked_s = paused_until_s = time.monotonic()
+        catch_ups = _CatchUps(time.monotonic())
         for number, head in enumerate(heads):
             shard = head.position.shard
-            if number and (began_s := time.monotonic()) > paused_until_s + _CATCH_UP_S:
+            if number and catch_ups.is_due(began_s := time.monotonic()):
                 # A log can grow faster than it is copied, so only a fixed moment ends this.
                 with suppress(Gone):
                     self.follow_all(self.source.mark(shard).position.moment, marks=False)
-                    paused_until_s = time.monotonic()
-                    if (took_s := paused_until_s - began_s) > began_s - marked_s:
-                        # The copy has fallen further behind. If this followed every base, its time would
-                        # multiply with each shard, so the bases now get as much time.
-                        paused_until_s += took_s
-                    marked_s = began_s
+                    catch_ups.done(began_s, time.monotonic())
             if shard in self.tips:
                 continue
             self.bases[shard] += 1
