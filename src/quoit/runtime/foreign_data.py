@@ -4,7 +4,8 @@ A file such as `2024.log` makes that folder look like a damaged engine, and a st
 `20240101.blob` as a leftover. So such a folder is renamed at once. Other files stay beside those of the
 engine, and must outlast its deletion after damage (quarantine.py).
 
-Another program's RocksDB database is refused instead, because that program may be using it.
+Another program's RocksDB database is refused instead, because that program may be using it. So is a
+directory in which a new store would mix its files with those of another, as `file:.` beside `file:./data`.
 """
 
 import os
@@ -28,6 +29,7 @@ _LIKE_AN_ENGINE = (
     "data/LOG.old*", "data/spare", "data/MANIFEST-*", "data/IDENTITY", "data/rocksdict-config.json",
     "data/[0-9]*.ldb", "data/METADB-[0-9]*", "data/archive?[0-9]*.log",
 )  # fmt: skip
+_FOLDERS = ("data", "log")
 _MANIFEST = re.compile(r"MANIFEST-\d{6,}")
 _OF_A_NODE = ("node.json", "node.json.copy", "nodes.json", "nodes.json.copy")
 _OF_AN_ENGINE = re.compile(
@@ -38,11 +40,12 @@ _OF_AN_ENGINE = re.compile(
 
 
 def keep_foreign_data(directory: Path, warn: Callable[[str], object]) -> None:
-    """Rename such a folder, and call `warn` to say so. Raises OSError, and BadRequest for the database of
-    another program."""
+    """Rename such a folder, and call `warn` to say so. Raises OSError, and BadRequest for another store or
+    the database of another program."""
     data = directory / "data"
     if _has(directory, _OF_A_NODE):
         return
+    _check_not_nested(directory)
     if matching(data, "CURRENT"):
         if not (_has_run(directory) or _has_shards(data)):
             raise BadRequest(
@@ -52,6 +55,21 @@ def keep_foreign_data(directory: Path, warn: Callable[[str], object]) -> None:
     elif _is_at_risk(directory) and not _has_lost_current(directory):
         kept = _keep(data)
         warn(f"the node needs the name {data}, so that folder is now {kept}")
+
+
+def _check_not_nested(directory: Path) -> None:
+    """Raise BadRequest if a folder of a new node in `directory` is a store, or the other way round."""
+    real = Path(os.path.realpath(directory))
+    others = [directory / name for name in _FOLDERS]
+    if real.name in _FOLDERS:
+        others.append(real.parent)
+    for other in others:
+        # The node need not have the right to list the parent.
+        if any(os.path.exists(other / name) for name in _OF_A_NODE):
+            raise BadRequest(
+                f"a new store in {directory} would mix its files with those of the store {other}, so none "
+                "was created; open that store, or choose another directory"
+            )
 
 
 def _has_run(directory: Path) -> bool:
