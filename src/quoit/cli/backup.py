@@ -408,7 +408,7 @@ def _errors(place: str, as_json: bool) -> Iterator[None]:
     except redis.RedisError as error:
         hint = (
             certificate_advice(error)
-            or "give --url redis://HOST:PORT or --url file:DIRECTORY, or set QUOIT_URL"
+            or "check that the store runs, and that --url or QUOIT_URL is its redis:// or file: address"
         )
         fail(shared.CONNECT, "CANNOT_CONNECT", str(error), hint, as_json=as_json)
     except Unavailable as error:

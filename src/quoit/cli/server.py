@@ -152,7 +152,7 @@ class Server:
                 message = str(error)
             fail(CONNECT, "CANNOT_CONNECT", message,
                  certificate_advice(error)
-                 or "give --url redis://HOST:PORT/DB or set QUOIT_URL; `quoit serve` starts a node",
+                 or "check that a node runs (`quoit serve`), and that --url or QUOIT_URL names it",
                  as_json=self.as_json)  # fmt: skip
 
     def _check_url(self) -> None:
