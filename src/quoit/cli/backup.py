@@ -227,6 +227,7 @@ def flushes(
             print(line)
         if not found:
             print(f"found no flush; the newest backup is as of {local_time(newest)}")
+            print("to find a later one, make one more backup first")
         elif found[-1].before is not None:
             with_key = "" if key is None else ", with the same key"
             print(
