@@ -6,6 +6,7 @@ import re
 import socket
 import ssl
 import sys
+from collections.abc import Sequence
 from contextlib import suppress
 from functools import cache
 from typing import Any
@@ -59,7 +60,7 @@ def connect_url(url: str) -> redis.Redis:
     """A client of the node at `redis://[:PASSWORD@]HOST:PORT/DB`. If the URL has no password, the client
     takes it from the environment. Raises ValueError if the URL is invalid, and PermissionError if the
     password or the authority cannot be read. It uses TLS by the rules of admin_client.py. Of several
-    hosts, it takes the first that accepts a connection. `_usual_port` replaces a missing port."""
+    hosts, it takes the first that answers. `_usual_port` replaces a missing port."""
     url = _LOGIN.sub(lambda login: _REFUSED_BY_URLLIB.sub(lambda one: quote(one[0]), login[0]), url)
     url, verified = _with_tls(_of_one_host(url))
     parts = urlsplit(url)
@@ -92,7 +93,7 @@ def connect_carefully(url: str) -> redis.Redis:
     place = parse(url)
     if place.kind != NODES:
         return Pool.client(url)
-    host, port = next((one for one in place.hosts if _accepts(*one)), place.hosts[0])
+    host, port = _best_of(place.hosts)
     scheme, _, rest = url.partition(":")
     probed, verified = _with_tls(
         f"{scheme}://{f'[{host}]' if ':' in host else host}:{port}?{url.partition('?')[2]}"
@@ -119,13 +120,23 @@ def _of_one_host(url: str) -> str:
     if found is None:
         return url
     if "," in found[2]:
-        hosts = parse(url).hosts
-        host, port = next((one for one in hosts if _accepts(*one)), hosts[0])
+        host, port = _best_of(parse(url).hosts)
     elif (parts := urlsplit(url)).hostname and parts.port is None:
         host, port = parts.hostname, _usual_port(parts.hostname)
     else:
         return url
     return f"{found[1]}{f'[{host}]' if ':' in host else host}:{port}{found[3] or ''}"
+
+
+def _best_of(hosts: Sequence[tuple[str, int]]) -> tuple[str, int]:
+    """The first host that answers, or else the first that accepts a connection, as a frozen node does."""
+    silent = []
+    for one in hosts:
+        if _accepts(*one):
+            if len(hosts) == 1 or _pinged(*one) is not None:
+                return one
+            silent.append(one)
+    return (silent or hosts)[0]
 
 
 @cache
@@ -163,12 +174,19 @@ def _with_tls(url: str) -> tuple[str, bool]:
 
 def _needs_tls(host: str, port: int) -> bool:
     """Ask the node, before a password could go to it without TLS."""
+    return _pinged(host, port) == NEEDS_TLS
+
+
+def _pinged(host: str, port: int) -> bytes | None:
+    """The beginning of the answer to a plain PING. Empty if the host hangs up, and None if it is silent."""
     try:
         with socket.create_connection((host, port), CONNECT_S) as probe:
             probe.sendall(b"*1\r\n$4\r\nPING\r\n")
-            return probe.recv(len(NEEDS_TLS)) == NEEDS_TLS
+            return probe.recv(len(NEEDS_TLS))
+    except ConnectionResetError:
+        return b""
     except OSError:
-        return False
+        return None
 
 
 class _Tls(TlsFiles, redis.SSLConnection):
