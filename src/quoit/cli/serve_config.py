@@ -216,4 +216,5 @@ class ServeConfig(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
     a shard would accept no writes without it. With `workers`, nobody waits."""
     ready_file: Annotated[str, Option(help="Write this file once clients can connect.")] = ""
     """A file that the node writes when every shard has a leader, and removes when it stops. If the path names
-    a device, a pipe or a directory, the node leaves it alone and logs `ready_file_not_written`."""
+    a device, a pipe or a directory, the node leaves it alone and logs `ready_file_not_written`.
+    A node that joins first waits up to three seconds for the cluster's record."""
