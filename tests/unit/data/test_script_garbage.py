@@ -125,3 +125,16 @@ def test_a_collection_while_a_library_is_compiled_does_not_delay_the_later_ones(
         "for i = 1, 60 do local garbage = text .. 'y' .. i end"
     )
     assert Shard().run("FUNCTION", "LOAD", library) == b"$4\r\nshop\r\n"
+
+
+def test_a_collection_just_after_a_library_is_compiled_does_not_delay_the_later_ones():
+    """The compiler collects garbage only at new words, so the numbers leave a collection due."""
+    numbers = ", ".join(map(str, range(5000)))
+    library = (
+        "#!lua name=shop\nlocal ids redis.register_function('ids', function() return ids end) "
+        "local text, kept = 'x', {} for i = 1, 20 do text = text .. text end "
+        "for i = 1, 40 do kept[i] = text .. i end "
+        "for i = 1, 60 do local garbage = text .. 'y' .. i end "
+        f"ids = {{{numbers}}}"
+    )
+    assert Shard().run("FUNCTION", "LOAD", library) == b"$4\r\nshop\r\n"

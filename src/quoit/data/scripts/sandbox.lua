@@ -1279,13 +1279,14 @@ local loaded = {}
 
 -- Run the source of a library, which registers its functions. Returns an error message or nil.
 local function load_library(digest, source)
+  env = globals({}) -- Without it, the trap's finalizer would not ask the hook for a new trap.
   start('@user_function', 2)
-  held = traps[1] -- Without `env`, its finalizer would not ask the hook for a new one.
+  held = traps[1] -- No finalizer may run during compilation.
   local chunk, problem = compile(source, '@user_function')
   held = nil
   problem = problem and 'Error compiling function: ' .. problem
   if chunk then
-    env, loading = globals({}), {}
+    loading = {}
     local ok, value = xpcall(setfenv(chunk, env), located)
     if ok then
       loaded[digest] = {env, loading}
