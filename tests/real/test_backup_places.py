@@ -8,7 +8,7 @@ import subprocess
 import sys
 import tempfile
 import time
-from contextlib import closing, suppress
+from contextlib import closing, nullcontext, suppress
 from datetime import timedelta
 from pathlib import Path
 from unittest.mock import Mock
@@ -715,6 +715,27 @@ def test_an_endpoint_that_sends_web_pages_is_not_called_damaged(backup, s3, monk
     assert backup("ls", "s3://backups")["backups"] == []
     for action in ("create", "verify"):
         assert backup(action, "s3://backups").get("code") == "CANNOT_CONNECT"
+
+
+@pytest.mark.parametrize(
+    "is_page", [False, beyond("obstore takes a web page for the end of a list", True)]
+)
+def test_a_list_in_two_parts_is_whole_or_fails(s3, monkeypatch, is_page):
+    def list_one(request, prefix):
+        is_first = "continuation-token" not in request.path
+        if is_page and not is_first:
+            return send_web_page(request)
+        more = "<NextContinuationToken>b</NextContinuationToken>" if is_first else ""
+        found = (
+            f"<Contents><Key>{prefix}{'a' if is_first else 'b'}</Key><Size>1</Size>"
+            "<LastModified>2027-01-01T00:00:00Z</LastModified></Contents>"
+        )
+        return request.reply(200, f"<ListBucketResult>{found}{more}</ListBucketResult>".encode())
+
+    monkeypatch.setattr(bucket, "_PATIENCE_S", 0)
+    monkeypatch.setattr(s3.RequestHandlerClass, "list", list_one)
+    with suppress(Unreachable) if is_page else nullcontext():
+        assert open_place("s3://backups/shop").ages().keys() == {"a", "b"}
 
 
 def test_a_place_that_becomes_empty_during_a_removal_is_left_alone(tmp_path, backup, monkeypatch):
