@@ -144,3 +144,33 @@ def test_a_handler_can_wait_for_another_signal(quoit_memory, is_in_command):
             break
         assert events == ["child", "stopped"], place
     assert sent
+
+
+@pytest.mark.parametrize("before", [signal.SIG_DFL, print])
+def test_a_signal_waits_for_the_command_of_a_handler_that_has_set_its_handler(quoit_memory, before):
+    """A handler that ends a program may set a time limit for its last commands."""
+    db, sent, events = quoit.connect(quoit_memory.url), [], []
+
+    def command():
+        signal.raise_signal(signal.SIGUSR1)
+        events.append("command")
+
+    def stop(*_):
+        signal.signal(signal.SIGUSR1, lambda *_: events.append("handler"))
+        signals.uninterrupted(command)
+
+    signal.signal(signal.SIGUSR2, stop)
+    for place in itertools.count():
+        signal.signal(signal.SIGUSR1, before)
+        assert db.ping()  # Noticing new handlers would shift the places.
+        events.clear()
+        sys.setprofile(signal_after_call(place, sent))
+        try:
+            assert db.ping()
+        finally:
+            sys.setprofile(None)
+        if place not in sent:
+            break
+        assert events == ["command", "handler"], place
+        assert signal.getsignal(signal.SIGUSR1).__name__ == "<lambda>", place
+    assert sent

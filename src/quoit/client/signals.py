@@ -74,8 +74,7 @@ class _Handlers:
             if isinstance(handler, _Substitute):
                 handler = handler.handler
                 _signal.signal(number, handler)
-            # The one of asyncio does nothing, and setting it again would undo its siginterrupt().
-            if callable(handler) and getattr(handler, "__name__", "") != "_sighandler_noop":
+            if _needs_substitute(handler):
                 own[number] = _Substitute(handler)
         # An exception can come before this. Then the next call looks again.
         self.own, self.seen = own, seen
@@ -105,11 +104,12 @@ class _Handlers:
 
     def cover(self, function: Callable[..., object], arguments: tuple[object, ...]) -> None:
         """Call `function` for a handler that has interrupted `replace` or `put_back`. Only some substitutes
-        are in place then, and the interrupted call expects to find the same ones afterwards."""
+        are in place then, and the interrupted call expects to find the same ones afterwards. The
+        handler may also have set handlers that `own` does not know."""
         missing = {
-            number: _Substitute(usual.handler)
-            for number, usual in self.own.items()
-            if _signal.getsignal(number) is usual.handler
+            number: _Substitute(handler)
+            for number in (_NUMBERS if _can_set_handlers() else ())
+            if _needs_substitute(handler := _signal.getsignal(number))
         }
         try:
             self.replace(missing)
@@ -138,6 +138,13 @@ class _Handlers:
             finally:
                 if self.waiting:
                     self.run_waiting()
+
+
+def _needs_substitute(handler: object) -> bool:
+    """Whether this is a handler of the program. The one of asyncio does nothing, and setting it again would
+    undo its siginterrupt()."""
+    is_noop = getattr(handler, "__name__", "") == "_sighandler_noop"
+    return callable(handler) and not (is_noop or isinstance(handler, _Substitute))
 
 
 def _can_set_handlers() -> bool:
