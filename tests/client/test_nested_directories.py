@@ -1,13 +1,9 @@
 """`file:.` beside `file:./data`: one store would have its files among those of the other."""
 
-import shutil
-
 import pytest
 
 import quoit
-from quoit.base.errors import BadRequest
 from quoit.client.errors import DirectoryUnusable
-from quoit.runtime.foreign_data import keep_foreign_data
 
 pytestmark = pytest.mark.slow
 
@@ -36,18 +32,7 @@ def test_a_new_store_does_not_mix_its_files_with_those_of_another(tmp_path, righ
 def test_a_file_of_the_program_is_not_taken_for_a_store(tmp_path, store, file):
     own = tmp_path / file
     own.parent.mkdir(parents=True)
-    own.write_text('[{"id": 1, "label": "Ada"}]')
+    own.write_text('{"cluster_id": "staging"}')
     with quoit.connect(f"file:{tmp_path / store}") as db:
         assert db.incr("orders") == 1
-    assert own.read_text() == '[{"id": 1, "label": "Ada"}]'
-
-
-def test_any_file_of_a_node_is_enough_to_recognize_its_store(tmp_path):
-    with quoit.connect(f"file:{tmp_path / 'real'}") as db:
-        db.ping()
-        for name in ("node.json", "nodes.json", "node.json.copy", "nodes.json.copy"):
-            shop = tmp_path / f"only-{name}"
-            shop.mkdir()
-            shutil.copy(tmp_path / "real" / name, shop)
-            with pytest.raises(BadRequest, match="would mix its files"):
-                keep_foreign_data(shop / "data", print)
+    assert own.read_text() == '{"cluster_id": "staging"}'

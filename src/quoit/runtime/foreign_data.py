@@ -30,8 +30,6 @@ _LIKE_AN_ENGINE = (
     "data/[0-9]*.ldb", "data/METADB-[0-9]*", "data/archive?[0-9]*.log",
 )  # fmt: skip
 _FOLDERS = ("data", "log")
-_HEAD_BYTES = 64
-"""Both files of a node name its cluster within so many bytes."""
 _MANIFEST = re.compile(r"MANIFEST-\d{6,}")
 _OF_A_NODE = ("node.json", "node.json.copy", "nodes.json", "nodes.json.copy")
 _OF_AN_ENGINE = re.compile(
@@ -66,24 +64,20 @@ def _check_not_nested(directory: Path) -> None:
     if real.name in _FOLDERS:
         others.append(real.parent)
     for other in others:
-        # The node need not have the right to list the parent.
-        if any(_is_of_a_node(other / name) for name in _OF_A_NODE):
+        if _is_store(other):
             raise BadRequest(
                 f"a new store in {directory} would mix its files with those of the store {other}, so none "
                 "was created; open that store, or choose another directory"
             )
 
 
-def _is_of_a_node(file: Path) -> bool:
-    """Whether there is such a file, and a node may have written it. A program may have a nodes.json of its
-    own. A copy counts by its name, so that a store with damaged files is recognized, too."""
-    if not os.path.isfile(file):
-        return False
+def _is_store(other: Path) -> bool:
+    """Whether a node has run in this directory, as far as this one may look into it. A name is no proof,
+    because a program can have a nodes.json of its own."""
     try:
-        with file.open("rb") as opened:
-            return file.suffix == ".copy" or b'"cluster_id"' in opened.read(_HEAD_BYTES)
-    except OSError:
-        return True
+        return any(os.path.exists(other / name) for name in _OF_A_NODE) and _has_run(other)
+    except PermissionError:
+        return False
 
 
 def _has_run(directory: Path) -> bool:
