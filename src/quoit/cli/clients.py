@@ -173,14 +173,17 @@ def _with_tls(url: str) -> tuple[str, bool]:
 
 
 def _needs_tls(host: str, port: int) -> bool:
-    """Ask the node, before a password could go to it without TLS."""
-    return _pinged(host, port) == NEEDS_TLS
+    """Ask the node, before a password could go to it without TLS. A busy node gets as much time for this
+    as for a command."""
+    return _pinged(host, port, is_patient=True) == NEEDS_TLS
 
 
-def _pinged(host: str, port: int) -> bytes | None:
+def _pinged(host: str, port: int, *, is_patient: bool = False) -> bytes | None:
     """The beginning of the answer to a plain PING. Empty if the host hangs up, and None if it is silent."""
     try:
         with socket.create_connection((host, port), CONNECT_S) as probe:
+            if is_patient:
+                probe.settimeout(ANSWER_S)
             probe.sendall(b"*1\r\n$4\r\nPING\r\n")
             return probe.recv(len(NEEDS_TLS))
     except ConnectionResetError:

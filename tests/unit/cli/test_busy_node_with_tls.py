@@ -1,0 +1,48 @@
+"""A command asks a node whether it needs TLS. The silence of a busy node must not count as a no."""
+
+import socket
+
+import pytest
+import redis
+
+from quoit.cli import clients
+from quoit.cli.credentials import Credentials
+from quoit.runtime.tls import NEEDS_TLS
+from tests.known_limits import beyond
+
+
+class BusyNode:
+    """A connection to a node that needs TLS, and says so after `busy_s`."""
+
+    def __init__(self, busy_s, timeout_s):
+        self.busy_s = busy_s
+        self.timeout_s = timeout_s
+
+    def __enter__(self):
+        return self
+
+    def __exit__(self, *_):
+        pass
+
+    def settimeout(self, seconds):
+        self.timeout_s = seconds
+
+    def sendall(self, data):
+        pass
+
+    def recv(self, size):
+        if self.timeout_s < self.busy_s:
+            raise TimeoutError
+        return NEEDS_TLS[:size]
+
+
+@pytest.mark.parametrize("connect", [clients.connect_url, clients.connect_carefully])
+@pytest.mark.parametrize(
+    "busy_s", [0, 3, 7, beyond("a node that stays silent is taken for one without TLS", 9)]
+)
+def test_a_busy_node_that_needs_tls_gets_no_plain_password(connect, busy_s, monkeypatch):
+    monkeypatch.setattr(socket, "create_connection", lambda _, wait_s: BusyNode(busy_s, wait_s))
+    monkeypatch.setattr(clients, "look_here", lambda admin: True)
+    monkeypatch.setattr(clients, "known", Credentials(ca="an authority"))
+    client = connect("redis://:secret@127.0.0.1:7379")
+    assert issubclass(client.connection_pool.connection_class, redis.SSLConnection)
