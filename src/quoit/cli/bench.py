@@ -68,12 +68,16 @@ def _phase(
     last_error = ""
     lock = threading.Lock()
     stop = threading.Event()
-    end = time.monotonic() + seconds
+    starts: list[float] = []
     value = b"x" * size
 
     def work(number: int) -> None:
         nonlocal last_error
         client = connect_url(url)
+        # The time begins only now, because it takes seconds to pass over a frozen node.
+        with lock:
+            starts.append(time.monotonic())
+        end = starts[0] + seconds
         step, done, errors = number * 7919, 0, 0
         mine: list[float] = []
         while time.monotonic() < end and not stop.is_set():
@@ -110,7 +114,7 @@ def _phase(
             thread.join()
     finally:
         stop.set()  # Ctrl-C reaches only this thread.
-    took = time.monotonic() - began
+    took = time.monotonic() - (starts[0] if starts else began)
     points = statistics.quantiles(times, n=100) if len(times) > 1 else [0.0] * 99
     return {
         "command": name, "per_second": counts["done"] / took, "p50_ms": points[49],

@@ -63,3 +63,22 @@ def test_a_run_in_which_no_command_succeeds_has_failed(
     assert bench.main(["--clients", "1", "--seconds", "5", "--url", "unix:///unused"]) == code
     told = capsys.readouterr()
     assert "errors" in told.out and ("no room" in told.err) == bool(code)
+
+
+def test_the_search_for_a_node_is_not_measured(monkeypatch: pytest.MonkeyPatch) -> None:
+    """It takes two seconds to pass over a frozen node."""
+    client, clock = Mock(), Mock(perf_counter=lambda: 0.0)
+    clock.monotonic.return_value = 0.0
+
+    def connect(url: str) -> Any:
+        clock.monotonic.return_value += 2
+        return client
+
+    def execute(raise_on_error: bool) -> list[bool]:
+        clock.monotonic.return_value += 0.25
+        return [True]
+
+    client.pipeline().execute = execute
+    monkeypatch.setattr(bench, "time", clock)
+    monkeypatch.setattr(bench, "connect_url", connect)
+    assert bench._phase("SET", "unused", clients=1, depth=1, seconds=3, size=1)["per_second"] == 4
