@@ -60,15 +60,21 @@ def keep_foreign_data(directory: Path, warn: Callable[[str], object]) -> None:
 def _check_not_nested(directory: Path) -> None:
     """Raise BadRequest if a folder of a new node in `directory` is a store, or the other way round."""
     real = Path(os.path.realpath(directory))
-    others = [directory / name for name in _FOLDERS]
-    if real.name in _FOLDERS:
+    folders = (directory / name for name in _FOLDERS)
+    others = [one for one in folders if _is_store(one) or _has_nodes_below(one)]
+    if real.name in _FOLDERS and _is_store(real.parent):
         others.append(real.parent)
-    for other in others:
-        if _is_store(other):
-            raise BadRequest(
-                f"a new store in {directory} would mix its files with those of the store {other}, so none "
-                "was created; open that store, or choose another directory"
-            )
+    if others:
+        raise BadRequest(
+            f"a new store in {directory} would mix its files with those of the store {others[0]}, so none "
+            "was created; open that store, or choose another directory"
+        )
+
+
+def _has_nodes_below(folder: Path) -> bool:
+    """Whether this is a store with workers or an encrypted one."""
+    workers = matching(folder, "worker-*")
+    return any(map(_is_store, workers)) or os.path.exists(folder / "key.json.copy")
 
 
 def _is_store(other: Path) -> bool:

@@ -4,8 +4,11 @@ from pathlib import Path
 
 import pytest
 
+from quoit.base.errors import BadRequest
 from quoit.cli import process, serve
 from quoit.cli.main import dispatch
+from quoit.runtime.foreign_data import keep_foreign_data
+from quoit.storage.log_format import segment_name
 
 
 def start(directory: Path, names: list[str], monkeypatch: pytest.MonkeyPatch) -> list[str]:
@@ -37,3 +40,22 @@ def test_a_harmless_folder_and_the_engine_of_a_node_stay(
     names: list[str], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     assert start(tmp_path, names, monkeypatch) == names
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "names",
+    [
+        ("workers.json", "worker-2/node.json", f"worker-2/log/{segment_name(1)}"),
+        ("key.json", "key.json.copy"),
+    ],
+    ids=["workers", "encrypted"],
+)
+def test_a_new_engine_stays_out_of_a_store_whose_nodes_have_folders_of_their_own(
+    names: tuple[str, ...], tmp_path: Path
+) -> None:
+    for path in (tmp_path / "data" / name for name in names):
+        path.parent.mkdir(parents=True, exist_ok=True)
+        path.touch()
+    with pytest.raises(BadRequest, match="would mix its files"):
+        keep_foreign_data(tmp_path, pytest.fail)
