@@ -144,7 +144,8 @@ class Leadership(Service):
             self.trace("disk_hangs" if hangs else "disk_answers")
             self.next_check_us = 0
         suspended = hangs or bool(self.founding.missing)
-        if suspended != self.suspended:
+        # A replica may have begun since the last tick, for example as the new half of a split.
+        if suspended or self.suspended:
             self.suspended = suspended
             for replica in self.shards.replicas.values():
                 replica.core.suspended = suspended
