@@ -134,12 +134,14 @@ class Leaders:
         client should learn that nothing was changed before it gives up, which many clients do after 2 s."""
         if shard in self._given_up:
             return True
-        lost_us = self.lost_us.get(shard)
-        config = self._config
-        if lost_us is None or now_us < until_us - config.leader_wait_us + _HOPELESS_WAIT_US:
+        lost_us, replica = self.lost_us.get(shard), self._replicas.get(shard)
+        # A replica that was removed while it knew no leader says nothing about later elections.
+        if lost_us is None or replica is None:
             return False
-        replica = self._replicas.get(shard)
-        voters = replica.core.members.voters if replica is not None else ()
+        config = self._config
+        if now_us < until_us - config.leader_wait_us + _HOPELESS_WAIT_US:
+            return False
+        voters = replica.core.members.voters
         there = sum(node in self._connected or node == config.node_id for node in voters)
         can_elect = there >= quorums(config.quorum, len(voters)).elect if voters else True
         return not can_elect or now_us >= lost_us + config.leader_wait_us

@@ -6,6 +6,7 @@ from quoit.base.slots import slot_of
 from quoit.node.numbering import Claim, Counted
 from tests.unit.node.harness import Client, Cluster
 from tests.unit.node.held_letters import key_in
+from tests.unit.node.members.test_membership import move
 
 OK = b"+OK\r\n"
 DOWN = b"-CLUSTERDOWN shard 0 has no leader; nothing was changed, try again\r\n"
@@ -125,6 +126,30 @@ def test_after_a_long_time_without_a_leader_commands_wait_less():
     late = client.send("INCR", "n")
     cluster.pass_ms(1_600)
     assert client.replies[first] == client.replies[late] == DOWN
+
+
+@pytest.mark.slow
+def test_a_node_whose_replica_was_moved_during_an_outage_waits_the_whole_time_for_a_leader():
+    cluster = Cluster(4, founders=(1, 2, 3))
+    away = cluster.follower()
+    others = [number for number in cluster.nodes if number != away]
+    for number in others:
+        cluster.disconnect(away, number)
+    cluster.pass_s(1)
+    move(cluster, away, 4)
+    for number in others:
+        cluster.connect(away, number)
+    cluster.pass_s(5)
+    assert not cluster.nodes[away].replicas
+    for number in others:
+        cluster.stop(number)
+    client = Client(cluster, away)
+    ticket = client.send("INCR", "n")
+    cluster.pass_s(2)
+    for number in others:
+        cluster.start(number)
+    cluster.pass_s(2)
+    assert client.replies[ticket] == b":1\r\n"
 
 
 @pytest.fixture
