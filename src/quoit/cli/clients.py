@@ -129,14 +129,18 @@ def _of_one_host(url: str) -> str:
 
 
 def _best_of(hosts: Sequence[tuple[str, int]]) -> tuple[str, int]:
-    """The first host that answers, or else the first that accepts a connection, as a frozen node does."""
-    silent = []
+    """The first host that answers. Or else the first that hangs up, which may be a proxy that speaks only TLS
+    or has no node. Or else the first that accepts a connection, as a frozen node does."""
+    hung_up, silent = [], []
     for one in hosts:
         if _accepts(*one):
-            if len(hosts) == 1 or _pinged(*one) is not None:
+            if len(hosts) == 1 or (answer := _pinged(*one)):
                 return one
-            silent.append(one)
-    return (silent or hosts)[0]
+            if answer is None:
+                silent.append(one)
+            else:
+                hung_up.append(one)
+    return (hung_up or silent or hosts)[0]
 
 
 @cache

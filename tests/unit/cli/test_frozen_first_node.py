@@ -56,3 +56,17 @@ def test_a_silent_node_is_better_than_one_that_has_ended(frozen):
     with socket.socket() as ended:
         ended.bind(("127.0.0.1", 0))
         assert chosen(f"127.0.0.1:{ended.getsockname()[1]}", frozen) == frozen
+
+
+def test_a_node_that_answers_is_better_than_a_host_that_hangs_up(frozen):
+    """A tunnel or a proxy accepts connections although the node behind it has ended."""
+    with (
+        socket.create_server(("127.0.0.1", 0)) as tunnel,
+        socket.create_server(("127.0.0.1", 0)) as node,
+        ThreadPoolExecutor() as threads,
+    ):
+        for server, reply in ((tunnel, b""), (node, b"+PONG\r\n")):
+            server.settimeout(20)
+            threads.submit(serve, server, reply)
+        running = f"127.0.0.1:{node.getsockname()[1]}"
+        assert chosen(f"127.0.0.1:{tunnel.getsockname()[1]}", running) == running
