@@ -217,7 +217,7 @@ def _list(view: View, options: list[bytes], context: Context) -> bytes:
         [
             _describe(name, one, code, context.proto)
             for name, one in libraries(view)
-            if glob is None or glob.matches(name)
+            if glob is None or glob.matches(name, view.spend)
         ]
     )
 
