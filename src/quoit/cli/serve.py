@@ -32,7 +32,7 @@ from quoit.cli.shown_settings import shown_settings
 from quoit.cli.worker_settings import check_directory, check_files, check_free, workers_of
 from quoit.runtime.directory import has_only_backups
 from quoit.runtime.disk import Shortage
-from quoit.runtime.foreign_data import keep_foreign_data
+from quoit.runtime.foreign_data import check_not_inside, keep_foreign_data
 from quoit.runtime.output import write_now
 from quoit.runtime.paths import expanded
 from quoit.runtime.ports import Sockets
@@ -91,6 +91,7 @@ def serve(
             named.pop("cluster_port", None)
         _check_supervisor(flags)
         directory = unsealed(named, _warn)
+        check_not_inside(Path(directory.data_dir))
         # The next steps complete the settings from the directory, so its data must stay from here on.
         place = expanded(str(directory.values.get("data_dir", directory.data_dir)))
         had_data = is_used(Path(place))

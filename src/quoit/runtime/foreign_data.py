@@ -22,7 +22,7 @@ from quoit.runtime.former_peers import has_log
 from quoit.runtime.linked_engine import linked_engine
 from quoit.runtime.paths import matching, unused_path
 
-__all__ = ["delete_engine", "keep_foreign_data"]
+__all__ = ["check_not_inside", "delete_engine", "keep_foreign_data"]
 
 _LIKE_AN_ENGINE = (
     "data/[0-9]*.log", "data/*.sst", "data/[0-9]*.blob", "data/[0-9]*.dbtmp", "data/OPTIONS-*", "data/LOG",
@@ -32,6 +32,7 @@ _LIKE_AN_ENGINE = (
 _FOLDERS = ("data", "log")
 _MANIFEST = re.compile(r"MANIFEST-\d{6,}")
 _OF_A_NODE = ("node.json", "node.json.copy", "nodes.json", "nodes.json.copy")
+_OF_A_STORE = (*_OF_A_NODE, "workers.json", "worker-*", "key.json", "key.json.copy")
 _OF_AN_ENGINE = re.compile(
     r"(\d{6,}\.(sst|log|dbtmp)|(MANIFEST|OPTIONS)-\d+|CURRENT|IDENTITY|LOCK|LOG(\.old\.\d+)?"
     r"|rocksdict-config\.json|spare|older|beside|lost\.json(\.copy)?|unreadable-.+\.orig)(\.new|\.dbtmp)?"
@@ -59,16 +60,25 @@ def keep_foreign_data(directory: Path, warn: Callable[[str], object]) -> None:
 
 def _check_not_nested(directory: Path) -> None:
     """Raise BadRequest if a folder of a new node in `directory` is a store, or the other way round."""
+    for folder in (directory / name for name in _FOLDERS):
+        if _is_store(folder) or _has_nodes_below(folder):
+            raise _would_mix(directory, folder)
+    check_not_inside(directory)
+
+
+def check_not_inside(directory: Path) -> None:
+    """Raise BadRequest if `directory` has no store yet, and is a folder of another store's node. That node
+    would set the new store aside with its engine after damage. Raises OSError."""
     real = Path(os.path.realpath(directory))
-    folders = (directory / name for name in _FOLDERS)
-    others = [one for one in folders if _is_store(one) or _has_nodes_below(one)]
-    if real.name in _FOLDERS and _is_store(real.parent):
-        others.append(real.parent)
-    if others:
-        raise BadRequest(
-            f"a new store in {directory} would mix its files with those of the store {others[0]}, so none "
-            "was created; open that store, or choose another directory"
-        )
+    if real.name in _FOLDERS and _is_store(real.parent) and not _has(directory, _OF_A_STORE):
+        raise _would_mix(directory, real.parent)
+
+
+def _would_mix(directory: Path, other: Path) -> BadRequest:
+    return BadRequest(
+        f"a new store in {directory} would mix its files with those of the store {other}, so none "
+        "was created; open that store, or choose another directory"
+    )
 
 
 def _has_nodes_below(folder: Path) -> bool:

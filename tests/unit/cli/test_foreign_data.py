@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from quoit.base.errors import BadRequest
-from quoit.cli import process, serve
+from quoit.cli import process, serve, workers
 from quoit.cli.main import dispatch
 from quoit.runtime.foreign_data import keep_foreign_data
 from quoit.storage.log_format import segment_name
@@ -59,3 +59,37 @@ def test_a_new_engine_stays_out_of_a_store_whose_nodes_have_folders_of_their_own
         path.touch()
     with pytest.raises(BadRequest, match="would mix its files"):
         keep_foreign_data(tmp_path, pytest.fail)
+
+
+def _serve_in_engine(store: Path, flags: list[str], monkeypatch: pytest.MonkeyPatch) -> int:
+    """The exit code of a start in the folder `data` of this store, up to where it would run its nodes."""
+    for path in (store / "node.json", store / "log" / segment_name(1), store / "data" / "CURRENT"):
+        path.parent.mkdir(exist_ok=True)
+        path.touch()
+    monkeypatch.setattr(serve, "open_ports", lambda settings, values: (settings, {}))
+    monkeypatch.setattr(serve, "check_free", lambda machine: None)
+    monkeypatch.setattr(process, "run_node", lambda *_: 0)
+    monkeypatch.setattr(workers, "run_workers", lambda *_: 0)
+    return dispatch(["serve", "--data-dir", str(store / "data"), "--if-empty", "create", *flags])
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("flags", [[], ["--workers", "2"], ["--key-command", "printf %064d 1"]])
+def test_no_store_begins_in_the_engine_of_another(
+    flags: list[str],
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    capsys: pytest.CaptureFixture[str],
+) -> None:
+    assert _serve_in_engine(tmp_path, flags, monkeypatch) != 0
+    assert "would mix its files" in capsys.readouterr().err
+    assert [one.name for one in (tmp_path / "data").iterdir()] == ["CURRENT"]
+
+
+@pytest.mark.slow
+def test_workers_that_are_in_the_engine_of_another_store_already_still_start(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    (tmp_path / "data").mkdir()
+    (tmp_path / "data" / "workers.json").write_text('{"node_id": 1, "workers": 2}')
+    assert _serve_in_engine(tmp_path, ["--workers", "2"], monkeypatch) == 0
