@@ -27,8 +27,7 @@ class Founding(Service):
         # A founder without a replica has nothing to lead, and its log may never contain a term.
         waits = bool(shards.replicas) and not has_begun and config.node_id in founders
         self.missing = [one for one in founders if waits and one != config.node_id]
-        for replica in shards.replicas.values():
-            replica.core.suspended = bool(self.missing)
+        shards.suspend(suspended=bool(self.missing))
 
     def connection(self, peer: int, connected: bool, now_us: int) -> None:
         """A peer that has the data of an older cluster would have refused this connection."""

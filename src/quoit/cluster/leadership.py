@@ -45,7 +45,6 @@ class Leadership(Service):
     """The service that transfers leaderships.
 
     hangs      the disk hangs
-    suspended  this node does not campaign, because the disk hangs or the cluster has not begun
     wanted     shard that this node leads or has led -> its preferred leader, and since when; 0 if it was so
                at the first check
     retries    shard -> when this node may offer it to its preferred leader again, and how long it waited. A
@@ -81,7 +80,6 @@ class Leadership(Service):
         shards.full = room.full
         self.trace = trace
         self.hangs = False
-        self.suspended = bool(founding.missing)
         self.wanted: dict[int, tuple[int, int]] = {}
         self.retries: dict[int, tuple[int, int]] = {}
         self.heirs: frozenset[int] = frozenset()
@@ -144,11 +142,8 @@ class Leadership(Service):
             self.trace("disk_hangs" if hangs else "disk_answers")
             self.next_check_us = 0
         suspended = hangs or bool(self.founding.missing)
-        # A replica may have begun since the last tick, for example as the new half of a split.
-        if suspended or self.suspended:
-            self.suspended = suspended
-            for replica in self.shards.replicas.values():
-                replica.core.suspended = suspended
+        if suspended != self.shards.suspended:
+            self.shards.suspend(suspended=suspended)
             if not suspended:
                 # A candidate's requests for votes have waited for the disk, and leave only now.
                 self._campaign(now_us, anew=False)
