@@ -174,3 +174,30 @@ def test_a_signal_waits_for_the_command_of_a_handler_that_has_set_its_handler(qu
         assert events == ["command", "handler"], place
         assert signal.getsignal(signal.SIGUSR1).__name__ == "<lambda>", place
     assert sent
+
+
+def test_a_default_action_that_a_handler_has_restored_holds_during_the_command(quoit_memory):
+    """A handler may let the next SIGTERM end the program. A substitute would discard that signal."""
+    db, sent, found = quoit.connect(quoit_memory.url), [], []
+    signal.signal(
+        signal.SIGUSR2, lambda *_: found.append(signal.signal(signal.SIGTERM, signal.SIG_DFL))
+    )
+
+    def command():
+        sys.setprofile(None)
+        if found:
+            assert signal.getsignal(signal.SIGTERM) is signal.SIG_DFL
+
+    for place in itertools.count():
+        signal.signal(signal.SIGTERM, print)
+        assert db.ping()  # Noticing new handlers would shift the places.
+        found.clear()
+        sys.setprofile(signal_after_call(place, sent))
+        try:
+            signals.uninterrupted(command)
+        finally:
+            sys.setprofile(None)
+        if place not in sent:
+            break
+        assert signal.getsignal(signal.SIGTERM) is signal.SIG_DFL, place
+    assert sent

@@ -87,6 +87,9 @@ class _Handlers:
                 # The program's handler has run since `look`, and has set another one.
                 substitute.handler = found
                 self.seen = []
+                if isinstance(found, int):
+                    # This is SIG_DFL or SIG_IGN. The substitute would discard a signal that ends the program.
+                    _signal.signal(number, found)
 
     def put_back(self, substitutes: dict[int, _Substitute]) -> None:
         """Put the program's handlers back, unless the program has set others meanwhile."""
