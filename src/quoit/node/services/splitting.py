@@ -43,6 +43,8 @@ _LOCK_US_MAX = 1_200_000
 """Each further attempt may take twice as long, up to this. The batches and transactions that began before the
 lock need several round trips, and these are long between far sites."""
 _PAUSE_US = 1_000_000
+_REREAD_RECORD_US = 20
+"""A merge that waits for its taker pauses this long for each record. Reading one takes a microsecond."""
 
 _FLUSH_US = 3_000_000
 """How long to wait for the members' flushes. If they lack room, they are asked again this often."""
@@ -107,6 +109,7 @@ class Splitting(Service):
     """splits  shard -> the split that is under way
     next_lock  the number of the next request for a lock
     unanswered  the requests that wait for this node's flush, with their senders
+    reread_us  shard -> when to look again whether it can merge, after its taker was not ready
     """
 
     number = 12
@@ -133,6 +136,7 @@ class Splitting(Service):
         self.merges = Merges(clock, links, disk, shards, commands, announcements, self.number)
         self.counting = Counting(clock)
         self.unanswered: set[tuple[int, FlushRequest]] = set()
+        self.reread_us: dict[int, int] = {}
 
     def begin(self, shard: int, at: int, child: int, epoch: int) -> str:
         """Split a shard that this node leads and whose slots have this epoch. Returns why that is not
@@ -163,7 +167,10 @@ class Splitting(Service):
             return f"shard {shard} has too much data, or its slots have changed"
         if not self.disk.space.has_room:
             return ""  # All data of the shard go into one entry of the taker's log.
-        if replica.state.epoch < epoch or self.merges.estate(replica) is None:
+        now_us = self.clock.now_us()
+        if self._is_refusing(replica) or now_us < self.reread_us.get(shard, 0):
+            return ""  # The request comes again sooner than this node can read a large shard.
+        if replica.state.epoch < epoch or (take := self.merges.estate(replica)) is None:
             # A late request must not find a smaller shard and merge it after all. So change the epoch
             # first, and refuse then. A lower epoch is no reason to refuse, because this node may be deposed,
             # and its successor may give the slots. If it does lead, the epoch catches up.
@@ -171,7 +178,15 @@ class Splitting(Service):
         elif self.merges.could_take(taker, replica):
             self.splits[shard] = Running(0, taker, epoch, replica.core.term, 0, GIVE)
             self.trace("merge_begins", shard=shard, taker=taker)
+        else:
+            self.reread_us = {one: us for one, us in self.reread_us.items() if now_us < us}
+            self.reread_us[shard] = now_us + _REREAD_RECORD_US * len(take.records)
         return ""
+
+    def _is_refusing(self, replica: Replica) -> bool:
+        """Whether `_refuse_merge` already waits for the voters of a write-all shard."""
+        runs = [chore.run for chore in replica.chores]
+        return any(isinstance(run, partial) and run.func == self._refuse_merge for run in runs)
 
     def _refuse_merge(self, replica: Replica, epoch: int) -> None:
         """Propose the entry that only changes the epoch, unless the shard has become fit to merge."""

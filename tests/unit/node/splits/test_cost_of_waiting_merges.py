@@ -1,0 +1,66 @@
+"""The request for a merge comes ten times a second for as long as the merge waits. To read a shard with
+4 MiB of small keys takes longer than that, so a node that did it for each request would do nothing else."""
+
+import pytest
+
+from quoit.base import limits
+from quoit.node.services.merges import Merges
+from tests.unit.node.harness import Client, Cluster
+from tests.unit.node.splits.test_merging import lead
+from tests.unit.node.splits.test_shard_orders import UPPER
+from tests.unit.node.splits.test_splitting import OK
+
+pytestmark = pytest.mark.slow
+KEYS = 20_000
+
+
+@pytest.fixture
+def readings(monkeypatch):
+    """Gets an item each time a node reads a whole shard."""
+    found, estate = [], Merges.estate
+    monkeypatch.setattr(
+        Merges, "estate", lambda self, replica: found.append(replica.id) or estate(self, replica)
+    )
+    return found
+
+
+def filled(**settings):
+    """Node 1 leads the lower shard, and node 2 the upper one, which has many small keys."""
+    cluster = Cluster(shards=2, **settings)
+    lead(cluster, 0, 1)
+    lead(cluster, 1, 2)
+    words = [word for number in range(KEYS) for word in (f"{{{UPPER}}}{number}", "1")]
+    assert Client(cluster, 2).ask("MSET", *words) == OK
+    cluster.pass_ms(500)
+    return cluster
+
+
+def request(cluster, times):
+    """The last answer of the upper shard's leader."""
+    for _ in range(times):
+        reason = cluster.members[cluster.leader(1)].splitting.give(1, 0, 0)
+        cluster.pass_ms(100, tick_ms=20)
+    return reason
+
+
+def test_a_merge_that_waits_does_not_read_its_shard_for_each_request(readings):
+    cluster = filled()
+    cluster.disconnect(1, 2)
+    assert request(cluster, 10) == ""
+    assert 1 <= len(readings) <= 3
+
+    cluster.connect(1, 2)
+    request(cluster, 10)
+    assert cluster.nodes[1].replicas[0].state.taken == (1,)
+
+
+@pytest.mark.only("paxos")
+def test_a_refusal_that_waits_does_not_read_its_shard_for_each_request(readings, monkeypatch):
+    cluster = filled(quorum="all")
+    monkeypatch.setattr(limits, "BATCH_BYTES_MAX", 10 * KEYS)
+    cluster.held.add(3)
+    assert request(cluster, 10) == ""
+    assert len(readings) == 1
+
+    cluster.held.remove(3)
+    assert "too much data" in request(cluster, 10)
