@@ -211,7 +211,7 @@ class _CatchUps:
     """Decides when a run that copies bases reads the logs of the finished ones.
 
     began_s   when the last catch-up began. The next one copies what was written since then
-    paused_s  the end of that catch-up, or of the pause behind it
+    paused_s  when that catch-up ended, plus the pause that follows a slow one
     """
 
     def __init__(self, now_s: float) -> None:

@@ -129,8 +129,8 @@ def _of_one_host(url: str) -> str:
 
 
 def _best_of(hosts: Sequence[tuple[str, int]]) -> tuple[str, int]:
-    """The first host that answers. Or else the first that hangs up, which may be a proxy that speaks only TLS
-    or has no node. Or else the first that accepts a connection, as a frozen node does."""
+    """The first host that answers. If none does, a host that hangs up is preferred, because it may be a proxy
+    that accepts only TLS. A silent host comes next, because it may only be busy."""
     hung_up, silent = [], []
     for one in hosts:
         if _accepts(*one):

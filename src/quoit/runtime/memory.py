@@ -33,7 +33,7 @@ with contextlib.suppress(ImportError, OSError, AttributeError):
 
 def share_one_heap() -> None:
     """Call this before the node starts its threads. glibc would give each of them a heap of its own, whose
-    free end `malloc_trim` does not give back. A number of heaps that the operator has chosen stays."""
+    free end `malloc_trim` does not give back. It does nothing if the operator has set a limit."""
     is_chosen = "MALLOC_ARENA_MAX" in os.environ or "arena_max" in os.getenv("GLIBC_TUNABLES", "")
     if _mallopt is not None and not is_chosen:
         _mallopt(_M_ARENA_MAX, 1)

@@ -44,7 +44,8 @@ _LOCK_US_MAX = 1_200_000
 lock need several round trips, and these are long between far sites."""
 _PAUSE_US = 1_000_000
 _REREAD_RECORD_US = 20
-"""A merge that waits for its taker pauses this long for each record. Reading one takes a microsecond."""
+"""While its taker is not ready, a merge waits this long per record before it reads its shard again. That is
+over ten times as long as the reading takes."""
 
 _FLUSH_US = 3_000_000
 """How long to wait for the members' flushes. If they lack room, they are asked again this often."""
