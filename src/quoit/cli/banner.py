@@ -15,6 +15,7 @@ from quoit.cli.config import ServeConfig, is_exposed
 from quoit.cli.listening import known_cluster
 from quoit.cli.securing import Protection, needs_password, plain_is_off, stored_record
 from quoit.cluster.state import ClusterState
+from quoit.data.users import DEFAULT
 from quoit.gateways.admin.access import is_loopback
 from quoit.quorum.members import quorums
 from quoit.runtime.nodes_file import ClusterView
@@ -42,6 +43,7 @@ def banner(
         ("redis", redis),
         ("admin", f"{admin} (web console)   metrics /metrics   health /livez /readyz"),
         *_data_and_note(settings, protection, plain, needs_password(settings)),
+        *_open_admin_port(settings),
         *_missing_host(view),
         _next(settings, own.host, own.resp_port, protection, plain),
     ]
@@ -72,7 +74,7 @@ def machine_banner(
     first = workers[0]
     numbers = tuple(worker.node_id for worker in workers)
     rows += _data_and_note(settings, protection, plain, needs_password(first))
-    rows += _missing_host(view)
+    rows += _open_admin_port(first) + _missing_host(view)
     rows.append(_next(first, first.host, first.resp_port, protection, plain))
     head = (
         f"quoit {VERSION}  {words.count(len(workers), 'worker')} · cluster {view.cluster_id} · "
@@ -184,6 +186,16 @@ def _data_and_note(
         rest = " and no TLS" if tls is None else ""
         notes.append(f"only this machine can connect; there is no password{rest}")
     return rows + [("note", text) for text in notes]
+
+
+def _open_admin_port(settings: ServeConfig) -> list[tuple[str, str]]:
+    """A note if clients need a password, but the admin port does not ask for it."""
+    record = stored_record(settings.data_dir)
+    has_default = record is not None and DEFAULT in record.users
+    if has_default or not (settings.password and is_loopback(settings.admin_host)):
+        return []
+    problem = "any program on this machine can manage the cluster without the password"
+    return [("note", f"{problem}, until the user default is changed: quoit user password default")]
 
 
 def _missing_host(view: ClusterView) -> list[tuple[str, str]]:

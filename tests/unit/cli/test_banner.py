@@ -78,6 +78,21 @@ def test_the_stored_user_default_decides_whether_there_is_a_password(
     assert ("-a PASSWORD" in text) != is_open
 
 
+@pytest.mark.parametrize(
+    ("flags", "users", "warns"),
+    [
+        ({"password": "word"}, {}, True),
+        ({"password": "word"}, {"default": User(on=True)}, False),
+        ({"password": "word", "admin_host": "192.0.2.1"}, {}, False),
+        ({}, {}, False),
+    ],
+)
+def test_it_says_if_the_admin_port_does_not_ask_for_the_password(tmp_path, flags, users, warns):
+    (tmp_path / "nodes.json").touch()
+    write_record(RealDisk(str(tmp_path)), ClusterState(version=1, users=users))
+    assert ("without the password" in "".join(_lines(tmp_path, **flags))) == warns
+
+
 def test_a_joining_node_offers_tls_because_its_cluster_may_demand_it(tmp_path: Path) -> None:
     config = node_options(load({"data_dir": str(tmp_path)}, {})).node
     flags = {"data_dir": str(tmp_path), "join": "127.0.0.1:9001", "secret": "s" * 32}
