@@ -77,9 +77,10 @@ def info(node: Node, admin: Admin = DEFAULT, json: AsJson = False) -> None:
         return
     record = one["record"]
     print(
-        f"{record['name']} (number {record['id']}): {_state(record)} for {since(record['since_ms'])}"
+        f"{record['name']} (number {record['id']}): {_state(record)}"
         + (f", but {_seen(one)} now" if record["state"] == "live" != _seen(one) else "")
     )
+    print(f"  state     last changed {since(record['since_ms'])} ago")
     print(f"  seen as   {_seen(one)}")
     print(f"  keeps     {count(one['replicas'], 'replica')}, leads {count(one['leads'], 'shard')}")
     print(

@@ -56,7 +56,7 @@ export function Overview(f) {
       ${f.running.map((j) => html`<a class="job-line" href=${link('jobs')}><span><b>${jobTitle(j)}</b> ${j.done} of ${count(j.steps, 'step')}${j.eta_s > 0 && `, about ${span(j.eta_s)} left`}</span>${Progress(jobShare(j))}</a>`)}
       ${f.nodes.length > TRACKS_MAX ? Zones(f) : NodeTable(f, f.nodes)}${Demo()}
       <h2>What happened</h2>${Events(until(time.told).slice(0, f.nodes.length > 5 ? 3 : 5))}</div><div class="see">${Ring(f)}</div></div>
-    <div class="charts">${Chart(time, { title: 'Writes a second', note: `and ${whole(f.rates.reads)} reads`, of: 'writes', format: whole, axis: short })}
+    <div class="charts">${Chart(time, { title: 'Writes a second', note: `sent by clients, and ${whole(f.rates.reads)} reads`, of: 'writes', format: whole, axis: short })}
       ${Chart(time, { title: 'Slowest 1 % of commands', note: f.rates.p50 != null && `median ${ms(f.rates.p50)}`, of: 'p99', format: ms, log: true })}</div>
     <h2>What quoit promises</h2><ul class="promises">${promises(f).map(([what, level, why]) => html`<li class=${level}>${Glyph(level)}
         <span><b>${what}</b><small>${why}</small></span><em>${{ good: 'held', warn: 'at risk', bad: 'broken' }[level]}</em></li>`)}</ul>`;
