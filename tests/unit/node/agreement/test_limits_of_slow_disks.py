@@ -5,15 +5,19 @@ import pytest
 from tests.known_limits import beyond
 from tests.unit.node.agreement.test_slow_disks import gets_leaders, restart
 from tests.unit.node.harness import Client, Cluster
+from tests.unit.node.held_letters import key_in
+from tests.unit.node.splits.test_merging import lead
+from tests.unit.node.splits.test_splitting import HALF
 
 pytestmark = pytest.mark.slow
 
 OK = b"+OK\r\n"
+UNWRITTEN = "a candidate follows no leader below the term that it is still writing"
 
 
-def write(cluster, number):
+def write(cluster, number, key="k"):
     client = Client(cluster, number)
-    ticket = client.send("SET", "k", "1")
+    ticket = client.send("SET", key, "1")
     cluster.pass_s(6)
     return client.replies[ticket]
 
@@ -70,3 +74,46 @@ def test_a_node_whose_disk_hangs_as_it_is_handed_a_shard_refuses_while_the_leade
     cluster.held = set()
     cluster.pass_s(2)
     assert write(cluster, heir) == OK
+
+
+@pytest.mark.parametrize("is_noticed", [True, beyond(UNWRITTEN, False)])
+def test_a_node_whose_disk_hangs_reaches_a_leader_that_was_silent_for_a_moment(is_noticed):
+    """A node notices that its disk hangs only after a log write, and that may be its own vote."""
+    cluster = Cluster()
+    leader, (hanging, other) = cluster.leader(), cluster.followers()
+    cluster.held = {hanging}
+    if is_noticed:
+        assert write(cluster, leader) == OK
+    # The other follower's time-out is the longer one.
+    cluster.nodes[other].replicas[0].core.suspended = True
+    cluster.slow = {(leader, hanging), (leader, other)}
+    for _ in range(60):
+        if cluster.nodes[hanging].replicas[0].core.role != "candidate":
+            cluster.pass_ms(10)
+    cluster.release()
+    cluster.nodes[other].replicas[0].core.suspended = False
+    cluster.pass_s(5)
+    if write(cluster, other) != OK:
+        pytest.fail("the other nodes must go on")
+    assert write(cluster, hanging) == OK
+
+
+@pytest.mark.only("paxos")
+@pytest.mark.parametrize("hanging", [1, beyond(UNWRITTEN, 3)])
+def test_a_leader_whose_disk_begins_to_hang_after_a_split_reaches_the_new_half(hanging):
+    """It campaigns at once, and the ballot of the last node is above those of the others."""
+    cluster = Cluster()
+    lead(cluster, 0, hanging)
+    cluster.still.update(cluster.nodes)
+    cluster.members[hanging].splitting.begin(0, HALF, 1, 0)
+    for _ in range(200):
+        if cluster.nodes[hanging].shards.unborn:
+            break
+        cluster.pass_ms(50, tick_ms=50)
+    cluster.pass_ms(200)
+    cluster.held = {hanging}
+    cluster.still.clear()
+    cluster.pass_s(5)
+    if write(cluster, 2, key_in(cluster, 1)) != OK:
+        pytest.fail("the other nodes must go on")
+    assert write(cluster, hanging, key_in(cluster, 1)) == OK
