@@ -4,6 +4,7 @@ import msgspec
 
 from quoit.base import limits
 from quoit.data.commands.dump import LIBRARIES, open_, seal
+from quoit.data.commands.keyspace import scan_filter
 from quoit.data.commands.parse import integer_or_none
 from quoit.data.commands.scripting import (
     FLAGS_OF_CALLS,
@@ -213,11 +214,12 @@ def _list(view: View, options: list[bytes], context: Context) -> bytes:
             glob = Glob(rest.pop(0), nocase=True)
         else:
             raise CommandError(f"ERR Unknown argument {_plain(option)}")
+    matches = scan_filter(view, glob)
     return resp.array(
         [
             _describe(name, one, code, context.proto)
             for name, one in libraries(view)
-            if glob is None or glob.matches(name, view.spend)
+            if matches is None or matches(name)
         ]
     )
 
