@@ -138,3 +138,17 @@ def test_a_collection_just_after_a_library_is_compiled_does_not_delay_the_later_
         f"ids = {{{numbers}}}"
     )
     assert Shard().run("FUNCTION", "LOAD", library) == b"$4\r\nshop\r\n"
+
+
+@pytest.mark.parametrize("failures", [1, 4, 8])
+def test_a_collection_while_a_coroutine_fails_does_not_delay_the_later_ones(failures):
+    """`error` collects the garbage that is due, and no further instruction of the coroutine runs."""
+    script = (
+        "local problem = 'x' for i = 1, 16 do problem = problem .. problem end "
+        f"for i = 1, {failures} do "
+        "coroutine.resume(coroutine.create(function() error(problem:sub(i)) end)) end "
+        "local text, kept = 'x', {} for i = 1, 20 do text = text .. text end "
+        "for i = 1, 40 do kept[i] = text .. i end "
+        "for i = 1, 60 do local garbage = text .. 'y' .. i end return 1"
+    )
+    assert Shard().run("EVAL", script, 0) == b":1\r\n"

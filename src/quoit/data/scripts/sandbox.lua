@@ -353,7 +353,8 @@ local function resumed(ok, ...)
     end
     check()
   end
-  if is_behind(gethook()) then
+  -- If the trap was collected as the coroutine failed, its finalizer has asked a hook that will never run for a new one.
+  if not traps[1] or is_behind(gethook()) then
     sethook(watch, '', 1)
   end
   return ok, ...
