@@ -2,6 +2,7 @@
 
 import asyncio
 import itertools
+import os
 import uuid
 from contextlib import closing, suppress
 from typing import Any
@@ -83,3 +84,33 @@ def test_a_single_connection_is_unlocked_after_an_exception_at_any_place() -> No
                 break
 
     asyncio.run(main())
+
+
+def test_the_connections_that_its_parent_uses_leave_room_for_those_of_a_child() -> None:
+    """Nobody in the child releases them, as when a task starts a process of `multiprocessing`."""
+
+    async def in_child(db: Any) -> None:
+        assert await db.set("key", 1)
+        own = [await db.connection_pool.get_connection() for _ in range(2)]
+        with pytest.raises(redis.ConnectionError, match="Too many connections"):
+            await db.get("key")
+        await db.connection_pool.release(own[0])
+        assert await db.set("key", 2)
+
+    async def main(node: FakeNode) -> int:
+        url = f"redis://{node.address}?socket_connect_timeout=30"
+        async with quoit.connect_async(url, max_connections=2) as db:
+            used = [await db.connection_pool.get_connection() for _ in range(2)]
+            if not (child := os.fork()):
+                try:
+                    asyncio.run(in_child(db))
+                    os._exit(0)
+                finally:
+                    os._exit(1)
+            status = os.waitpid(child, 0)[1]
+            assert all(one.is_connected for one in used)
+            return status
+
+    with closing(FakeNode()) as node:
+        assert asyncio.run(main(node)) == 0
+        assert node.names == [b"SET", b"SET"]

@@ -116,9 +116,19 @@ class AsyncPool(AsyncPoolBase):
         """Take a connection that may not be open yet."""
         if len(self._in_use_connections) >= self.max_connections:
             forget_lost(self._kept)
+            if not self._available_connections and self._has_room_in_child():
+                self._available_connections.append(self.make_connection())
         connection = super().get_available_connection()
         self._kept.add(connection)
         return connection
+
+    def _has_room_in_child(self) -> bool:
+        """Whether the pool is full only because of connections that a parent process was using when it
+        forked. Its tasks usually never run here, so nobody releases them. Call this if none is idle."""
+        inherited: int = sum(
+            hasattr(one, "_is_inherited") and one._is_inherited() for one in list(self._kept)
+        )
+        return inherited > 0 and len(self._in_use_connections) - inherited < self.max_connections
 
     def _successor(self, spent: Any) -> Any:
         """A new connection that is in use instead of `spent`, or `spent` if that is not in use."""
