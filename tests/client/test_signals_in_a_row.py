@@ -13,7 +13,7 @@ from quoit.client.store import Store
 
 @pytest.fixture(autouse=True)
 def usual_handlers():
-    numbers = (signal.SIGTERM, signal.SIGUSR1, signal.SIGUSR2, signal.SIGCHLD)
+    numbers = (signal.SIGTERM, signal.SIGUSR1, signal.SIGUSR2, signal.SIGCHLD, signal.SIGWINCH)
     before = {number: signal.getsignal(number) for number in numbers}
     yield
     for number, handler in before.items():
@@ -200,4 +200,33 @@ def test_a_default_action_that_a_handler_has_restored_holds_during_the_command(q
         if place not in sent:
             break
         assert signal.getsignal(signal.SIGTERM) is signal.SIG_DFL, place
+    assert sent
+
+
+def test_a_default_action_that_a_handler_has_restored_holds_during_another_handler(quoit_memory):
+    """The default action of SIGWINCH is to do nothing, while that of SIGTERM would end the tests."""
+    db, sent, restored = quoit.connect(quoit_memory.url), [], []
+    signal.signal(
+        signal.SIGUSR2, lambda *_: restored.append(signal.signal(signal.SIGWINCH, signal.SIG_DFL))
+    )
+    signal.signal(signal.SIGUSR1, lambda *_: signal.raise_signal(signal.SIGWINCH))
+
+    def profile(frame, event, function):
+        if restored and event == "c_return" and frame.f_code.co_name == "replace":
+            signal.raise_signal(signal.SIGUSR1)
+        first(frame, event, function)
+
+    for place in itertools.count():
+        signal.signal(signal.SIGWINCH, lambda *_: None)
+        assert db.ping()  # Noticing new handlers would shift the places.
+        restored.clear()
+        first = signal_after_call(place, sent)
+        sys.setprofile(profile)
+        try:
+            assert db.ping()
+        finally:
+            sys.setprofile(None)
+        if place not in sent:
+            break
+        assert signal.getsignal(signal.SIGWINCH) is signal.SIG_DFL, place
     assert sent

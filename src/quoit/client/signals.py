@@ -33,14 +33,18 @@ class _Substitute:
     __slots__ = ("handler",)
 
     def __init__(self, handler: _Handler) -> None:
-        self.handler = handler
+        self.handler: _Handler | int = handler
 
     def __call__(self, number: int, frame: FrameType | None) -> None:
         waiting = _handlers.waiting
         # Other code runs in `replace` or `put_back` only if it has interrupted them. It may be a handler
         # that waits for this signal.
         is_here = frame is not None and frame.f_globals is globals()
-        if not (_handlers.covers or (_handlers.holds and is_here)):
+        if isinstance(self.handler, int):
+            # `replace` has found SIG_DFL or SIG_IGN, and has not put it back yet.
+            _signal.signal(number, self.handler)
+            _signal.raise_signal(number)
+        elif not (_handlers.covers or (_handlers.holds and is_here)):
             self.handler(number, frame)
         elif number == _SIGINT and number in waiting:
             # Somebody presses Ctrl-C again, because the command takes too long.
