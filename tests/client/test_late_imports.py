@@ -99,3 +99,38 @@ def test_the_first_lookup_of_a_host_name_with_asyncio_imports_nothing():
 @limit("Python no longer imports a module that redis-py needs")
 def test_the_first_client_can_connect_after_the_main_thread_has_ended():
     assert _output(f"{_LATE_PROGRAM}atexit.register(count)") == "1"
+
+
+_HANDLER_PROGRAM = """
+import signal, sys, quoit
+
+db = quoit.connect("memory:")
+signal.signal(signal.SIGUSR1, lambda *_: quoit.once(db, "last", lambda tx: tx.incr("tasks")))
+signals = [signal.SIGUSR1]
+
+def interrupt(event, arguments):
+    if signals and event == "import" and "quoit.client.once" in sys.modules:
+        signal.raise_signal(signals.pop())
+
+sys.addaudithook(interrupt)
+quoit.once(db, "first", lambda tx: tx.incr("tasks"))
+if signals:
+    signal.raise_signal(signals.pop())
+print(int(db.get("tasks")))
+"""
+
+
+@pytest.mark.slow
+def test_a_signal_handler_can_call_once_while_the_program_first_uses_it():
+    """A handler that interrupts an import gets the unfinished module."""
+    assert _output(_HANDLER_PROGRAM) == "2"
+
+
+@pytest.mark.slow
+@limit("only quoit's own pools import `once` early", raises=subprocess.CalledProcessError)
+def test_a_signal_handler_can_call_once_while_a_program_with_plain_redis_py_first_uses_it():
+    plain = (
+        "import redis; from quoit.client.memory import MemoryConnection\n"
+        "db = redis.Redis(connection_pool=redis.ConnectionPool(connection_class=MemoryConnection))"
+    )
+    assert _output(_HANDLER_PROGRAM.replace('db = quoit.connect("memory:")', plain)) == "2"

@@ -15,6 +15,8 @@ import msgspec
 import redis
 import redis.asyncio
 
+# A signal handler that interrupted the first use of `quoit.once` would find its module unfinished.
+import quoit.client.once  # noqa: F401
 from quoit.client import place as places
 from quoit.client.errors import explaining_options
 from quoit.client.loop_locks import replace_locks
