@@ -111,6 +111,7 @@ class Splitting(Service):
     next_lock  the number of the next request for a lock
     unanswered  the requests that wait for this node's flush, with their senders
     reread_us  shard -> when to look again whether it can merge, after its taker was not ready
+    refusals  shard -> (term, index) of the latest entry that was proposed because it is too large
     """
 
     number = 12
@@ -138,6 +139,7 @@ class Splitting(Service):
         self.counting = Counting(clock)
         self.unanswered: set[tuple[int, FlushRequest]] = set()
         self.reread_us: dict[int, int] = {}
+        self.refusals: dict[int, tuple[int, int]] = {}
 
     def begin(self, shard: int, at: int, child: int, epoch: int) -> str:
         """Split a shard that this node leads and whose slots have this epoch. Returns why that is not
@@ -185,7 +187,10 @@ class Splitting(Service):
         return ""
 
     def _is_refusing(self, replica: Replica) -> bool:
-        """Whether `_refuse_merge` already waits for the voters of a write-all shard."""
+        """Whether `_refuse_merge` already waits for the voters of a write-all shard, or its entry does."""
+        term, index = self.refusals.get(replica.id, (0, 0))
+        if term == replica.core.term and replica.state.applied_index < index:
+            return True
         runs = [chore.run for chore in replica.chores]
         return any(isinstance(run, partial) and run.func == self._refuse_merge for run in runs)
 
@@ -193,10 +198,16 @@ class Splitting(Service):
         """Propose the entry that only changes the epoch, unless the shard has become fit to merge."""
         if replica.id in self.splits or not replica.core.takes_proposals():
             return
-        is_unfit = replica.state.epoch < epoch or self.merges.estate(replica) is None
-        if is_unfit and not self.merges.forgets_receipts(replica):
+        is_behind = replica.state.epoch < epoch
+        if not is_behind and self.merges.estate(replica) is not None:
+            return
+        if not self.merges.forgets_receipts(replica):
             self.trace("merge_refused", shard=replica.id)
             replica.core.propose(b"%d" % replica.id, self.clock.now_us(), GIVE)
+        if not is_behind:
+            serving = self.shards.serving
+            self.refusals = {one: at for one, at in self.refusals.items() if one in serving}
+            self.refusals[replica.id] = replica.core.term, replica.core.last_index
 
     def _take(self, offer: Offer) -> None:
         replica = self.shards.serving.get(offer.taker)

@@ -64,3 +64,16 @@ def test_a_refusal_that_waits_does_not_read_its_shard_for_each_request(readings,
 
     cluster.held.remove(3)
     assert "too much data" in request(cluster, 10)
+
+
+def test_a_refusal_that_is_not_committed_yet_is_not_proposed_again(readings, monkeypatch):
+    cluster = filled()
+    monkeypatch.setattr(limits, "BATCH_BYTES_MAX", 10 * KEYS)
+    replica = cluster.nodes[2].replicas[1]
+    cluster.held |= {1, 3}
+    assert request(cluster, 10) == ""
+    assert len(readings) <= 2
+
+    cluster.held.clear()
+    assert "too much data" in request(cluster, 2)
+    assert replica.state.epoch == 1
