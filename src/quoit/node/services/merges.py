@@ -15,11 +15,18 @@ from quoit.shard.merging import Take, estate
 from quoit.shard.replica import Replica
 from quoit.shard.splitting import Census
 
-__all__ = ["Merges", "Offer"]
+__all__ = ["Merges", "Offer", "pause_after"]
 
 _OFFER_US = 50_000
 _OFFER_BYTES_PER_US = 10
 """Large offers are repeated less often, because the taker may be busy for seconds."""
+_PAUSE_PER_READING, _PAUSE_US_MAX = 10, 5_000_000
+
+
+def pause_after(reading_us: int) -> int:
+    """How long a merge that is held up should wait after it has read its shard for so long. The size does not
+    tell that, because the engine also passes over deleted keys."""
+    return min(_PAUSE_PER_READING * reading_us, _PAUSE_US_MAX)
 
 
 class Offer(msgspec.Struct, frozen=True, array_like=True, tag=3):

@@ -23,7 +23,7 @@ from quoit.node.links import Links
 from quoit.node.service import Service, reader
 from quoit.node.services.announcements import Announcements
 from quoit.node.services.counting import Counting
-from quoit.node.services.merges import Merges, Offer
+from quoit.node.services.merges import Merges, Offer, pause_after
 from quoit.node.services.participant import run_step
 from quoit.node.shards import Shards
 from quoit.quorum.agreement import GIVE, SPLIT, TAKE
@@ -44,8 +44,8 @@ _LOCK_US_MAX = 1_200_000
 lock need several round trips, and these are long between far sites."""
 _PAUSE_US = 1_000_000
 _REREAD_RECORD_US = 20
-"""While its taker is not ready, a merge waits this long per record before it reads its shard again. That is
-over ten times as long as the reading takes."""
+"""While its taker is not ready, a merge waits at least this long per record before it reads its shard again.
+That is usually over ten times as long as the reading takes."""
 
 _FLUSH_US = 3_000_000
 """How long to wait for the members' flushes. If they lack room, they are asked again this often."""
@@ -183,7 +183,8 @@ class Splitting(Service):
             self.trace("merge_begins", shard=shard, taker=taker)
         else:
             self.reread_us = {one: us for one, us in self.reread_us.items() if now_us < us}
-            self.reread_us[shard] = now_us + _REREAD_RECORD_US * len(take.records)
+            pause_us = pause_after(self.clock.now_us() - now_us)
+            self.reread_us[shard] = now_us + max(pause_us, _REREAD_RECORD_US * len(take.records))
         return ""
 
     def _is_refusing(self, replica: Replica) -> bool:

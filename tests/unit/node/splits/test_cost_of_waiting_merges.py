@@ -35,6 +35,21 @@ def filled(**settings):
     return cluster
 
 
+def slow_to_read(monkeypatch, took_us):
+    """Like `filled`, but the upper shard is empty. Reading it takes long all the same, as after deletions."""
+    cluster = Cluster(shards=2)
+    lead(cluster, 0, 1)
+    lead(cluster, 1, 2)
+    estate = Merges.estate
+
+    def slowly(self, replica):
+        cluster.clock.us += took_us
+        return estate(self, replica)
+
+    monkeypatch.setattr(Merges, "estate", slowly)
+    return cluster
+
+
 def request(cluster, times):
     """The last answer of the upper shard's leader."""
     for _ in range(times):
@@ -77,3 +92,14 @@ def test_a_refusal_that_is_not_committed_yet_is_not_proposed_again(readings, mon
     cluster.held.clear()
     assert "too much data" in request(cluster, 2)
     assert replica.state.epoch == 1
+
+
+def test_a_merge_that_waits_pauses_after_a_slow_reading_of_few_records(readings, monkeypatch):
+    cluster = slow_to_read(monkeypatch, 50_000)
+    cluster.disconnect(1, 2)
+    assert request(cluster, 10) == ""
+    assert 1 <= len(readings) <= 2
+
+    cluster.connect(1, 2)
+    request(cluster, 10)
+    assert cluster.nodes[1].replicas[0].state.taken == (1,)
