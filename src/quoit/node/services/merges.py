@@ -21,6 +21,8 @@ _OFFER_US = 50_000
 _OFFER_BYTES_PER_US = 10
 """Large offers are repeated less often, because the taker may be busy for seconds."""
 _PAUSE_PER_READING, _PAUSE_US_MAX = 10, 5_000_000
+_HELD_UP_PART = 4
+"""Nobody serves the slots of an offer, so a pause is at most this part of the time they have waited."""
 
 
 def pause_after(reading_us: int) -> int:
@@ -36,8 +38,17 @@ class Offer(msgspec.Struct, frozen=True, array_like=True, tag=3):
     take: Take
 
 
+class _Offered(msgspec.Struct, frozen=True):
+    """The taker's `leader` has got offers since `since_us`, and gets no further one before `next_us`."""
+
+    leader: int
+    since_us: int
+    next_us: int
+
+
 class Merges:
     """offer_us  when to repeat the offers of shards that have given their slots away
+    _offered  giver -> its offers so far, for as long as this node has to make them and reaches the taker
     _service  the number of the service that gets the offers
     """
 
@@ -59,6 +70,7 @@ class Merges:
         self.announcements = announcements
         self._service = service
         self.offer_us = 0
+        self._offered: dict[int, _Offered] = {}
 
     def estate(self, replica: Replica) -> Take | None:
         """What the shard gives, or has given, to its neighbour. None if that is too much for one entry."""
@@ -101,6 +113,7 @@ class Merges:
         if now_us < self.offer_us:
             return
         self.offer_us = now_us + _OFFER_US
+        earlier, self._offered = self._offered, {}
         for replica in self.shards.serving.values():
             given = replica.state.given
             if given is None or self.shards.router.slot_to_shard[given[1]] == given[0]:
@@ -108,14 +121,25 @@ class Merges:
             if not self.shards.holdings.has_gift(replica):
                 continue  # The taker has the slots, and this node has the taker's data.
             if self._reaches_leader(given[0]):
-                take = self.estate(replica)
-                if take is not None:
-                    leader = self.commands.leader_of(given[0])
-                    self.links.send(leader, self._service, Offer(given[0], take))
-                    size = sum(
-                        [len(key) + len(value) for key, value in take.records + take.receipts]
-                    )
-                    self.offer_us += size // _OFFER_BYTES_PER_US
+                leader = self.commands.leader_of(given[0])
+                last = earlier.get(replica.id)
+                if last is None or last.leader != leader:
+                    last = _Offered(leader, now_us, now_us)
+                if now_us >= last.next_us:
+                    pause_us = pause_after(self._send_offer(replica, given[0], leader))
+                    pause_us = min(pause_us, (now_us - last.since_us) // _HELD_UP_PART)
+                    last = _Offered(leader, last.since_us, now_us + pause_us)
+                self._offered[replica.id] = last
+
+    def _send_offer(self, giver: Replica, taker: int, leader: int) -> int:
+        """Returns how many microseconds that took."""
+        begun_us = self.clock.now_us()
+        take = self.estate(giver)
+        if take is not None:
+            self.links.send(leader, self._service, Offer(taker, take))
+            size = sum([len(key) + len(value) for key, value in take.records + take.receipts])
+            self.offer_us += size // _OFFER_BYTES_PER_US
+        return self.clock.now_us() - begun_us
 
     def forgets_receipts(self, replica: Replica) -> bool:
         """Propose to delete the receipts that a write would delete now, because an idle shard could otherwise

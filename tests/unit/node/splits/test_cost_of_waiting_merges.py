@@ -4,9 +4,11 @@
 import pytest
 
 from quoit.base import limits
+from quoit.node.services import merges
 from quoit.node.services.merges import Merges
+from quoit.node.services.splitting import Splitting
 from tests.unit.node.harness import Client, Cluster
-from tests.unit.node.splits.test_merging import lead
+from tests.unit.node.splits.test_merging import give, lead
 from tests.unit.node.splits.test_shard_orders import UPPER
 from tests.unit.node.splits.test_splitting import OK
 
@@ -103,3 +105,32 @@ def test_a_merge_that_waits_pauses_after_a_slow_reading_of_few_records(readings,
     cluster.connect(1, 2)
     request(cluster, 10)
     assert cluster.nodes[1].replicas[0].state.taken == (1,)
+
+
+def test_offers_become_rare_while_the_taker_does_not_take_them(readings, monkeypatch):
+    cluster = slow_to_read(monkeypatch, 50_000)
+    with monkeypatch.context() as patch:
+        patch.setattr(Splitting, "_take", lambda self, offer: None)
+        give(cluster, 1, 0)
+        readings.clear()
+        cluster.pass_ms(200)
+        assert len(readings) >= 3  # The first offers may only have met a busy taker.
+        cluster.pass_s(3)
+        readings.clear()
+        cluster.pass_s(2)
+        assert 1 <= len(readings) <= 5
+    cluster.pass_ms(700)
+    assert cluster.nodes[1].replicas[0].state.taken == (1,)
+
+
+def test_a_new_leader_of_the_taker_gets_an_offer_at_once(monkeypatch):
+    cluster = slow_to_read(monkeypatch, 50_000)
+    take = Splitting._take
+    monkeypatch.setattr(
+        Splitting, "_take", lambda self, offer: take(self, offer) if self.links.own == 3 else None
+    )
+    monkeypatch.setattr(merges, "pause_after", lambda reading_us: 60_000_000)
+    give(cluster, 1, 0)
+    cluster.pass_s(10)
+    lead(cluster, 0, 3)
+    assert cluster.nodes[3].replicas[0].state.taken == (1,)
