@@ -21,7 +21,9 @@ _DIGITS = 17
 _USUAL_BYTES_MAX = 100
 
 _LONG_EXPONENT = re.compile(rb"[eE][+-]?\d{3}")
-_NUMBER = re.compile(rb"[+-]?(?:\d+(?:\.\d*)?|\.\d+)(?:[eE][+-]?\d{1,7})?\Z")
+_NUMBER = re.compile(rb"[+-]?(?:\d+(?:\.\d*)?|\.\d+)(?:[eE][+-]?0*\d{1,7})?\Z")
+_ZERO = re.compile(rb"[+-]?(?:0+(?:\.0*)?|\.0+)(?:[eE][+-]?\d+)?\Z")
+"""Only zero may have an exponent of any size."""
 _INFINITY = re.compile(rb"[+-]?inf(?:inity)?\Z", re.IGNORECASE)
 _exact = Context(prec=_TEXT_BYTES_MAX * 2, Emax=99_999_999, Emin=-99_999_999)
 
@@ -52,11 +54,11 @@ def parse_number(text: bytes) -> Fraction | str | None:
         return None
     if _INFINITY.match(text):
         return "inf"
+    if _ZERO.match(text):
+        return Fraction(0)
     if not _NUMBER.match(text):
         return None
     decimal = _exact.create_decimal(text.decode())
-    if not decimal:
-        return Fraction(0)
     if not -5000 < decimal.adjusted() < 5000:
         return None
     value = _rounded(Fraction(decimal))

@@ -32,7 +32,7 @@ def test_sums_print_as_in_redis(left, right, expected):
 @pytest.mark.parametrize(
     "text",
     [b"", b"x", b" 1", b"1 ", b"1e", b"1__0", b"nan", b"--1", b".", b"1e5000", b"1e-5000", b"0" * 6000,
-     b"1e99999999", b"1.2e4932"],
+     b"1e99999999", b"0.01e99999999", b"0e", b"1.2e4932"],
 )  # fmt: skip
 def test_no_number(text):
     assert parse_number(text) is None
@@ -53,5 +53,13 @@ def test_overflow():
     assert add(b"1.1e4932", b"1.1e4932") is None
 
 
-def test_all_zeros_with_a_huge_exponent():
-    assert parse_number(b"0e9999999") == 0
+@pytest.mark.parametrize(
+    "text", [b"0e9999999", b"0e99999999", b".0e+99999999", b"-0.00E-" + b"9" * 30]
+)
+def test_all_zeros_with_a_huge_exponent(text):
+    assert parse_number(text) == 0
+
+
+def test_an_exponent_may_begin_with_many_zeros():
+    assert parse_number(b"1e00000001") == 10
+    assert parse_number(b"10e-" + b"0" * 5000 + b"1") == 1
