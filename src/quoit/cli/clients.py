@@ -93,7 +93,7 @@ def connect_carefully(url: str) -> redis.Redis:
     place = parse(url)
     if place.kind != NODES:
         return Pool.client(url)
-    host, port = _best_of(place.hosts)
+    host, port = _best_of(place.hosts, url)
     scheme, _, rest = url.partition(":")
     probed, verified = _with_tls(
         f"{scheme}://{f'[{host}]' if ':' in host else host}:{port}?{url.partition('?')[2]}"
@@ -120,7 +120,7 @@ def _of_one_host(url: str) -> str:
     if found is None:
         return url
     if "," in found[2]:
-        host, port = _best_of(parse(url).hosts)
+        host, port = _best_of(parse(url).hosts, url)
     elif (parts := urlsplit(url)).hostname and parts.port is None:
         host, port = parts.hostname, _usual_port(parts.hostname)
     else:
@@ -128,9 +128,10 @@ def _of_one_host(url: str) -> str:
     return f"{found[1]}{f'[{host}]' if ':' in host else host}:{port}{found[3] or ''}"
 
 
-def _best_of(hosts: Sequence[tuple[str, int]]) -> tuple[str, int]:
-    """The first host that answers. If none does, a host that hangs up is preferred, because it may be a proxy
-    that accepts only TLS. A silent host comes next, because it may only be busy."""
+def _best_of(hosts: Sequence[tuple[str, int]], url: str) -> tuple[str, int]:
+    """The first of the URL's hosts that answers. If none does, a host that hangs up is preferred if it gets
+    TLS anyway, because it may be a proxy that accepts nothing else. A silent host comes next, because it may
+    only be busy, and can then say whether the cluster needs TLS."""
     hung_up, silent = [], []
     for one in hosts:
         if _accepts(*one):
@@ -140,7 +141,8 @@ def _best_of(hosts: Sequence[tuple[str, int]]) -> tuple[str, int]:
                 silent.append(one)
             else:
                 hung_up.append(one)
-    return (hung_up or silent or hosts)[0]
+    proxies = [one for one in hung_up if not _begins_plain(url, one[0])]
+    return (proxies or silent or hung_up or hosts)[0]
 
 
 @cache
@@ -165,7 +167,7 @@ def _with_tls(url: str) -> tuple[str, bool]:
     if parts.scheme not in ("redis", "rediss") or "ssl_ca_" in parts.query:
         return url, False
     port, here, plain = parts.port or _REDIS_PORT, is_here(host), parts.scheme == "redis"
-    if plain and (here or not known.authorities()) and not _needs_tls(host, port):
+    if _begins_plain(url, host) and not _needs_tls(host, port):
         return url, False
     if here:
         look_here(os.environ.get("QUOIT_ADMIN") or "127.0.0.1:7400")
@@ -174,6 +176,11 @@ def _with_tls(url: str) -> tuple[str, bool]:
     if plain:
         raise PermissionError(f"{url_host(host)}:{port} needs TLS; {HOW_TO_TRUST}")
     return url, False
+
+
+def _begins_plain(url: str, host: str) -> bool:
+    """Whether a command uses TLS only if this host of the URL asks for it."""
+    return url.lower().startswith("redis:") and (is_here(host) or not known.authorities())
 
 
 def _needs_tls(host: str, port: int) -> bool:

@@ -46,3 +46,26 @@ def test_a_busy_node_that_needs_tls_gets_no_plain_password(connect, busy_s, monk
     monkeypatch.setattr(clients, "known", Credentials(ca="an authority"))
     client = connect("redis://:secret@127.0.0.1:7379")
     assert issubclass(client.connection_pool.connection_class, redis.SSLConnection)
+
+
+class HangingUp(BusyNode):
+    """A connection that is closed without an answer."""
+
+    def __init__(self):
+        super().__init__(0, 0)
+
+    def recv(self, size):
+        return b""
+
+
+@pytest.mark.parametrize("hosts", ["127.0.0.1:1,127.0.0.1:2", "127.0.0.1:2,127.0.0.1:1"])
+@pytest.mark.parametrize("connect", [clients.connect_url, clients.connect_carefully])
+def test_a_tunnel_to_an_ended_node_does_not_answer_for_a_busy_one(connect, hosts, monkeypatch):
+    def dial(address, wait_s):
+        return HangingUp() if address[1] == 1 else BusyNode(3, wait_s)
+
+    monkeypatch.setattr(socket, "create_connection", dial)
+    monkeypatch.setattr(clients, "look_here", lambda admin: True)
+    monkeypatch.setattr(clients, "known", Credentials(ca="an authority"))
+    client = connect(f"redis://:secret@{hosts}")
+    assert issubclass(client.connection_pool.connection_class, redis.SSLConnection)

@@ -12,6 +12,7 @@ from quoit.cli import clients
 def frozen(monkeypatch):
     """The address of a socket that nobody reads. Only there does a command give up soon."""
     monkeypatch.setattr(clients, "_needs_tls", lambda host, port: False)
+    monkeypatch.setattr(clients, "look_here", lambda admin: False)
     with socket.create_server(("127.0.0.1", 0)) as node:
         connect = socket.create_connection
 
@@ -25,9 +26,9 @@ def frozen(monkeypatch):
         yield f"127.0.0.1:{node.getsockname()[1]}"
 
 
-def chosen(*addresses):
+def chosen(*addresses, scheme="redis"):
     options = clients.connect_url(
-        f"redis://{','.join(addresses)}"
+        f"{scheme}://{','.join(addresses)}"
     ).connection_pool.connection_kwargs
     return f"{options['host']}:{options['port']}"
 
@@ -41,14 +42,16 @@ def serve(node, reply):
                 return
 
 
-@pytest.mark.parametrize("reply", [b"-NOAUTH Authentication required.\r\n", b""])
-def test_a_command_goes_on_to_a_node_that_answers(frozen, reply):
+@pytest.mark.parametrize(
+    ("scheme", "reply"), [("redis", b"-NOAUTH Authentication required.\r\n"), ("rediss", b"")]
+)
+def test_a_command_goes_on_to_a_node_that_answers(frozen, scheme, reply):
     """A proxy that speaks only TLS may close the connection without a word."""
     with socket.create_server(("127.0.0.1", 0)) as node, ThreadPoolExecutor() as threads:
         node.settimeout(20)
         threads.submit(serve, node, reply)
         running = f"127.0.0.1:{node.getsockname()[1]}"
-        assert chosen(frozen, running) == running
+        assert chosen(frozen, running, scheme=scheme) == running
 
 
 def test_a_silent_node_is_better_than_one_that_has_ended(frozen):
