@@ -8,6 +8,7 @@ import ssl
 import sys
 from collections.abc import Sequence
 from contextlib import suppress
+from enum import Enum
 from functools import cache
 from typing import Any
 from urllib.parse import quote, urlsplit
@@ -20,7 +21,7 @@ from quoit.base.words import url_host
 from quoit.cli.admin_client import is_here, look_here
 from quoit.cli.credentials import HOW_TO_TRUST, known
 from quoit.cli.password import password_from_environment, user_from_environment
-from quoit.client.nodes import TlsFiles, TlsNodeConnection
+from quoit.client.nodes import NodeConnection, TlsFiles, TlsNodeConnection
 from quoit.client.place import NODES, PORT, parse
 from quoit.client.pool import Pool
 from quoit.runtime.tls import NEEDS_TLS
@@ -38,6 +39,8 @@ __all__ = [
 ANSWER_S = 8.0
 """Longer than a node waits to learn the outcome of a write."""
 CONNECT_S = 2.0
+_PING = b"*1\r\n$4\r\nPING\r\n"
+_REPLY_BYTES_MAX = 4096
 _REDIS_PORT = 6379
 """Where redis-py connects if a URL has no port."""
 _OF_PROGRAMS = ("max_age", "decode_responses")
@@ -47,6 +50,13 @@ _REFUSED_BY_URLLIB = re.compile(r"[\[\]]|[^\x00-\x7f]")
 """Characters that `quoit.connect` accepts in a password, although urllib may refuse them."""
 _ESCAPED = re.compile("[\udc80-\udcff]")
 """How Python represents the bytes that it could not decode."""
+
+
+class _Check(Enum):
+    """What a connection finds out about its node before it logs in."""
+
+    AUTHORITY = "whether the known authorities verify it"
+    NEEDS_TLS = "whether it needs TLS, because no node has said so yet"
 
 
 def connect(port: int) -> redis.Redis:
@@ -62,7 +72,7 @@ def connect_url(url: str) -> redis.Redis:
     password or the authority cannot be read. It uses TLS by the rules of admin_client.py. Of several
     hosts, it takes the first that answers. `_usual_port` replaces a missing port."""
     url = _LOGIN.sub(lambda login: _REFUSED_BY_URLLIB.sub(lambda one: quote(one[0]), login[0]), url)
-    url, verified = _with_tls(_of_one_host(url))
+    url, check = _with_tls(_of_one_host(url))
     parts = urlsplit(url)
     given = known.login if parts.scheme == "rediss" else password_from_environment
     password = None if parts.password else given()
@@ -82,7 +92,9 @@ def connect_url(url: str) -> redis.Redis:
     for name in ("wait", *_OF_PROGRAMS):
         found.connection_pool.connection_kwargs.pop(name, None)
     if parts.scheme == "rediss":
-        found.connection_pool.connection_class = _Verified if verified else _Tls
+        found.connection_pool.connection_class = _Verified if check is _Check.AUTHORITY else _Tls
+    elif check is _Check.NEEDS_TLS:
+        found.connection_pool.connection_class = _Asking
     return found
 
 
@@ -95,13 +107,17 @@ def connect_carefully(url: str) -> redis.Redis:
         return Pool.client(url)
     host, port = _best_of(place.hosts, url)
     scheme, _, rest = url.partition(":")
-    probed, verified = _with_tls(
+    probed, check = _with_tls(
         f"{scheme}://{f'[{host}]' if ':' in host else host}:{port}?{url.partition('?')[2]}"
     )
     scheme = probed.partition(":")[0]
     given = known.login if scheme == "rediss" else password_from_environment
     password = None if place.options.get("password") else given()
-    options: dict[str, Any] = {"connection_class": _VerifiedNode} if verified else {}
+    options: dict[str, Any] = {}
+    if check is _Check.AUTHORITY:
+        options["connection_class"] = _VerifiedNode
+    elif check is _Check.NEEDS_TLS:
+        options["connection_class"] = _AskingNode
     if password:
         options |= {"username": user_from_environment(), "password": as_typed(password)}
     return Pool.client(f"{scheme}:{rest}", **options)
@@ -160,22 +176,22 @@ def _accepts(host: str, port: int) -> bool:
     return False
 
 
-def _with_tls(url: str) -> tuple[str, bool]:
-    """The URL, with rediss:// if the node needs it, and whether the known authorities verify it."""
+def _with_tls(url: str) -> tuple[str, _Check | None]:
+    """The URL, with rediss:// if the node needs it, and what each connection must check."""
     parts = urlsplit(url)
     host = parts.hostname or "localhost"
     if parts.scheme not in ("redis", "rediss") or "ssl_ca_" in parts.query:
-        return url, False
+        return url, None
     port, here, plain = parts.port or _REDIS_PORT, is_here(host), parts.scheme == "redis"
-    if _begins_plain(url, host) and not _needs_tls(host, port):
-        return url, False
+    if _begins_plain(url, host) and not (answer := _needs_tls(host, port)):
+        return url, _Check.NEEDS_TLS if answer is None else None
     if here:
         look_here(os.environ.get("QUOIT_ADMIN") or "127.0.0.1:7400")
     if known.authorities():
-        return "rediss:" + url.partition(":")[2], True
+        return "rediss:" + url.partition(":")[2], _Check.AUTHORITY
     if plain:
         raise PermissionError(f"{url_host(host)}:{port} needs TLS; {HOW_TO_TRUST}")
-    return url, False
+    return url, None
 
 
 def _begins_plain(url: str, host: str) -> bool:
@@ -183,10 +199,11 @@ def _begins_plain(url: str, host: str) -> bool:
     return url.lower().startswith("redis:") and (is_here(host) or not known.authorities())
 
 
-def _needs_tls(host: str, port: int) -> bool:
-    """Ask the node, before a password could go to it without TLS. A busy node gets as much time for this
-    as for a command."""
-    return _pinged(host, port, is_patient=True) == NEEDS_TLS
+def _needs_tls(host: str, port: int) -> bool | None:
+    """Ask the node, before a password could go to it without TLS. Returns None if it does not answer. A
+    busy node gets as much time for this as for a command."""
+    answer = _pinged(host, port, is_patient=True)
+    return answer == NEEDS_TLS if answer else None
 
 
 def _pinged(host: str, port: int, *, is_patient: bool = False) -> bytes | None:
@@ -195,12 +212,37 @@ def _pinged(host: str, port: int, *, is_patient: bool = False) -> bytes | None:
         with socket.create_connection((host, port), CONNECT_S) as probe:
             if is_patient:
                 probe.settimeout(ANSWER_S)
-            probe.sendall(b"*1\r\n$4\r\nPING\r\n")
+            probe.sendall(_PING)
             return probe.recv(len(NEEDS_TLS))
     except ConnectionResetError:
         return b""
     except OSError:
         return None
+
+
+class _Asking(redis.Connection):
+    """A plain connection that sends no password before its node has answered without demanding TLS."""
+
+    def _connect(self) -> socket.socket:
+        sock: socket.socket = super()._connect()  # type: ignore[no-untyped-call]
+        if not self.password:
+            return sock
+        try:
+            sock.sendall(_PING)
+            with sock.makefile("rb", buffering=0) as replies:
+                reply = replies.readline(_REPLY_BYTES_MAX)
+            if not reply.endswith(b"\n"):
+                raise ConnectionResetError("the node has closed the connection")
+            if reply.startswith(b"-ERR "):
+                raise redis.ConnectionError(reply[5:].decode(errors="replace").strip())
+        except BaseException:
+            sock.close()
+            raise
+        return sock
+
+
+class _AskingNode(NodeConnection, _Asking):
+    """The same for `connect_carefully`."""
 
 
 class _Tls(TlsFiles, redis.SSLConnection):

@@ -1,6 +1,7 @@
 """A command asks a node whether it needs TLS. The silence of a busy node must not count as a no."""
 
 import socket
+from contextlib import closing
 
 import pytest
 import redis
@@ -8,7 +9,7 @@ import redis
 from quoit.cli import clients
 from quoit.cli.credentials import Credentials
 from quoit.runtime.tls import NEEDS_TLS
-from tests.known_limits import beyond
+from tests.client.fake import HANG_UP, FakeNode
 
 
 class BusyNode:
@@ -37,9 +38,7 @@ class BusyNode:
 
 
 @pytest.mark.parametrize("connect", [clients.connect_url, clients.connect_carefully])
-@pytest.mark.parametrize(
-    "busy_s", [0, 3, 7, beyond("a node that stays silent is taken for one without TLS", 9)]
-)
+@pytest.mark.parametrize("busy_s", [0, 3, 7])
 def test_a_busy_node_that_needs_tls_gets_no_plain_password(connect, busy_s, monkeypatch):
     monkeypatch.setattr(socket, "create_connection", lambda _, wait_s: BusyNode(busy_s, wait_s))
     monkeypatch.setattr(clients, "look_here", lambda admin: True)
@@ -69,3 +68,34 @@ def test_a_tunnel_to_an_ended_node_does_not_answer_for_a_busy_one(connect, hosts
     monkeypatch.setattr(clients, "known", Credentials(ca="an authority"))
     client = connect(f"redis://:secret@{hosts}")
     assert issubclass(client.connection_pool.connection_class, redis.SSLConnection)
+
+
+@pytest.mark.parametrize("connect", [clients.connect_url, clients.connect_carefully])
+@pytest.mark.parametrize("answer", [None, b""], ids=["silent", "hung up"])
+@pytest.mark.parametrize("reply", [NEEDS_TLS, HANG_UP], ids=["needs TLS", "hangs up"])
+def test_a_node_that_has_not_answered_is_asked_again_before_it_gets_the_password(
+    connect, answer, reply, monkeypatch
+):
+    monkeypatch.setattr(clients, "_pinged", lambda *_, **__: answer)
+    with closing(FakeNode(*[reply] * 100)) as node:
+        client = connect(f"redis://:secret@{node.address}?socket_connect_timeout=30&wait=0")
+        with pytest.raises(redis.RedisError) as failure:
+            client.ping()
+        assert not node.greetings
+        assert ("needs TLS" in str(failure.value)) == (reply == NEEDS_TLS)
+
+
+@pytest.mark.parametrize("connect", [clients.connect_url, clients.connect_carefully])
+def test_a_node_without_tls_works_although_it_has_not_answered_at_first(connect, monkeypatch):
+    monkeypatch.setattr(clients, "_pinged", lambda *_, **__: None)
+    with closing(FakeNode()) as node:
+        assert connect(f"redis://:secret@{node.address}?socket_connect_timeout=30").set("key", 1)
+
+
+@pytest.mark.parametrize("connect", [clients.connect_url, clients.connect_carefully])
+def test_a_command_without_a_password_does_not_ask_again(connect, monkeypatch):
+    """A pause holds PING, but the command may be one that it lets through."""
+    monkeypatch.setattr(clients, "_pinged", lambda *_, **__: None)
+    with closing(FakeNode()) as node:
+        assert connect(f"redis://{node.address}?socket_connect_timeout=30").set("key", 1)
+        assert b"PING" not in node.names
