@@ -72,7 +72,8 @@ def test_complete_settings_mean_what_they_meant(tmp_path, secret, has_tls):
     assert (options.host, settings.admin_host) == ("10.0.0.1", "127.0.0.1")
     assert options.node.plain and (options.tls is not None) == has_tls
     assert not os.listdir(tmp_path)
-    assert text.count("  note ") == 1 and "redis://10.0.0.1" in text
+    assert text.count("  note ") == 2 and "redis://10.0.0.1" in text
+    assert "can manage the cluster without the password" in text
     assert ("plain off" if has_tls else "32 characters") in text
 
 
