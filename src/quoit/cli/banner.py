@@ -195,6 +195,9 @@ def _open_admin_port(settings: ServeConfig) -> list[tuple[str, str]]:
     if has_default or not (settings.password and is_loopback(settings.admin_host)):
         return []
     problem = "any program on this machine can manage the cluster without the password"
+    if (settings.join or settings.auto_join) and (record is None or not record.nodes):
+        # The node prints its summary before it gets the cluster's users.
+        return [("note", f"{problem}, unless the user default has been changed")]
     return [("note", f"{problem}, until the user default is changed: quoit user password default")]
 
 

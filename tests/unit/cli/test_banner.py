@@ -93,6 +93,18 @@ def test_it_says_if_the_admin_port_does_not_ask_for_the_password(tmp_path, flags
     assert ("without the password" in "".join(_lines(tmp_path, **flags))) == warns
 
 
+@pytest.mark.parametrize("has_record", [False, True])
+def test_a_joining_node_does_not_guess_whether_the_user_default_was_changed(tmp_path, has_record):
+    if has_record:
+        _store_record(tmp_path, factor=1, replicas=(1,))
+    config = node_options(load({"data_dir": str(tmp_path)}, {})).node
+    settings = load({"data_dir": str(tmp_path), "join": "127.0.0.1:9001", "password": "word"}, {})
+    view = view_of(config, config.nodes)
+    for text in banner(view, settings), machine_banner(view, [settings], settings):
+        assert "without the password" in text
+        assert ("unless the user default has been changed" in text) != has_record
+
+
 def test_a_joining_node_offers_tls_because_its_cluster_may_demand_it(tmp_path: Path) -> None:
     config = node_options(load({"data_dir": str(tmp_path)}, {})).node
     flags = {"data_dir": str(tmp_path), "join": "127.0.0.1:9001", "secret": "s" * 32}
