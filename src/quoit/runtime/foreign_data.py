@@ -69,9 +69,10 @@ def _check_not_nested(directory: Path) -> None:
 def check_not_inside(directory: Path) -> None:
     """Raise BadRequest if `directory` has no store yet, and is a folder of another store's node. That node
     would set the new store aside with its engine after damage. Raises OSError."""
-    real = Path(os.path.realpath(directory))
-    if real.name in _FOLDERS and _is_store(real.parent) and not _has(directory, _OF_A_STORE):
-        raise _would_mix(directory, real.parent)
+    # The node's folder may be a link, or `directory` may be a link to it.
+    for path in (Path(os.path.realpath(directory)), directory.absolute()):
+        if path.name in _FOLDERS and _is_store(path.parent) and not _has(directory, _OF_A_STORE):
+            raise _would_mix(directory, path.parent)
 
 
 def _would_mix(directory: Path, other: Path) -> BadRequest:

@@ -93,3 +93,15 @@ def test_workers_that_are_in_the_engine_of_another_store_already_still_start(
     (tmp_path / "data").mkdir()
     (tmp_path / "data" / "workers.json").write_text('{"node_id": 1, "workers": 2}')
     assert _serve_in_engine(tmp_path, ["--workers", "2"], monkeypatch) == 0
+
+
+@pytest.mark.slow
+def test_no_store_begins_in_an_engine_that_is_behind_a_link(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    """After damage the node renames the link, and the path would no longer lead to the new store."""
+    (tmp_path / "disk").mkdir()
+    (tmp_path / "shop").mkdir()
+    (tmp_path / "shop" / "data").symlink_to(tmp_path / "disk")
+    assert _serve_in_engine(tmp_path / "shop", [], monkeypatch) != 0
+    assert "would mix its files" in capsys.readouterr().err
