@@ -32,7 +32,7 @@ _LIKE_AN_ENGINE = (
 _FOLDERS = ("data", "log")
 _MANIFEST = re.compile(r"MANIFEST-\d{6,}")
 _OF_A_NODE = ("node.json", "node.json.copy", "nodes.json", "nodes.json.copy")
-_OF_A_STORE = (*_OF_A_NODE, "workers.json", "worker-*", "key.json", "key.json.copy")
+_OF_A_STORE = (*_OF_A_NODE, "workers.json", "key.json", "key.json.copy")
 _OF_AN_ENGINE = re.compile(
     r"(\d{6,}\.(sst|log|dbtmp)|(MANIFEST|OPTIONS)-\d+|CURRENT|IDENTITY|LOCK|LOG(\.old\.\d+)?"
     r"|rocksdict-config\.json|spare|older|beside|lost\.json(\.copy)?|unreadable-.+\.orig)(\.new|\.dbtmp)?"
@@ -71,8 +71,14 @@ def check_not_inside(directory: Path) -> None:
     would set the new store aside with its engine after damage. Raises OSError."""
     # The node's folder may be a link, or `directory` may be a link to it.
     for path in (Path(os.path.realpath(directory)), directory.absolute()):
-        if path.name in _FOLDERS and _is_store(path.parent) and not _has(directory, _OF_A_STORE):
+        if path.name in _FOLDERS and _is_store(path.parent) and not _has_store(directory):
             raise _would_mix(directory, path.parent)
+
+
+def _has_store(directory: Path) -> bool:
+    """Whether a store has begun in this directory, even if its nodes have not run yet."""
+    workers = (re.fullmatch(r"worker-\d+", one.name) for one in matching(directory, "worker-*"))
+    return any(workers) or _has(directory, _OF_A_STORE)
 
 
 def _would_mix(directory: Path, other: Path) -> BadRequest:

@@ -1,5 +1,6 @@
 """What `quoit serve` does with a folder `data` that was in its directory before."""
 
+from contextlib import nullcontext
 from pathlib import Path
 
 import pytest
@@ -7,7 +8,7 @@ import pytest
 from quoit.base.errors import BadRequest
 from quoit.cli import process, serve, workers
 from quoit.cli.main import dispatch
-from quoit.runtime.foreign_data import keep_foreign_data
+from quoit.runtime.foreign_data import check_not_inside, keep_foreign_data
 from quoit.storage.log_format import segment_name
 
 
@@ -61,11 +62,15 @@ def test_a_new_engine_stays_out_of_a_store_whose_nodes_have_folders_of_their_own
         keep_foreign_data(tmp_path, pytest.fail)
 
 
-def _serve_in_engine(store: Path, flags: list[str], monkeypatch: pytest.MonkeyPatch) -> int:
-    """The exit code of a start in the folder `data` of this store, up to where it would run its nodes."""
+def _create_store(store: Path) -> None:
     for path in (store / "node.json", store / "log" / segment_name(1), store / "data" / "CURRENT"):
         path.parent.mkdir(exist_ok=True)
         path.touch()
+
+
+def _serve_in_engine(store: Path, flags: list[str], monkeypatch: pytest.MonkeyPatch) -> int:
+    """The exit code of a start in the folder `data` of this store, up to where it would run its nodes."""
+    _create_store(store)
     monkeypatch.setattr(serve, "open_ports", lambda settings, values: (settings, {}))
     monkeypatch.setattr(serve, "check_free", lambda machine: None)
     monkeypatch.setattr(process, "run_node", lambda *_: 0)
@@ -105,3 +110,17 @@ def test_no_store_begins_in_an_engine_that_is_behind_a_link(
     (tmp_path / "shop" / "data").symlink_to(tmp_path / "disk")
     assert _serve_in_engine(tmp_path / "shop", [], monkeypatch) != 0
     assert "would mix its files" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize(
+    ("name", "is_refused"),
+    [("worker-1.csv", True), ("worker-logs/today", True), ("worker-1/node.json", False)],
+)
+def test_only_the_folder_of_a_worker_shows_that_an_engine_has_a_store_already(
+    name: str, is_refused: bool, tmp_path: Path
+) -> None:
+    (tmp_path / "data" / name).parent.mkdir(parents=True)
+    (tmp_path / "data" / name).touch()
+    _create_store(tmp_path)
+    with pytest.raises(BadRequest, match="would mix its files") if is_refused else nullcontext():
+        check_not_inside(tmp_path / "data")
