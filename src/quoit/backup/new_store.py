@@ -22,6 +22,7 @@ import msgspec
 
 from quoit.backup.errors import BackupError, Conflict, NoRoom, NotDurable
 from quoit.backup.place import sync
+from quoit.base.errors import BadRequest
 from quoit.base.limits import SLOTS
 from quoit.base.slots import META_DB
 from quoit.cluster.command import RECORD_KEY, record_in
@@ -34,6 +35,7 @@ from quoit.data.tally import keys_of_databases
 from quoit.node.config import NodeConfig, PeerAddress
 from quoit.runtime.disk import RealDisk
 from quoit.runtime.driver import Driver
+from quoit.runtime.foreign_data import check_not_inside
 from quoit.runtime.options import NodeOptions
 from quoit.runtime.record_file import write_record
 from quoit.runtime.spares import SparedEngine
@@ -60,11 +62,15 @@ def build_store(
     the number of its keys. `fill` writes the records and pages as of `moment`, and returns a write counter
     that is not below any of their versions and generations. Raises BackupError or OSError."""
     # Before Python 3.13, `resolve` raises RuntimeError for a loop of links.
-    directory = Path(os.path.realpath(directory))
+    named, directory = directory, Path(os.path.realpath(directory))
     if directory.exists() and (not directory.is_dir() or any(directory.iterdir())):
         raise Conflict(f"{directory} is not empty, so nothing was restored; name a new directory")
     if os.path.ismount(directory):
         raise Conflict(f"{directory} is a mount point; name a new directory inside it")
+    try:
+        check_not_inside(named)
+    except BadRequest as error:
+        raise Conflict(str(error)) from None
     directory.parent.mkdir(parents=True, exist_ok=True)
     building = _create_beside(directory)
     try:
