@@ -178,8 +178,11 @@ class SparedEngine(RocksEngine):
         for name in self._copied.keys() - self._spare.list():
             del self._copied[name]  # Another program has deleted this copy.
         if _OWN not in self._copied:
-            self._write(_OWN, 0, msgspec.msgpack.encode(self._own))
-            self._copied[_OWN] = 0
+            try:
+                self._write(_OWN, 0, msgspec.msgpack.encode(self._own))
+                self._copied[_OWN] = 0
+            except DiskFault as error:
+                failure = error
         for name in names:
             is_table = name.endswith(_TABLE)
             # A table never changes once it is complete.

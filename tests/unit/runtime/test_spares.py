@@ -61,6 +61,22 @@ def test_a_copy_that_does_not_fit_keeps_no_other_file_from_getting_its_own(tmp_p
             assert has_copy(tmp_path, manifest.name)
 
 
+def test_own_records_that_do_not_fit_keep_no_file_from_getting_its_copy(tmp_path, monkeypatch):
+    """An outdated copy of the manifest names tables that are gone after their next merge."""
+    records = {state_key(0): bytes(20_000)}
+    with closing(SparedEngine(str(tmp_path))) as engine:
+        engine.write([([], records)])
+        with monkeypatch.context() as patch:
+            patch.setattr(RealDisk, "free_bytes", lambda self: spares._ROOM_BYTES + 10_000)
+            engine.flush()
+        (manifest,) = tmp_path.glob("MANIFEST-*")
+        assert not read_own(tmp_path)
+        assert read_copy(tmp_path, manifest.name) == manifest.read_bytes()
+        assert tables(tmp_path / "spare") == tables(tmp_path)
+        engine.keep()
+        assert read_own(tmp_path) == records
+
+
 def test_copies_that_somebody_has_deleted_are_made_again(tmp_path):
     with closing(SparedEngine(str(tmp_path))) as engine:
         engine.write([([], {b"mkey": b"value"})])
