@@ -4,7 +4,7 @@ import os
 import re
 import sys
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from glob import escape, glob
 from pathlib import Path
 from typing import Annotated, Any, NoReturn
@@ -14,7 +14,7 @@ import redis
 import typer
 
 import quoit
-from quoit.base.errors import UNREADABLE_TLS_FILE
+from quoit.base.errors import UNREADABLE_TLS_FILE, BadRequest
 from quoit.cli.clients import as_typed, call, connect_carefully, connect_url, is_verified
 from quoit.cli.credentials import certificate_advice, known
 from quoit.cli.password import HOW_TO_GIVE, without_password
@@ -30,6 +30,7 @@ from quoit.cli.shared import (
 from quoit.client.errors import REFUSED_CERTIFICATE, DirectoryUnusable
 from quoit.client.place import parse
 from quoit.runtime.directory import has_only_backups
+from quoit.runtime.nesting import check_not_nested
 from quoit.runtime.paths import expanded
 
 __all__ = ["DEFAULT_URL", "AsJson", "Server", "Url"]
@@ -63,6 +64,16 @@ def _node_in(directory: str) -> str:
     return ""
 
 
+def _is_nested(directory: str) -> bool:
+    """Whether the client will refuse to create a store here, because of another one."""
+    try:
+        with suppress(OSError):
+            check_not_nested(Path(directory))
+    except BadRequest:
+        return True
+    return False
+
+
 class Server:
     """A connection to one node. An error ends the command with the matching exit code. With `data_dir`, it
     goes to the socket in that directory, which needs no password. So it does if the password that it has
@@ -92,7 +103,7 @@ class Server:
         if self.url.startswith("file:"):
             directory = parse(self.url).name
             is_new = not os.path.isdir(os.path.join(directory, "log"))
-            if is_new and not has_only_backups(Path(directory)):
+            if is_new and not (has_only_backups(Path(directory)) or _is_nested(directory)):
                 from quoit.runtime.sealed_directory import why_hidden
 
                 text = f"there is no store in {directory}; creating an empty one"

@@ -24,6 +24,7 @@ import redis
 from redis.asyncio.connection import UnixDomainSocketConnection as AsyncUnixConnection
 from redis.connection import UnixDomainSocketConnection
 
+from quoit.base.errors import BadRequest
 from quoit.client.careful import AsyncCareful, Careful, async_retry, sync_retry
 from quoit.client.clock import real_s
 from quoit.client.deadline import Deadline
@@ -38,6 +39,7 @@ from quoit.runtime.directory import (
     network_file_system,
     suppress_os_errors,
 )
+from quoit.runtime.nesting import check_not_nested
 
 __all__ = ["AsyncDirectoryConnection", "DirectoryConnection"]
 
@@ -113,6 +115,11 @@ class _Start:
     def __init__(self, directory: Path, idle_s: float) -> None:
         self.directory = directory
         self.idle_s = idle_s
+        try:
+            with suppress_os_errors():  # The server checks this again.
+                check_not_nested(directory)
+        except BadRequest as error:
+            raise _unusable(directory, error) from None
         directory.mkdir(mode=0o700, parents=True, exist_ok=True)
         if kind := network_file_system(directory):
             raise _unusable(

@@ -23,21 +23,15 @@ from quoit.node.first_placement import first_places
 from quoit.quorum.agreement import CONFIG, EFFECTS
 from quoit.quorum.members import decode_members
 from quoit.runtime.disk import PatientDisk, RealDisk
+from quoit.runtime.nesting import has_log
 from quoit.runtime.own_records import read_log, voters_of
-from quoit.runtime.paths import matching
 from quoit.runtime.record_file import RECORD_FILE, read_record
 from quoit.runtime.spares import read_own
 from quoit.shard.state import decode_state, state_key
 from quoit.storage.api import Recovery
-from quoit.storage.log_format import segment_number
 from quoit.storage.peer_marks import PeerMarks, read_peer_marks
 
 __all__ = ["check_founders", "has_log", "has_served"]
-
-
-def has_log(place: Path) -> bool:
-    """Whether the data directory has a segment of a log."""
-    return any(segment_number(path.name) is not None for path in matching(place / "log", "*.log"))
 
 
 def has_served(place: Path) -> bool:

@@ -13,6 +13,7 @@ from stat import S_ISDIR, S_ISREG
 __all__ = [
     "exists",
     "expanded",
+    "has_any",
     "is_dir",
     "is_file",
     "matching",
@@ -82,6 +83,11 @@ def matching(directory: Path, pattern: str) -> list[Path]:
         return sorted(path for path in directory.iterdir() if path.match(pattern))
     except (FileNotFoundError, NotADirectoryError):
         return []
+
+
+def has_any(directory: Path, patterns: tuple[str, ...]) -> bool:
+    """Whether one of these paths exists below the directory. Only their last parts may have wildcards."""
+    return any(matching(directory / one.parent, one.name) for one in map(Path, patterns))
 
 
 def unused_path(directory: Path, prefix: str) -> Path:
