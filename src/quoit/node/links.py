@@ -356,9 +356,11 @@ def _split(peer: int, frame: Frame, into: list[tuple[int, bytes]]) -> None:
     for source, low, high in (
         (frame.core, first.core, second.core),
         (frame.forwards, first.forwards, second.forwards),
-        (frame.replies, first.replies, second.replies),
         (frame.refused, first.refused, second.refused),
         (frame.services, first.services, second.services),
+        # Replies come last, as when they wait for a busy connection. The name of a changed key must not
+        # follow the reply to the write, or the writer's next read would take the old value from its cache.
+        (frame.replies, first.replies, second.replies),
     ):
         room = max(0, total // 2 - taken)
         low.extend(source[:room])  # type: ignore[arg-type]

@@ -356,6 +356,30 @@ def test_a_client_hears_of_its_write_to_several_shards_no_later_than_the_reply(n
     assert sorted(key for part in named for key in part) == sorted(keys)
 
 
+@pytest.mark.parametrize("prefixes", [None, []])
+def test_a_client_hears_of_its_write_no_later_than_the_reply_beside_a_large_one(
+    cluster, monkeypatch, prefixes
+):
+    """The leader's frame is then split, and its parts arrive one after the other."""
+    leader, number = cluster.leader(), cluster.follower()
+    cache, other = Cache(cluster, number, prefixes), Client(cluster, number)
+    other.ask("SET", "large", "x" * 2_000)
+    if prefixes is None:
+        cache.read("a")
+    cache.news()
+    monkeypatch.setattr(tracking.limits, "FRAME_BYTES_SOFT", 1_000)
+    named = []
+    cache.client.fill = lambda ticket, reply: named.append(cache.news())
+    cluster.slow.add((leader, number))
+    cache.client.send("SET", "a", "1")
+    other.send("GETEX", "large")
+    cluster.run()
+    for _, _, payload in list(cluster.waiting):
+        cluster.nodes[number].on_frame(leader, payload)
+        cluster.turn(number)
+    assert named == [[[b"a"]]]
+
+
 def test_a_late_answer_for_an_earlier_client_does_not_hide_a_change(cluster):
     leader, number = cluster.leader(), cluster.follower()
     cluster.slow = {(leader, number)}
