@@ -32,7 +32,7 @@ from quoit.runtime.options import NodeOptions
 from quoit.runtime.pulse import FROZEN_US
 from quoit.runtime.record_file import write_record
 from quoit.runtime.seams import RealClock
-from quoit.runtime.upgraded_file import read_upgraded
+from quoit.runtime.upgraded_file import read_upgraded, write_upgraded
 from quoit.storage.engine import RocksEngine
 from quoit.storage.memory import MemoryEngine
 from quoit.storage.peer_marks import read_peer_marks
@@ -889,6 +889,29 @@ def test_a_clock_that_is_set_while_the_node_runs_does_not_end_the_way_back(tmp_p
             while read_upgraded(files, lock.taken_ns, begun_ms) < begun_ms - 60_000:
                 await asyncio.sleep(0.005)
         await driver.stop()
+
+    run(main)
+
+
+@pytest.mark.slow
+def test_a_clock_that_falls_back_to_1970_does_not_end_the_way_back(tmp_path):
+    """An hour after its upgrade, the machine loses its time. The node starts again with the right one."""
+
+    async def main():
+        driver = Driver(options(tmp_path, hold_level=True))
+        await driver.start()
+        await driver.stop()
+        since_ms, lock_ns = driver.clock.wall_ms() - 3_600_000, driver.directory.lock.taken_ns
+        write_upgraded(RealDisk(str(tmp_path / "n1")), since_ms, lock_ns)
+        driver = Driver(options(tmp_path, hold_level=True))
+        await driver.start()
+        driver.clock.wall_ms = lambda: 10_000
+        await driver.stop()
+        driver = Driver(options(tmp_path, hold_level=True))
+        await driver.start()
+        config = driver.member.config
+        await driver.stop()
+        assert config.upgraded_us < config.way_back_us
 
     run(main)
 
