@@ -315,6 +315,13 @@ class AsyncSimulatedConnection(AsyncNodeConnection, _AsyncSimulated):
         # `end_s` is on the event loop's clock, which virtual time does not move.
         return self.is_late
 
+    def _start_anew(self) -> None:
+        stream: Any = self._writer
+        super()._start_anew()
+        if stream is not None and stream._loop.is_closed():
+            # A closed loop aborts no stream, and this one has no socket that would close itself.
+            stream.close()
+
 
 class _Pause(AbstractBackoff):
     """Lets virtual time pass before the next attempt, instead of real time."""
