@@ -35,3 +35,14 @@ def test_a_simulated_cluster_loses_a_node_while_sockets_are_forbidden(monkeypatc
         assert db.incr("k") == 1
         cluster.kill(1)
         assert db.incr("k") == 2
+
+
+@pytest.mark.slow
+def test_the_debug_log_does_not_look_up_the_name_of_a_simulated_node(monkeypatch, caplog):
+    cluster = SimulatedCluster()
+    caplog.set_level("DEBUG", logger="redis")
+    monkeypatch.setattr(socket, "getaddrinfo", _refuse)
+    with cluster.client() as db:
+        assert db.incr("k") == 1
+        cluster.after(0.0001, cluster.kill, 1)
+        assert db.incr("k") == 2

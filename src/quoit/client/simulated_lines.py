@@ -168,6 +168,9 @@ class _Simulated(Connection):
         channel.settimeout(self.socket_connect_timeout)
         return channel
 
+    def get_resolved_ip(self) -> None:
+        """A simulated node has no IP address. For its debug log, redis-py would ask the DNS for one."""
+
     def can_read(self, timeout: float = 0) -> bool:
         if self._sock is None:
             self.connect()
