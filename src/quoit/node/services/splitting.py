@@ -170,6 +170,8 @@ class Splitting(Service):
             return f"shard {shard} has too much data, or its slots have changed"
         if not self.disk.space.has_room:
             return ""  # All data of the shard go into one entry of the taker's log.
+        if not replica.core.takes_proposals():
+            return ""  # The leader could neither give nor refuse after it has read the shard.
         now_us = self.clock.now_us()
         if self._is_refusing(replica) or now_us < self.reread_us.get(shard, 0):
             return ""  # The request comes again sooner than this node can read a large shard.

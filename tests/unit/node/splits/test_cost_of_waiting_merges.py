@@ -8,6 +8,7 @@ from quoit.node.services import merges
 from quoit.node.services.merges import Merges
 from quoit.node.services.splitting import Splitting
 from tests.unit.node.harness import Client, Cluster
+from tests.unit.node.members.test_membership import begin
 from tests.unit.node.splits.test_merging import give, lead
 from tests.unit.node.splits.test_shard_orders import UPPER
 from tests.unit.node.splits.test_splitting import OK
@@ -94,6 +95,24 @@ def test_a_refusal_that_is_not_committed_yet_is_not_proposed_again(readings, mon
     cluster.held.clear()
     assert "too much data" in request(cluster, 2)
     assert replica.state.epoch == 1
+
+
+@pytest.mark.only("paxos")
+def test_a_refusal_that_waits_for_a_change_of_members_does_not_read_its_shard_meanwhile(
+    readings, monkeypatch
+):
+    cluster = filled()
+    monkeypatch.setattr(limits, "BATCH_BYTES_MAX", 10 * KEYS)
+    core = cluster.nodes[2].replicas[1].core
+    cluster.held |= {1, 3}
+    begin(cluster, "remove-replica", 3, shard=1)
+    cluster.pass_ms(200)
+    assert core.is_leader and not core.takes_proposals()
+    assert request(cluster, 10) == ""
+    assert len(readings) <= 2
+
+    cluster.held.clear()
+    assert "too much data" in request(cluster, 4)
 
 
 def test_a_merge_that_waits_pauses_after_a_slow_reading_of_few_records(readings, monkeypatch):
