@@ -112,6 +112,9 @@ def ask_cluster(
                 continue
             if left and body is None and isinstance(error, OSError):
                 at = admin = as_safe_as(first, left.pop(0))
+                # Nodes that are frozen or without power may have used up the time for a redirection.
+                began = time.monotonic()
+                deadline = began + _PATIENCE_S
                 continue
             fail(
                 CONNECT, "CANNOT_CONNECT", f"no node answers at {without_password(at)}: {error}",

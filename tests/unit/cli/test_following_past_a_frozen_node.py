@@ -1,0 +1,34 @@
+"""The node at `--admin` freezes, or its machine loses power, while a command follows a job."""
+
+import json
+import time
+from typing import Any
+
+import pytest
+
+from quoit.cli import admin_client
+from quoit.cli.main import dispatch
+
+
+@pytest.mark.parametrize("frozen", [{"n1:1"}, {"n1:1", "n2:1"}])
+def test_the_command_follows_the_job_at_the_other_nodes(
+    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], frozen: set[str]
+) -> None:
+    nodes = [{"record": {"host": f"n{n}", "admin_port": 1}, "connected": True} for n in range(1, 6)]
+    job = {"id": 1, "kind": "rebalance", "state": "done", "done": 1, "steps": 1}
+    clock = [0.0]
+
+    def request(admin: str, path: str, body: Any, timeout_s: float, **_: Any) -> tuple[int, bytes]:
+        if path == "/v1/nodes":
+            return 200, json.dumps(nodes).encode()
+        if admin in frozen:
+            clock[0] += timeout_s
+            raise TimeoutError("timed out")
+        if admin != "n5:1":
+            return 421, b'{"error": {"message": "n5 leads", "leader": 5, "admin": "n5:1"}}'
+        return 200, json.dumps({**job, "node": "", "moved": 0}).encode()
+
+    monkeypatch.setattr(admin_client, "_request", request)
+    monkeypatch.setattr(time, "monotonic", lambda: clock[0])
+    assert dispatch(["job", "wait", "1", "--admin", "n1:1"]) == 0
+    assert "waiting for a leader" not in capsys.readouterr().err
