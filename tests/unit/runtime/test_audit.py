@@ -96,6 +96,21 @@ def test_the_chain_goes_on_after_a_line_that_was_torn_anywhere(tmp_path):
         assert not problems(again)
 
 
+@pytest.mark.parametrize(
+    "lost_page", [1, beyond("a line of which a power cut has left only the end looks damaged", 0)]
+)
+def test_the_check_passes_after_a_power_cut_took_one_page_of_an_unsynced_line(tmp_path, lost_page):
+    log = Log(tmp_path / "n1").fill(2)
+    path = log.place / log.files()[0]
+    synced = path.stat().st_size
+    log.record("acl.setuser", "ada", rules="x" * 4096)
+    content = bytearray(path.read_bytes())
+    begin, end = [(synced, 4096), (4096, len(content))][lost_page]
+    content[begin:end] = bytes(end - begin)
+    path.write_bytes(content)
+    assert not problems(Log(tmp_path / "n1").fill(1))
+
+
 def test_rotation_bounds_the_size_and_keeps_the_chain(tmp_path):
     for _ in range(6):
         log = Log(tmp_path / "n1", 400).fill(7)
