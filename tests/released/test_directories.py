@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from quoit.backup.rescue import rescue
 from quoit.data.effects import decode_effects
 from quoit.quorum.agreement import EFFECTS
 from quoit.runtime.directory import take_over
@@ -50,6 +51,17 @@ def test_a_directory_of_an_older_release_opens_whole(
         assert found[name] == one, name
     kinds = {one[0] for name, one in expected.items() if name != "libraries"}
     assert kinds == {"string", "hash", "list", "set", "zset", "stream"}
+
+
+@pytest.mark.slow
+def test_a_directory_of_an_older_release_is_rescued_whole(commit, protocol, directory, tmp_path):
+    rescued = tmp_path / "rescued"
+    rescue([directory], rescued)
+    found = contents(f"file:{rescued}?idle_s=0")
+    with take_over(rescued):
+        pass
+    shutil.rmtree(rescued)
+    assert found == json.loads((HERE / commit / f"{protocol}.json").read_text())
 
 
 def test_transactions_were_under_way(directory: Path) -> None:
