@@ -55,7 +55,7 @@ class Item(msgspec.Struct, eq=False):
         """The same command in another form."""
         return Item(
             self.origin, self.ticket, spec, args, self.db, self.proto, self.once, self.size, self.has_begun,
-            self.parked_until_us,
+            self.parked_until_us, parts_until_us=self.parts_until_us,
         )  # fmt: skip
 
 

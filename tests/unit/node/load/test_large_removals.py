@@ -3,6 +3,7 @@
 import pytest
 
 from quoit.base import limits
+from quoit.base.slots import slot_of
 from quoit.node.numbering import Claim, Counted
 from quoit.node.services.participant import End, Granted, Prepare
 from quoit.shard import batch
@@ -236,6 +237,32 @@ def test_a_slow_removal_ends_with_its_next_part_if_its_client_has_hung_up(
     remove_a_part(cluster, client)
     until_us = cluster.clock.us + 3_000_000
     wait_slowly(cluster, lambda: cluster.clock.us >= until_us)
+    if is_half_closed:
+        client.session.ended = True
+    else:
+        client.node.commands.close_session(client.session)
+    other.ask("ZADD", "z", "1199", "new")
+    assert other.ask("ZSCORE", "z", "new") == b"$4\r\n1199\r\n"
+    assert cluster.idle()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("is_half_closed", [False, True])
+def test_a_split_gives_the_removal_of_a_client_that_has_hung_up_no_more_time(
+    make_cluster, monkeypatch, is_half_closed
+):
+    cluster = make_cluster(size=1)
+    monkeypatch.setattr(limits, "BATCH_BYTES_MAX", 2_000)
+    client, other = Client(cluster, 1), Client(cluster, 1)
+    ticket = remove_a_part(cluster, client)
+    until_us = cluster.clock.us + 3_000_000
+    assert cluster.members[1].splitting.begin(0, slot_of(b"z"), 1, 0) == ""
+    while cluster.clock.us < until_us:
+        wait_slowly(cluster, lambda: cluster.flushes or cluster.clock.us >= until_us)
+        if cluster.flushes:
+            cluster.flush(1)
+    assert 1 in client.node.serving
+    assert ticket not in client.replies
     if is_half_closed:
         client.session.ended = True
     else:
