@@ -7,7 +7,7 @@ from quoit.base.slots import slot_of
 from quoit.node.numbering import Claim, Counted
 from quoit.node.services.participant import End, Granted, Prepare
 from quoit.shard import batch
-from tests.known_limits import limit
+from tests.known_limits import beyond, limit
 from tests.unit.node.harness import Client, Cluster
 from tests.unit.node.held_letters import HeldLetters, another_leaders_shard, key_in
 
@@ -441,3 +441,26 @@ def test_a_removal_sends_its_keyspace_event_although_its_last_part_finds_nothing
     Client(cluster, 1).ask("DEL", "z")
     assert 0 < int(client.replies[ticket][1:]) < GONE
     assert messages == [(b"c__keyspace@0__:z", b"zremrangebyscore")]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "has_new_leader", [False, beyond("a new leader gives a removal its 3 seconds anew", True)]
+)
+def test_a_removal_ends_3_seconds_after_it_began_if_its_client_has_hung_up(
+    make_cluster, monkeypatch, has_new_leader
+):
+    cluster = make_cluster()
+    monkeypatch.setattr(limits, "BATCH_BYTES_MAX", 4_000)
+    client, other = (Client(cluster, cluster.leader()) for _ in range(2))
+    remove_a_part(cluster, client)
+    began_us = cluster.clock.us
+    client.node.commands.close_session(client.session)
+    wait_slowly(cluster, lambda: cluster.clock.us >= began_us + 2_400_000)
+    if has_new_leader:
+        client.node.replicas[0].core.transfer(cluster.follower(), cluster.clock.us)
+        for _ in range(10):
+            cluster.step()
+    wait_slowly(cluster, lambda: cluster.clock.us >= began_us + 4_200_000)
+    other.ask("ZADD", "z", "1199", "new")
+    assert other.ask("ZSCORE", "z", "new") == b"$4\r\n1199\r\n"
