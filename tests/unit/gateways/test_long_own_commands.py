@@ -153,6 +153,27 @@ def test_a_refused_command_does_not_go_through_the_subscriptions() -> None:
     assert b" flags=P db=0 sub=3 psub=2 ssub=1 " in client.run("CLIENT", "INFO")
 
 
+@pytest.mark.parametrize("before", ["PING", "MULTI", "CLIENT REPLY OFF"])
+def test_a_pipeline_of_refused_commands_lets_others_have_their_turn(
+    monkeypatch: pytest.MonkeyPatch, before: str
+) -> None:
+    """Each of them is noted for ACL LOG and the audit log, which takes far longer than a read."""
+    place = Place()
+    client = _limited_subscriber(place)
+    client.run(*before.split())
+    reply = client.run("GET", "b")
+    rejected = place.gateway.rejected
+    monkeypatch.setattr("quoit.gateways.resp.intake.monotonic", lambda: 0.015 * rejected["GET"])
+    passes: list[Callable[[], None]] = []
+    place.gateway.intake.soon = passes.append
+    client.send(encode("GET", "b") * 10)
+    assert (rejected["GET"], client.taken()) == (4, reply * 3)
+    while passes:
+        passes.pop(0)()
+    assert (rejected["GET"], client.taken()) == (11, reply * 7)
+    assert client.transport.reading
+
+
 @pytest.mark.parametrize("line", ["AUTH u x", "HELLO 3 AUTH u x"])
 def test_the_log_ins_of_a_subscriber_let_others_have_their_turn(
     monkeypatch: pytest.MonkeyPatch, line: str

@@ -362,14 +362,14 @@ class RespConnection(Ending):
                             stops = self._phase == REFUSING
                             multi = self.multi
                             reply = run_checked(self, spec, args, ticket, stops=stops)
+                            # Noting a denial for ACL LOG and the audit log takes as long as many reads.
+                            is_long = (reply is not None and reply.startswith(b"-NOPERM")) or (
+                                spec.handler is None
+                                and may_be_long(spec, args, subscribes=bool(self.subscriptions))
+                            )
                             reply = self._muted(reply, ticket, spec.name)
                             special = self._special
-                            if self.completing or (
-                                spec.handler is None
-                                and commands
-                                and may_be_long(spec, args, subscribes=bool(self.subscriptions))
-                                and self._give_way()
-                            ):
+                            if self.completing or (is_long and commands and self._give_way()):
                                 self._backlog, commands = commands, deque()  # This ends the loop.
                         elif spec.handler is None:
                             reply = answer_own(self, spec, args, ticket)
