@@ -14,6 +14,7 @@ from quoit.data.table import COMMANDS
 from quoit.data.users import User, changed
 from quoit.gateways.resp.own import OWN, may_be_long
 from quoit.gateways.resp.splice import elements
+from tests.known_limits import limit
 from tests.unit.gateways.harness import Client, Place, encode
 
 
@@ -191,6 +192,18 @@ def test_the_log_ins_of_a_subscriber_let_others_have_their_turn(
     while passes:
         passes.pop(0)()
     assert client.taken() == reply * 7
+
+
+@limit("log-ins take turns only if their client has subscriptions")
+def test_a_pipeline_of_wrong_log_ins_lets_others_have_their_turn(monkeypatch) -> None:
+    place = Place()
+    client = place.client()
+    reply = client.run("AUTH", "nobody", "x")
+    calls = place.gateway.calls
+    monkeypatch.setattr("quoit.gateways.resp.intake.monotonic", lambda: 0.015 * calls["AUTH"])
+    place.gateway.intake.soon = lambda call: None
+    client.send(encode("AUTH", "nobody", "x") * 10)
+    assert client.taken() == reply * 3
 
 
 def test_config_get_compiles_each_pattern_only_once(monkeypatch: pytest.MonkeyPatch) -> None:
