@@ -111,10 +111,12 @@ def ask_cluster(
                 time.sleep(_RETRY_S)
                 continue
             if left and body is None and isinstance(error, OSError):
+                if at == admin:
+                    # A node that is frozen or without power may have used up the time for a redirection.
+                    # A silent leader gets no more time, because every other node would name it again.
+                    began = time.monotonic()
+                    deadline = began + _PATIENCE_S
                 at = admin = as_safe_as(first, left.pop(0))
-                # Nodes that are frozen or without power may have used up the time for a redirection.
-                began = time.monotonic()
-                deadline = began + _PATIENCE_S
                 continue
             fail(
                 CONNECT, "CANNOT_CONNECT", f"no node answers at {without_password(at)}: {error}",

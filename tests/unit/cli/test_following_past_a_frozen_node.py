@@ -8,6 +8,7 @@ import pytest
 
 from quoit.cli import admin_client
 from quoit.cli.main import dispatch
+from quoit.cli.shared import UNAVAILABLE
 
 
 @pytest.mark.parametrize("frozen", [{"n1:1"}, {"n1:1", "n2:1"}])
@@ -32,3 +33,25 @@ def test_the_command_follows_the_job_at_the_other_nodes(
     monkeypatch.setattr(time, "monotonic", lambda: clock[0])
     assert dispatch(["job", "wait", "1", "--admin", "n1:1"]) == 0
     assert "waiting for a leader" not in capsys.readouterr().err
+
+
+def test_a_leader_behind_a_firewall_is_not_tried_through_every_other_node(
+    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    nodes = [{"record": {"host": f"n{n}", "admin_port": 1}, "connected": True} for n in range(1, 6)]
+    clock = [0.0]
+
+    def request(admin: str, path: str, body: Any, timeout_s: float, **_: Any) -> tuple[int, bytes]:
+        if path == "/v1/nodes":
+            return 200, json.dumps(nodes).encode()
+        if admin == "n5:1":
+            clock[0] += timeout_s
+            raise TimeoutError("timed out")
+        return 421, b'{"error": {"message": "n5 leads", "leader": 5, "admin": "n5:1"}}'
+
+    monkeypatch.setattr(admin_client, "_request", request)
+    monkeypatch.setattr(time, "monotonic", lambda: clock[0])
+    monkeypatch.setattr(time, "sleep", lambda seconds: None)
+    assert dispatch(["job", "wait", "1", "--admin", "n1:1"]) == UNAVAILABLE
+    assert clock[0] <= 20
+    assert "n5 leads, but n5:1 does not answer" in capsys.readouterr().err
