@@ -44,6 +44,9 @@ def open_log(path: Path, owner: Owner | None = None) -> IO[bytes]:
             path.unlink()
     if owner is not None:
         owner.create(path)
+        if not path.exists():
+            # This is a link whose target is missing. A file that root creates there would lock the owner out.
+            return Path(os.devnull).open("ab")
     log = path.open("ab", buffering=0)
     if owner is not None and os.fstat(log.fileno()).st_uid != owner.user:
         log.close()
