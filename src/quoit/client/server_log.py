@@ -42,19 +42,23 @@ def open_log(path: Path, owner: Owner | None = None) -> IO[bytes]:
     with contextlib.suppress(FileNotFoundError):
         if path.stat().st_size > _BYTES_MAX and _is_ours(path):
             path.unlink()
-    if owner is not None:
-        owner.create(path)
-        if not path.exists():
-            # This is a link whose target is missing. A file that root creates there would lock the owner out.
-            return Path(os.devnull).open("ab")
-    log = path.open("ab", buffering=0)
-    if owner is not None and os.fstat(log.fileno()).st_uid != owner.user:
-        log.close()
-        return Path(os.devnull).open("ab")
+    log = path.open("ab", buffering=0) if owner is None else _open_for(owner, path)
     with suppress_os_errors():  # The disk may be full.
         if not log.tell():
             log.write(_HEAD)
     return log
+
+
+def _open_for(owner: Owner, path: Path) -> IO[bytes]:
+    """The owner's log, or the null device if that is somebody else's file or a link without a target."""
+    owner.create(path)
+    with contextlib.suppress(FileNotFoundError):
+        # Without O_CREAT, because a file that root creates behind a link would lock the owner out.
+        log = os.fdopen(os.open(path, os.O_WRONLY | os.O_APPEND), "ab", buffering=0)
+        if os.fstat(log.fileno()).st_uid == owner.user:
+            return log
+        log.close()
+    return Path(os.devnull).open("ab", buffering=0)
 
 
 def _is_ours(path: Path) -> bool:
