@@ -75,12 +75,16 @@ def ask_cluster(
     deadline = began + _PATIENCE_S
     silent = not as_json
     unreached: dict[str, str] = {}
+    named: set[str] = set()
     while True:
         try:
             return by(at, path, body, 10.0)
         except AdminError as error:
-            wait = error.status in (421, 503) and time.monotonic() < deadline
             leader = _beside(first, str(error.more.get("admin", "")))
+            # Silent nodes may have used up the time, so each leader is tried at least once.
+            is_new = bool(others and leader) and leader not in named
+            named.add(leader)
+            wait = error.status in (421, 503) and (is_new or time.monotonic() < deadline)
             if not wait:
                 code, text = _CODES.get(error.status, FAILED), str(error)
                 hint = "quoit status" if code == UNAVAILABLE else ""
@@ -89,7 +93,7 @@ def ask_cluster(
                     hint = HOW_TO_REACH_LEADER
                 fail(code, error.code or "FAILED", text, hint, as_json=as_json)
             # A node that responds like this has changed nothing, so even a POST can be repeated.
-            if silent and time.monotonic() - began > _SILENT_S:
+            if silent and not is_new and time.monotonic() - began > _SILENT_S:
                 silent = False
                 what = "the cluster" if error.code == "NOT_YET" else "a leader"
                 print(f"still waiting for {what}, for at most {_PATIENCE_S:.0f} s", file=sys.stderr)
@@ -105,17 +109,15 @@ def ask_cluster(
         except (OSError, ValueError) as error:
             # A node names a leader that has died until the next one is elected.
             may_repeat = body is None or isinstance(error, ConnectionRefusedError)
-            if at != admin and may_repeat and time.monotonic() < deadline:
+            if at != admin:
                 unreached[at.removeprefix("https://")] = str(error)
+            if at != admin and may_repeat and time.monotonic() < deadline:
                 at = admin
                 time.sleep(_RETRY_S)
                 continue
             if left and body is None and isinstance(error, OSError):
-                if at == admin:
-                    # A node that is frozen or without power may have used up the time for a redirection.
-                    # A silent leader gets no more time, because every other node would name it again.
-                    began = time.monotonic()
-                    deadline = began + _PATIENCE_S
+                # The node that has just failed comes last, because it may take a whole time-out again.
+                left.sort(key=lambda other: as_safe_as(first, other) == at)
                 at = admin = as_safe_as(first, left.pop(0))
                 continue
             fail(
