@@ -132,14 +132,15 @@ def test_the_command_sums_all_shards_and_selects_no_database(
     assert capsys.readouterr().out.splitlines()[1].split()[2:5] == ["stock:*", "12", "0"]
 
 
-@pytest.mark.parametrize(("rule", "code"), [("+dump", 1), ("-dump", 7)])
-def test_the_command_leaves_out_keys_that_its_user_may_only_write(
-    cluster, rule, code, tmp_path, monkeypatch, capsys
+@pytest.mark.parametrize("rules", ["resetkeys ~other %W~stock:1", "~* -dump (~other +@all)"])
+def test_the_command_fails_at_a_listed_key_that_its_user_may_not_dump(
+    cluster, rules, tmp_path, monkeypatch, capsys
 ):
-    cluster.line()("MSET stock:1 -1 stock:2 -1 log x")
-    cluster.add("ada", f"+@all {rule} resetkeys ~stock:1 %W~stock:2 %W~log")
+    """The error does not tell these two cases apart, and in the second one no key would be checked."""
+    cluster.line()("SET stock:1 -1")
+    cluster.add("ada", f"+@all {rules}")
     client = cluster.client(username="ada", password="any")
     monkeypatch.setattr("quoit.cli.server.connect_url", lambda url: client)
     (tmp_path / "shop.lua").write_text(STOCK)
-    assert dispatch(["contract", "test", str(tmp_path / "shop.lua")]) == code
-    assert ("1 of 1 key " in capsys.readouterr().out) == (rule == "+dump")
+    assert dispatch(["contract", "test", str(tmp_path / "shop.lua")]) == 7
+    assert "stock:1" in capsys.readouterr().err

@@ -33,7 +33,6 @@ __all__ = ["main"]
 app = new_app("List contracts, or try them on the keys. Example: quoit contract ls", group=True)
 
 _FIGURES = ("calls", "refusals", "time_us")
-_KEY_DENIED = "No permissions to access a key"
 _SCAN_COUNT = 500
 _TOO_SLOW = "the command ran for too long"
 """If a contract has taken the time, the error begins with REFUSED instead."""
@@ -112,13 +111,7 @@ def _copy(server: Server, copy: redis.Redis, pattern: str) -> set[bytes]:
     skipped = set()
     for key in _keys(server, pattern):
         with server.failing():
-            try:
-                payload = _unless_too_large(server.client, "DUMP", key)
-            except redis.exceptions.NoPermissionError as error:
-                # SCAN also lists the keys that the user may only write.
-                if str(error).startswith(_KEY_DENIED):
-                    continue
-                raise
+            payload = _unless_too_large(server.client, "DUMP", key)
         left_ms = server.call("PTTL", key)
         # The key may have been deleted since the scan.
         if payload is None or left_ms == -2:
