@@ -5,6 +5,7 @@ from types import FunctionType
 
 import pytest
 
+from quoit.shard.batch import Transaction
 from quoit.shard.borrowed import Borrowed
 from tests.unit.node.backups.test_history import Through, write
 from tests.unit.node.harness import Client, Cluster
@@ -42,3 +43,14 @@ def test_a_search_in_the_history_frees_its_callbacks():
     write(cluster, "v")
     Through(cluster, 1).execute_command("HISTORY", "LOG", 0, 1)
     assert not [one for one in new(FunctionType) if "History._search" in one.__qualname__]
+
+
+def test_loading_a_library_again_frees_its_source():
+    """Many programs load theirs whenever they start."""
+    source = "#!lua name=shop\nredis.register_function('one', function() return 1 end)"
+    cluster = Cluster(1, shards=2)
+    client = Client(cluster, 1)
+    for _ in range(2):
+        assert client.ask("FUNCTION", "LOAD", "REPLACE", source) == b"$4\r\nshop\r\n"
+    cluster.pass_s(1)
+    assert not new(Transaction)
