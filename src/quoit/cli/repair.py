@@ -410,13 +410,26 @@ def _sync(*paths: Path) -> None:
 
 def _link(source: str, target: str) -> None:
     if source.endswith(".mark"):
-        shutil.copy2(source, target)
+        _copy(source, target)
         return
     try:
         os.link(source, target)
     except OSError:
         # The file system has no hard links.
+        _copy(source, target)
+
+
+def _copy(source: str, target: str) -> None:
+    """Copy a file, with zeros where the disk cannot read it. The repair may be needed for that block."""
+    from quoit.runtime.disk import is_io_error
+    from quoit.runtime.spares import read_around
+
+    try:
         shutil.copy2(source, target)
+    except OSError as error:
+        if not is_io_error(error):
+            raise
+        Path(target).write_bytes(read_around(Path(source)))
 
 
 def main(argv: list[str]) -> int:

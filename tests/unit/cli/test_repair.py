@@ -317,6 +317,37 @@ def test_a_repair_on_a_full_disk_says_so_once_and_leaves_no_copy(
     assert "cannot keep a copy of" in message and message.count("No space left") == 1
 
 
+@pytest.mark.parametrize(("name", "has_links"), [("synced.mark", True), (segment_name(1), False)])
+def test_an_unreadable_block_in_a_file_that_must_be_copied_does_not_prevent_a_repair(
+    directory: Path, monkeypatch: pytest.MonkeyPatch, name: str, has_links: bool
+) -> None:
+    damage(directory)
+    bad = directory / "log" / name
+    before, inode = bad.read_bytes(), bad.stat().st_ino
+    pread, copyfile = os.pread, shutil.copyfile
+
+    def read(descriptor: int, size: int, offset: int) -> bytes:
+        if os.fstat(descriptor).st_ino == inode and offset < 4096:
+            raise OSError(errno.EIO, os.strerror(errno.EIO))
+        return pread(descriptor, size, offset)
+
+    def copy(source: str, target: str, **more: Any) -> str:
+        if os.stat(source).st_ino == inode:
+            raise OSError(errno.EIO, os.strerror(errno.EIO))
+        return copyfile(source, target, **more)
+
+    def has_no_links(*_: Any) -> None:
+        raise OSError(errno.EPERM, "Operation not permitted")
+
+    monkeypatch.setattr("quoit.runtime.disk._READ_PAUSES_S", ())
+    monkeypatch.setattr(os, "pread", read)
+    monkeypatch.setattr(shutil, "copyfile", copy)
+    if not has_links:
+        monkeypatch.setattr(os, "link", has_no_links)
+    assert main.dispatch(["repair", str(directory), "--accept-loss"]) == 0
+    assert (directory / "before-repair" / "log" / name).read_bytes() == bytes(4096) + before[4096:]
+
+
 def test_the_old_files_are_durable_before_a_repair_changes_the_log(
     directory: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
