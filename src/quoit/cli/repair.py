@@ -430,6 +430,7 @@ def _copy(source: str, target: str) -> None:
         if not is_io_error(error):
             raise
         Path(target).write_bytes(read_around(Path(source)))
+        shutil.copystat(source, target)
 
 
 def main(argv: list[str]) -> int:

@@ -345,7 +345,9 @@ def test_an_unreadable_block_in_a_file_that_must_be_copied_does_not_prevent_a_re
     if not has_links:
         monkeypatch.setattr(os, "link", has_no_links)
     assert main.dispatch(["repair", str(directory), "--accept-loss"]) == 0
-    assert (directory / "before-repair" / "log" / name).read_bytes() == bytes(4096) + before[4096:]
+    kept = directory / "before-repair" / "log" / name
+    assert kept.read_bytes() == bytes(4096) + before[4096:]
+    assert kept.stat().st_mode & 0o777 == 0o600
 
 
 def test_the_old_files_are_durable_before_a_repair_changes_the_log(
