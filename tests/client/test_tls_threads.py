@@ -6,6 +6,7 @@ import subprocess
 import sys
 import threading
 import time
+import weakref
 from concurrent.futures import ThreadPoolExecutor
 from unittest.mock import Mock
 
@@ -137,6 +138,18 @@ def test_ocsp_and_special_files_are_left_to_redis_py(options):
 def test_the_contexts_of_other_libraries_are_left_to_redis_py(monkeypatch):
     monkeypatch.setattr(ssl, "SSLContext", Mock)
     assert tls_contexts.for_threads(redis.SSLConnection(), Hosts(()), object) is None
+
+
+@pytest.mark.parametrize("is_other_pool", [False, True])
+def test_no_pool_keeps_a_context_from_before_the_patching_of_ssl(monkeypatch, is_other_pool):
+    """gunicorn's workers let gevent patch `ssl` after `--preload`. The older context then raises TypeError,
+    and redis-py's cache returns it for as long as anybody has it."""
+    connection, hosts = redis.SSLConnection(), Hosts(())
+    old = weakref.ref(tls_contexts.for_threads(connection, hosts, ssl.create_default_context))
+    assert old() is not None
+    monkeypatch.setattr(ssl, "SSLContext", Mock)
+    tls_contexts.for_threads(connection, Hosts(()) if is_other_pool else hosts, object)
+    assert old() is None
 
 
 _FORKING = """

@@ -73,6 +73,13 @@ def for_threads(connection: SSLConnection, pool: object, build: Callable[[], Any
 
     This takes no lock, which a fork or a signal handler could leave locked. A race only costs another build.
     """
+    import ssl  # A client without TLS also works in a Python that lacks this module.
+
+    # A library that replaces the class may check the certificate after the handshake.
+    if ssl.SSLContext.__module__ != "ssl":
+        # Contexts from before gevent's patching fail, and redis-py's cache returns them while they exist.
+        _builds.clear()
+        return None
     source = _source(connection)
     if source is None:
         return None
@@ -94,11 +101,8 @@ def for_threads(connection: SSLConnection, pool: object, build: Callable[[], Any
 
 def _source(connection: SSLConnection) -> list[Any] | None:
     """The process, options and file versions that determine a context, or None if it must not be shared."""
-    import ssl  # A client without TLS also works in a Python that lacks this module.
-
-    # OCSP checks the certificate after the handshake, and so may a library that replaces the class.
-    has_ocsp = connection.ssl_validate_ocsp or connection.ssl_validate_ocsp_stapled
-    if has_ocsp or ssl.SSLContext.__module__ != "ssl":
+    # OCSP checks the certificate after the handshake.
+    if connection.ssl_validate_ocsp or connection.ssl_validate_ocsp_stapled:
         return None
     paths = (connection.ca_certs, connection.ca_path, connection.certfile, connection.keyfile)
     try:
