@@ -195,7 +195,7 @@ def _with_tls(url: str) -> tuple[str, _Check | None]:
 
 
 def _begins_plain(url: str, host: str) -> bool:
-    """Whether a command uses TLS only if this host of the URL asks for it."""
+    """Whether a command connects to this host without TLS, unless the node demands it."""
     return url.lower().startswith("redis:") and (is_here(host) or not known.authorities())
 
 

@@ -420,7 +420,7 @@ def _link(source: str, target: str) -> None:
 
 
 def _copy(source: str, target: str) -> None:
-    """Copy a file, with zeros where the disk cannot read it. The repair may be needed for that block."""
+    """Copy a file, with zeros in place of unreadable blocks. One of them may be why the repair runs."""
     from quoit.runtime.disk import is_io_error
     from quoit.runtime.spares import read_around
 

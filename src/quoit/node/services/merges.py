@@ -26,8 +26,8 @@ _HELD_UP_PART = 4
 
 
 def pause_after(reading_us: int) -> int:
-    """How long a merge that is held up should wait after it has read its shard for so long. The size does not
-    tell that, because the engine also passes over deleted keys."""
+    """How long a held-up merge waits before it reads its shard again, if the last reading took `reading_us`.
+    The shard's size would be a poor measure, because the engine also has to skip deleted keys."""
     return min(_PAUSE_PER_READING * reading_us, _PAUSE_US_MAX)
 
 
