@@ -1,5 +1,6 @@
 """Threads that connect together build one TLS context."""
 
+import gc
 import os
 import ssl
 import subprocess
@@ -17,9 +18,9 @@ import quoit
 from quoit.client import tls_contexts
 from quoit.client.nodes import Hosts
 from tests.client.fake import FakeNode
-from tests.client.test_nodes import pair
+from tests.client.test_nodes import closed_port, pair, silent_port
 
-__all__ = ["pair"]
+__all__ = ["closed_port", "pair"]
 
 pytestmark = pytest.mark.skipif(
     not hasattr(redis.SSLConnection, "_wrap_socket_with_ssl"), reason="this redis-py is too old"
@@ -150,6 +151,34 @@ def test_no_pool_keeps_a_context_from_before_the_patching_of_ssl(monkeypatch, is
     monkeypatch.setattr(ssl, "SSLContext", Mock)
     tls_contexts.for_threads(connection, Hosts(()) if is_other_pool else hosts, object)
     assert old() is None
+
+
+@pytest.mark.parametrize("is_silent", [False, True])
+def test_a_failed_login_leaves_no_cycle_that_keeps_a_context(
+    pool, pair, closed_port, monkeypatch, is_silent
+):
+    """After `gc.freeze`, which servers call before they fork, the context would stay for ever."""
+    [(host, port)] = pool.connection_kwargs["hosts"]
+    listener, silent = silent_port()
+    url = f"rediss://127.0.0.1:{silent if is_silent else closed_port},{host}:{port}"
+    db = quoit.connect(url, ssl_ca_certs=str(pair[1]), socket_connect_timeout=30)
+    shake = ssl.SSLSocket.do_handshake
+
+    def shake_or_time_out(sock):
+        if sock.getpeername()[1] == silent:
+            raise TimeoutError
+        shake(sock)
+
+    monkeypatch.setattr(ssl.SSLSocket, "do_handshake", shake_or_time_out)
+    gc.disable()
+    try:
+        db.set("key", 1)
+        old = weakref.ref(tls_contexts._builds.pop(db.get_connection_kwargs()["hosts"]).context)
+        db.connection_pool.reset()  # As in a forked child.
+        assert old() is None
+    finally:
+        gc.enable()
+        listener.close()
 
 
 _FORKING = """

@@ -422,6 +422,10 @@ class NodeConnection(_Node, Careful, Connection):
                     raise
             else:
                 raise _all_failed(errors)
+            # Each error forms cycles with the frames that it has left. They would keep this connection and
+            # its TLS context, which fails in a child that gevent has patched (tls_contexts.py).
+            for unused in errors:
+                unused.__traceback__ = unused.__context__ = unused.__cause__ = None
             self.socket_timeout = patience
             self.update_current_socket_timeout(patience)
         except BaseException:

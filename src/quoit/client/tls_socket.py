@@ -84,4 +84,5 @@ def wrap_safely(wrap: Callable[[socket], Any], plain: socket) -> Any:
             made = frame.f_locals.get("self") if frame.f_globals.get("__name__") == "ssl" else None
             if isinstance(made, SSLSocket) and made.fileno() == plain.fileno() >= 0:
                 made.detach()
+        del frame  # It refers to this frame, and the cycle would keep the TLS context.
         raise
