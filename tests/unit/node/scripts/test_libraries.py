@@ -106,6 +106,39 @@ def test_a_library_is_loaded_nowhere_while_a_shard_is_away(leader_wait_us):
     assert client.ask("FUNCTION", "FLUSH") == OK
 
 
+def without_a_shard(source):
+    """A cluster that has this library and then loses a node, that node, and a client whose node forwards."""
+    cluster = Cluster(shards=2, replication_factor=1)
+    client = Client(cluster, next(one for one, node in cluster.nodes.items() if not node.serving))
+    assert client.ask("FUNCTION", "LOAD", source) == b"$4\r\nshop\r\n"
+    away = cluster.leader(1)
+    for other in cluster.nodes.keys() - {away}:
+        cluster.disconnect(away, other)
+    return cluster, away, client
+
+
+def test_the_attempts_of_a_load_leave_no_copies_behind_while_a_shard_is_away():
+    """Copies count as waiting commands, so the clients of the other shards would get BUSY."""
+    source = library("a" * 10_000)
+    cluster, _, client = without_a_shard(source)
+    client.send("FUNCTION", "LOAD", source)
+    cluster.pass_s(2)
+    assert cluster.nodes[cluster.leader(0)].commands.pending_bytes < 2 * len(source)
+
+
+def test_nothing_is_locked_to_load_a_loaded_library_if_a_shard_returns_soon():
+    cluster, away, client = without_a_shard(library("a"))
+    counters = cluster.nodes[cluster.leader(0)].counters
+    before = counters["transactions"]
+    ticket = client.send("FUNCTION", "LOAD", library("a"))
+    cluster.pass_ms(100)
+    for other in cluster.nodes.keys() - {away}:
+        cluster.connect(away, other)
+    cluster.pass_ms(100)
+    assert client.replies[ticket] == b"$4\r\nshop\r\n"
+    assert counters["transactions"] == before
+
+
 @pytest.mark.slow
 def test_a_load_that_arrives_after_its_repetition_does_not_replace_a_newer_version():
     """The repetition finds that all shards have the library, so it changes nothing."""
