@@ -116,6 +116,10 @@ def ask_cluster(
                 time.sleep(_RETRY_S)
                 continue
             if left and body is None and isinstance(error, OSError):
+                if not named:
+                    # No node has answered yet, so the wait for a leader has not begun.
+                    began = time.monotonic()
+                    deadline = began + _PATIENCE_S
                 # The node that has just failed comes last, because it may take a whole time-out again.
                 left.sort(key=lambda other: as_safe_as(first, other) == at)
                 at = admin = as_safe_as(first, left.pop(0))

@@ -81,3 +81,28 @@ def test_the_command_follows_the_job_at_the_successor_of_a_silent_leader(
     monkeypatch.setattr(time, "monotonic", lambda: clock[0])
     monkeypatch.setattr(time, "sleep", lambda seconds: None)
     assert dispatch(["job", "wait", "1", "--admin", "n1:1"]) == 0
+
+
+def test_silent_nodes_do_not_use_up_the_time_for_an_election(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    nodes = [{"record": {"host": f"n{n}", "admin_port": 1}, "connected": True} for n in range(1, 4)]
+    job = {"id": 1, "kind": "rebalance", "state": "done", "done": 1, "steps": 1}
+    clock = [0.0]
+
+    def request(admin: str, path: str, body: Any, timeout_s: float, **_: Any) -> tuple[int, bytes]:
+        if path == "/v1/nodes":
+            return 200, json.dumps(nodes).encode()
+        # The user knows the frozen node by another address than the cluster does.
+        if admin in ("alias:1", "n1:1"):
+            clock[0] += timeout_s
+            raise TimeoutError("timed out")
+        clock[0] += 0.3
+        if clock[0] < 21:
+            return 503, b'{"error": {"code": "NO_LEADER", "message": "no leader now"}}'
+        return 200, json.dumps({**job, "node": "", "moved": 0}).encode()
+
+    monkeypatch.setattr(admin_client, "_request", request)
+    monkeypatch.setattr(time, "monotonic", lambda: clock[0])
+    monkeypatch.setattr(time, "sleep", lambda seconds: None)
+    assert dispatch(["job", "wait", "1", "--admin", "alias:1"]) == 0
