@@ -121,7 +121,8 @@ def ask_cluster(
                     began = time.monotonic()
                     deadline = began + _PATIENCE_S
                 # The node that has just failed comes last, because it may take a whole time-out again.
-                left.sort(key=lambda other: as_safe_as(first, other) == at)
+                failed = at.rpartition("://")[2]
+                left.sort(key=lambda other: _beside(first, other) == failed)
                 at = admin = as_safe_as(first, left.pop(0))
                 continue
             fail(

@@ -106,3 +106,26 @@ def test_silent_nodes_do_not_use_up_the_time_for_an_election(
     monkeypatch.setattr(time, "monotonic", lambda: clock[0])
     monkeypatch.setattr(time, "sleep", lambda seconds: None)
     assert dispatch(["job", "wait", "1", "--admin", "alias:1"]) == 0
+
+
+@pytest.mark.parametrize("scheme", ["http://", "https://"])
+def test_the_command_waits_for_no_silent_node_that_it_does_not_need(
+    monkeypatch: pytest.MonkeyPatch, scheme: str
+) -> None:
+    nodes = [
+        {"record": {"host": f"n{n}", "admin_port": 1}, "connected": True} for n in range(1, 10)
+    ]
+    job = {"id": 1, "kind": "rebalance", "state": "done", "done": 1, "steps": 1}
+    silent: list[str] = []
+
+    def request(admin: str, path: str, body: Any, timeout_s: float, **_: Any) -> tuple[int, bytes]:
+        if path == "/v1/nodes":
+            return 200, json.dumps(nodes).encode()
+        if admin.endswith(("n1:1", "n4:1", "n7:1")):
+            silent.append(admin)
+            raise TimeoutError("timed out")
+        return 200, json.dumps({**job, "node": "", "moved": 0}).encode()
+
+    monkeypatch.setattr(admin_client, "_request", request)
+    assert dispatch(["job", "wait", "1", "--admin", f"{scheme}n1:1"]) == 0
+    assert silent == [f"{scheme}n1:1"]
