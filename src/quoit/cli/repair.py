@@ -7,6 +7,7 @@ import sys
 from collections.abc import Iterator
 from contextlib import closing, contextmanager, redirect_stdout, suppress
 from pathlib import Path
+from stat import S_ISDIR, S_ISREG
 from typing import TYPE_CHECKING, Annotated
 
 import typer
@@ -371,7 +372,7 @@ def _doubts(bridged: "Bridged", path: Path) -> list[str]:
 def _keep(directory: Path) -> Path:
     """Keep the log and the data as they are, and return where. Hard links suffice, because a node never
     changes files of an earlier life, except for the mark. It writes the log's next records to the reserved
-    segment, so that is left out."""
+    segment, so that is left out. The folders can have symbolic links of other programs, which stay links."""
     from quoit.storage.log_format import SPARE
 
     # People may have deleted earlier folders, and the highest number has to be the newest.
@@ -385,10 +386,10 @@ def _keep(directory: Path) -> Path:
         for name in _PARTS:
             if exists(directory / name):
                 shutil.copytree(
-                    directory / name, kept / name,
+                    directory / name, kept / name, symlinks=True,
                     ignore=shutil.ignore_patterns(SPARE), copy_function=_link,
                 )  # fmt: skip
-        _sync(*kept.rglob("*"), kept, directory)
+        _sync(*filter(_can_sync, kept.rglob("*")), kept, directory)
     except BaseException as error:
         shutil.rmtree(kept, ignore_errors=True)  # A part of the files would pass for all.
         if isinstance(error, shutil.Error):
@@ -396,6 +397,12 @@ def _keep(directory: Path) -> Path:
             raise OSError(f"cannot keep a copy of {source} before the repair: {reason}") from error
         raise
     return kept
+
+
+def _can_sync(path: Path) -> bool:
+    """A link may lead nowhere, and opening a named pipe would wait for a writer."""
+    mode = path.lstat().st_mode
+    return S_ISREG(mode) or S_ISDIR(mode)
 
 
 def _sync(*paths: Path) -> None:

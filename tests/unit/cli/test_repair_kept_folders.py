@@ -126,3 +126,27 @@ def test_the_user_of_the_node_owns_the_files_after_root_has_repeated_a_killed_re
     assert subprocess.run(killed, check=False).returncode == 9
     repair(directory)
     assert [path for path in directory.rglob("*") if path.stat().st_uid != 1234] == []
+
+
+@pytest.mark.parametrize("part", ["data", "log"])
+@pytest.mark.parametrize("target", ["../file", "../folder", "nothing"])
+def test_a_link_of_another_program_is_kept_as_a_link(
+    directory: Path, part: str, target: str
+) -> None:
+    """A store that was created with `file:.` can share its folders with other files."""
+    (directory / "file").touch()
+    (directory / "folder").mkdir()
+    (directory / part / "link").symlink_to(target)
+    damage(directory)
+    repair(directory)
+    link = directory / "before-repair" / part / "link"
+    assert link.is_symlink() and os.readlink(link) == target
+
+
+def test_a_repair_does_not_open_a_named_pipe(directory: Path) -> None:
+    pipe = directory / "log" / "pipe"
+    os.mkfifo(pipe)
+    damage(directory)
+    # Without a writer, the test would hang instead of failing.
+    with open(pipe, "r+b", buffering=0):
+        repair(directory)
