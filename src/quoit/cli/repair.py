@@ -436,7 +436,7 @@ def _copy(source: str, target: str) -> None:
     except OSError as error:
         if not is_io_error(error):
             raise
-        Path(target).write_bytes(read_around(Path(source)))
+        Path(target).write_bytes(read_around(Path(source), may_replace=False))
         shutil.copystat(source, target)
 
 

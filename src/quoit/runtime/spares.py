@@ -463,11 +463,11 @@ def _session(end: bytes) -> bytes | None:
     return found[-1] if found else None
 
 
-def read_around(path: Path, bytes_max: int = 1 << 62) -> bytearray:
+def read_around(path: Path, bytes_max: int = 1 << 62, *, may_replace: bool = True) -> bytearray:
     """The content of a file, with zeros where the disk cannot read it. Empty if there is no such file.
 
-    The caller may replace the file with this, and the fault may pass. So if zeros stand for a part of a table
-    or a manifest, the original gets the second name `unreadable-NAME.orig`."""
+    The fault may pass. So if the caller `may_replace` the file with this, and zeros stand for a part of a
+    table or a manifest, the original gets the second name `unreadable-NAME.orig`."""
     content = bytearray()
     has_zeros = False
     if not exists(path):
@@ -488,7 +488,7 @@ def read_around(path: Path, bytes_max: int = 1 << 62) -> bytearray:
                     except OSError:
                         content += bytes(part)
                         has_zeros = True
-    if has_zeros and _is_vital(path.name):
+    if may_replace and has_zeros and _is_vital(path.name):
         # The link can exist already, and some file systems have none.
         with contextlib.suppress(OSError):
             path.with_name(f"unreadable-{path.name}.orig").hardlink_to(path)

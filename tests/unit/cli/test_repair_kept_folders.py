@@ -1,11 +1,12 @@
 """Which of several folders `before-repair*` has the files from before the last repair. The manual says to use
 the one with the highest number (docs/explanation/storage-and-damage.md)."""
 
+import errno
 import os
 import shutil
 import subprocess
 import sys
-from contextlib import suppress
+from contextlib import closing, suppress
 from pathlib import Path
 
 import pytest
@@ -14,6 +15,7 @@ from quoit.cli import main
 from quoit.quorum.agreement import EMPTY, Entry
 from quoit.runtime.disk import RealDisk
 from quoit.storage.api import ShardUpdate
+from quoit.storage.engine import RocksEngine
 from quoit.storage.log import Log
 from quoit.storage.log_format import segment_name
 from tests.unit.cli.test_repair import damage, directory
@@ -150,3 +152,38 @@ def test_a_repair_does_not_open_a_named_pipe(directory: Path) -> None:
     # Without a writer, the test would hang instead of failing.
     with open(pipe, "r+b", buffering=0):
         repair(directory)
+
+
+def test_copying_a_table_with_a_bad_block_leaves_no_second_name_in_the_engine(
+    directory: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """That name would keep deleted data on the disk. Tables are copied if `data` is on another disk."""
+    with closing(RocksEngine(str(directory / "data"))) as engine:
+        engine.fill({b"#": b""})
+        engine.flush()
+    (table,) = directory.glob("data/*.sst")
+    size, inode = table.stat().st_size, table.stat().st_ino
+    pread, link = os.pread, os.link
+
+    def read(descriptor: int, size: int, offset: int) -> bytes:
+        if os.fstat(descriptor).st_ino == inode:
+            raise OSError(errno.EIO, os.strerror(errno.EIO))
+        return pread(descriptor, size, offset)
+
+    def copy(source: str, target: str) -> None:
+        with open(source, "rb") as file:
+            Path(target).write_bytes(read(file.fileno(), os.stat(source).st_size, 0))
+
+    def link_nearby(source: str, target: str) -> None:
+        if Path(source).parent != Path(target).parent:
+            raise OSError(errno.EXDEV, os.strerror(errno.EXDEV))
+        link(source, target)
+
+    monkeypatch.setattr("quoit.runtime.disk._READ_PAUSES_S", ())
+    monkeypatch.setattr(os, "pread", read)
+    monkeypatch.setattr(os, "link", link_nearby)
+    monkeypatch.setattr(shutil, "copy2", copy)
+    damage(directory)
+    repair(directory)
+    assert (directory / "before-repair" / "data" / table.name).read_bytes() == bytes(size)
+    assert list(directory.glob("data/unreadable-*")) == []
