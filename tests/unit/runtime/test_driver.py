@@ -894,7 +894,8 @@ def test_a_clock_that_is_set_while_the_node_runs_does_not_end_the_way_back(tmp_p
 
 
 @pytest.mark.slow
-def test_a_clock_that_falls_back_to_1970_does_not_end_the_way_back(tmp_path):
+@pytest.mark.parametrize("behind_ms", [1 << 62, 30 * 24 * 3_600_000], ids=["1970", "a month"])
+def test_a_clock_that_falls_back_does_not_end_the_way_back(tmp_path, behind_ms):
     """An hour after its upgrade, the machine loses its time. The node starts again with the right one."""
 
     async def main():
@@ -905,7 +906,7 @@ def test_a_clock_that_falls_back_to_1970_does_not_end_the_way_back(tmp_path):
         write_upgraded(RealDisk(str(tmp_path / "n1")), since_ms, lock_ns)
         driver = Driver(options(tmp_path, hold_level=True))
         await driver.start()
-        driver.clock.wall_ms = lambda: 10_000
+        driver.clock.wall_ms = lambda: max(10_000, since_ms - behind_ms)
         await driver.stop()
         driver = Driver(options(tmp_path, hold_level=True))
         await driver.start()
