@@ -135,6 +135,11 @@ class Disk:
         """Whether the log knows the shard, or will with the next write."""
         return shard in self.log.last_indexes() or any(one.shard == shard for one in self.updates)
 
+    def is_promising(self, shard: int) -> bool:
+        """Whether a term or vote of the shard is in the next log write, or in the one that is under way."""
+        updates = self.updates if self.write is None else self.write.updates + self.updates
+        return any(one.shard == shard and one.hard_state is not None for one in updates)
+
     def take(self, replica: Replica, ready: Ready) -> None:
         """Make durable what `ready` asks for, and then send the messages that have to wait for it."""
         shard = replica.id

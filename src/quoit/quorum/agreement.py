@@ -236,6 +236,11 @@ class Agreement(Protocol):
         """`hard_state` is durable, after a log write of `took_us`."""
         ...
 
+    def promise_again(self) -> None:
+        """The hard state with which this core has just begun is not durable yet. The next Ready contains it,
+        and nothing that depends on the term is sent before `promised`."""
+        ...
+
     def works(self, peer: NodeId, now_us: int) -> None:
         """The node `peer` is busy with one long command."""
         ...
