@@ -547,4 +547,15 @@ TESTED_MUTANTS = [
         test="tests/unit/node/disk/test_full_disk.py::"
         "test_the_log_has_its_reserve_right_after_a_write_that_fills_a_segment",
     ),
+    Mutant(
+        id="xNT1",
+        what="a new replica answers in a term that is still being written",
+        module="quoit.node.shards",
+        function="Shards._make",
+        old="core.promise_again()",
+        new="pass",
+        checks="test",
+        test="tests/unit/node/members/test_terms_of_new_replicas.py::"
+        "test_a_replica_waits_for_the_term_that_its_predecessor_was_writing",
+    ),
 ]
