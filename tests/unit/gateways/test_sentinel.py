@@ -7,7 +7,7 @@ import msgspec
 import pytest
 
 from quoit.cluster.status import NodeStatus, ShardStatus
-from tests.unit.gateways.harness import Client, Place
+from tests.unit.gateways.harness import Client, Place, encode
 from tests.unit.gateways.test_cluster_map import SHARD, decoded
 
 
@@ -87,3 +87,13 @@ def test_a_client_that_asks_during_an_election_hears_of_the_new_leader() -> None
     node.status().shards[0].leader = 1
     later.pop()()
     assert decoded(client.taken()) == ["::1", "7379"]
+
+
+def test_an_answer_that_waits_for_an_election_keeps_the_protocol_of_its_question() -> None:
+    client = client_of(msgspec.structs.replace(SHARD, leader=0))
+    later: list[Callable[[], None]] = []
+    client.connection.gateway.events.later = lambda delay, call: later.append(call) or call  # type: ignore[func-returns-value]
+    client.send(encode("SENTINEL", "MASTER", "quoit") + encode("HELLO", 3))
+    client.host.commands.status().shards[0].leader = 1
+    later.pop()()
+    assert client.taken().startswith(b"*16\r\n")

@@ -7,6 +7,7 @@ a node is cut off, it names no master, and the client asks the next node. If it 
 shard, it first waits a moment for an election. Many clients ask each node once and then give up.
 """
 
+from functools import partial
 from typing import TYPE_CHECKING
 
 from quoit.cluster.status import NodeStatus, PeerStatus
@@ -126,11 +127,13 @@ def sentinel(connection: "RespConnection", args: list[bytes], ticket: int) -> by
     status = connection.gateway.status(connection.host.member)
     if subcommand == b"SENTINELS":
         return _others(connection, status)
+    # A later command of the pipeline may change the protocol before a leader is elected.
+    answer = partial(_named, connection, args, connection.session.proto)
     # There is no ticket in a transaction, which does not wait.
     if subcommand != b"CKQUORUM" and ticket >= 0 and _waits(connection, args, ticket, _PAUSES_MAX):
-        connection.delay(ticket, lambda: _named(connection, args), memory_of(args))
+        connection.delay(ticket, answer, memory_of(args))
         return None
-    return _named(connection, args)
+    return answer()
 
 
 def _waits(connection: "RespConnection", args: list[bytes], ticket: int, pauses: int) -> bool:
@@ -146,10 +149,9 @@ def _waits(connection: "RespConnection", args: list[bytes], ticket: int, pauses:
     return connection.gateway.events.later(_PAUSE_S, look_again) is not None
 
 
-def _named(connection: "RespConnection", args: list[bytes]) -> bytes:
+def _named(connection: "RespConnection", args: list[bytes], proto: int) -> bytes:
     """The reply to a question for the master, from what this node knows now."""
     subcommand = args[1].upper()
-    proto = connection.session.proto
     status = connection.gateway.status(connection.host.member)
     master = master_of(status)
     place = _place(connection, status, master)
