@@ -185,3 +185,18 @@ def test_a_pattern_is_compiled_once_for_all_names_of_the_master(
     news = cluster.news(client)
     assert news.count(b"\npmessage") == news.count(b"\nmessage") == 10
     assert glob.call_count == 2
+
+
+def test_the_master_is_looked_up_once_for_all_subscribers(
+    cluster: Cluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """That goes through all shards, four times a second, while all other clients wait."""
+    clients = [cluster.place.client() for _ in range(3)]
+    for client in clients:
+        client.run("SUBSCRIBE", "+switch-master")
+    master_of = Mock(wraps=sentinel_events.master_of)
+    monkeypatch.setattr(sentinel_events, "master_of", master_of)
+    cluster.lead(1)
+    cluster.place.gateway.events.look()
+    assert all(b"7001" in client.taken() for client in clients)
+    assert master_of.call_count == 1

@@ -112,15 +112,15 @@ class SentinelEvents:
         if not self._watches:
             return
         self.later(_EVERY_S, self.look)
-        for listener in list(self.clients.values()):
-            client = listener.client
-            master = master_of(self._gateway.status(client.host.member))
-            if master is None:
-                continue
-            now = master.host, master.resp_port
+        listeners = list(self.clients.values())
+        master = master_of(self._gateway.status(listeners[0].client.host.member))
+        if master is None:
+            return
+        now = master.host, master.resp_port
+        for listener in listeners:
             if listener.told == now:
                 continue
-            before = listener.told or now
+            client, before = listener.client, listener.told or now
             places = b" ".join(
                 b"%b %d" % (host_for(client, host).encode(), port) for host, port in (before, now)
             )
