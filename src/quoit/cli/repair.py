@@ -32,6 +32,8 @@ _NAMES = "collections.txt"
 _PARTS = ("log", "data")
 _FILES = ("lock", "start", "damage.json", "damage.json.new")
 """The files that a repair may create beside these folders."""
+_OF_FSCK = "lost+found"
+"""`log` or `data` has this folder if it is a whole disk. Only root may read it."""
 _SHOWN = 10
 _READERS = "The store begins a new history, so consumers of changes get GONE, and backups need a new place."
 
@@ -387,7 +389,7 @@ def _keep(directory: Path) -> Path:
             if exists(directory / name):
                 shutil.copytree(
                     directory / name, kept / name, symlinks=True,
-                    ignore=shutil.ignore_patterns(SPARE), copy_function=_link,
+                    ignore=shutil.ignore_patterns(SPARE, _OF_FSCK), copy_function=_link,
                 )  # fmt: skip
         _sync(*filter(_can_sync, kept.rglob("*")), kept, directory)
     except BaseException as error:

@@ -187,3 +187,23 @@ def test_copying_a_table_with_a_bad_block_leaves_no_second_name_in_the_engine(
     repair(directory)
     assert (directory / "before-repair" / "data" / table.name).read_bytes() == bytes(size)
     assert list(directory.glob("data/unreadable-*")) == []
+
+
+@pytest.mark.parametrize("part", ["data", "log"])
+def test_a_repair_does_not_look_into_the_folder_of_fsck(
+    directory: Path, monkeypatch: pytest.MonkeyPatch, part: str
+) -> None:
+    """A folder that is a whole disk has `lost+found`, which only root may read."""
+    (directory / part / "lost+found").mkdir()
+    scandir = os.scandir
+
+    def refusing(path: str | Path | int) -> object:
+        if str(path).endswith("lost+found"):
+            raise PermissionError(errno.EACCES, os.strerror(errno.EACCES), path)
+        return scandir(path)
+
+    monkeypatch.setattr(os, "scandir", refusing)
+    damage(directory)
+    before = segments(directory)
+    repair(directory)
+    assert segments(directory / "before-repair") == before
