@@ -179,6 +179,10 @@ def unseal(directory: Path, master: bytes | None) -> Path:
             f"{directory} has data that are not encrypted, and only an empty directory can be encrypted; "
             "start the node without a key, or replace it by one with an empty --data-dir"
         )
+    if is_file(directory / _GUARD):
+        raise BadRequest(
+            f"{directory / _GUARD} is the file of a node without a key; if no such node runs, remove it"
+        )
     try:
         with _guarded(directory):
             if is_sealed(directory):

@@ -66,6 +66,12 @@ def test_a_file_system_that_cannot_encrypt_is_refused_and_left_empty(tmp_path, m
     assert not list(tmp_path.iterdir())
 
 
+def test_the_lock_of_a_node_without_a_key_is_not_blamed_on_the_disk(tmp_path):
+    (tmp_path / "lock").touch()
+    with pytest.raises(BadRequest, match="if no such node runs, remove it"):
+        unseal(tmp_path, KEY.encode())
+
+
 def test_a_key_does_not_hide_the_data_that_a_directory_has_already(tmp_path):
     (tmp_path / "node.json").touch()
     with pytest.raises(BadRequest, match="not encrypted"):
