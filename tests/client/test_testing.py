@@ -112,6 +112,40 @@ def test_a_transaction_is_applied_before_its_reply_gets_lost(
         assert db.get("a") == b"2"
 
 
+@pytest.mark.parametrize("kind", ["sync", "async"])
+def test_a_transaction_with_a_conflict_leaves_the_loss_to_the_next_write(
+    quoit_cluster: SimulatedCluster, kind: str
+) -> None:
+    rival = quoit_cluster.client()
+
+    def add(tx: Any) -> None:
+        if not rival.exists("a"):
+            rival.set("a", 1)
+            quoit_cluster.lose_reply()
+        tx.multi()
+        tx.incr("a")
+
+    with pytest.raises(quoit.OutcomeUnknown):
+        if kind == "async":
+            asyncio.run(quoit.once(quoit_cluster.async_client(), "task", add, "a"))
+        else:
+            quoit_cluster.client().transaction(add, "a")
+    assert rival.get("a") == b"2"
+
+
+def test_a_single_exec_with_a_conflict_leaves_the_loss_to_the_next_write(
+    quoit_cluster: SimulatedCluster,
+) -> None:
+    db = quoit_cluster.client(single_connection_client=True)
+    db.execute_command("WATCH", "a")
+    quoit_cluster.client().set("a", 1)
+    quoit_cluster.lose_reply()
+    db.execute_command("MULTI")
+    assert db.execute_command("EXEC") is None
+    with pytest.raises(quoit.OutcomeUnknown):
+        db.set("a", 2, nx=True)
+
+
 @pytest.mark.slow
 def test_sleeping_can_let_virtual_time_pass(
     quoit_cluster: SimulatedCluster, monkeypatch: pytest.MonkeyPatch

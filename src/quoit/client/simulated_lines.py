@@ -16,7 +16,7 @@ from redis.connection import Connection
 
 from quoit.client.careful import AsyncRetry, Retry
 from quoit.client.greenlets import has_greenlets, let_greenlets_run
-from quoit.client.kinds import Sent
+from quoit.client.kinds import Sent, name_of
 from quoit.client.news import NEWS
 from quoit.client.nodes import AsyncNodeConnection, NodeConnection, arguments
 from quoit.client.numbers import Numbers
@@ -143,9 +143,12 @@ class _Channel:
 def _lose(connection: Any, reply: object) -> None:
     """Break the connection if `lose_reply` was called and `reply` answers a write. News for the cache, the
     replies before the last one of a pipeline, and those before EXEC come while the write is not applied yet.
-    Of the error replies, only that of a pipeline counts."""
+    Of the error replies, only that of a pipeline counts. An EXEC whose watch has failed applies nothing."""
     is_error = isinstance(reply, redis.ResponseError)
     if reply is NEWS or (is_error and connection._sent is not Sent.PIPELINE):
+        return
+    is_exec = connection._unbinds or name_of(connection._name) == "EXEC"
+    if reply is None and is_exec and connection._sent is Sent.ATOMIC:
         return
     is_last = connection._unread == 1 and not connection._multi
     if connection.cluster.losing and connection.may_have_written and is_last:
