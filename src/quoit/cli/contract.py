@@ -65,6 +65,7 @@ def ls(url: Url = DEFAULT_URL, json: AsJson = False) -> None:
     server.warn_if_new()
     # Only database 0 is in all shards. A user may begin there, even without the right to SELECT it.
     server.client.connection_pool.connection_kwargs["db"] = 0
+    server.warn_if_partial()
     contracts = _summed(server.call("CONTRACTS"))
     if json:
         print_json("Contracts", contracts)
@@ -176,6 +177,7 @@ def test(
     call(copy, "FUNCTION", "FLUSH")
     server = Server(url, json)
     server.warn_if_new()
+    is_partial = server.warn_if_partial()
     # A contract may select its own database by number.
     copy = quoit.connect(f"{place}?db={_database(server)}")
     try:
@@ -211,7 +213,7 @@ def test(
         print(f"{len(refused):,} of {total} with a contract would be refused")
     if refused:
         raise typer.Exit(FAILED)
-    if any(Glob(pattern).matches(key) for pattern in patterns for key in skipped):
+    if is_partial or any(Glob(pattern).matches(key) for pattern in patterns for key in skipped):
         raise typer.Exit(UNHEALTHY)
 
 

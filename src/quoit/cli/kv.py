@@ -98,6 +98,7 @@ def scan(
     """List keys, one per line."""
     server = Server(url, json)
     server.warn_if_new()
+    server.warn_if_partial()
     cursor: Any = 0
     shown: list[str] = []
     count = 0

@@ -109,6 +109,22 @@ class Server:
                 text = f"there is no store in {directory}; creating an empty one"
                 print(f"quoit: warning: {why_hidden(Path(directory)) or text}", file=sys.stderr)
 
+    def warn_if_partial(self) -> bool:
+        """Warn if the address is the port for clients of Redis Cluster, and return whether it is. A SCAN
+        there leaves out the shards that other nodes lead, without an error."""
+        # Unlike INFO, HELLO needs no right. Redis has it from version 6 on.
+        facts = self.call("HELLO", expected_error="unknown command") or {}
+        if isinstance(facts, list):
+            facts = dict(zip(facts[::2], facts[1::2], strict=True))
+        if facts.get(b"mode") != b"cluster":
+            return False
+        print(
+            "quoit: warning: this is the port for clients of Redis Cluster, so the result may leave out "
+            "shards that other nodes lead; use the ordinary port",
+            file=sys.stderr,
+        )
+        return True
+
     def write(self, *words: Any) -> Any:
         """The reply to a command that changes something, and so may take effect without a reply."""
         return self.call(*words, writes=True)

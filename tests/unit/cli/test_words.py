@@ -236,6 +236,8 @@ class _Store:
 
     def execute_command(self, *words: Any) -> Any:
         self.words.append(words)
+        if words == ("HELLO",):
+            return [b"mode", b"standalone"]
         name, key, *rest = words
         if name == "SET":
             if "NX" in rest and key in self.data:
