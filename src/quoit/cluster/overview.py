@@ -16,7 +16,7 @@ from quoit.cluster.frame import Copying, Frame, FrameJob, FrameNode, FrameShard,
 from quoit.cluster.jobs import job_view
 from quoit.cluster.member import Member
 from quoit.cluster.observed import Observed
-from quoit.cluster.state import LIVE, REMOVED, ClusterState, NodeRecord
+from quoit.cluster.state import JOINING, LIVE, REMOVED, ClusterState, NodeRecord
 from quoit.cluster.status import NodeStatus, PeerStatus, ShardStatus
 from quoit.cluster.vitals import Rates
 from quoit.quorum.members import quorums
@@ -153,7 +153,9 @@ class _Merge:
             zone = self.member.peers.nodes[number].zone
             records.setdefault(number, NodeRecord(id=number, name=peer.name, zone=zone, state=LIVE))
         ids = sorted(number for number, one in records.items() if one.state != REMOVED)
-        nodes = [self._node(records[number], peers.get(number), ids) for number in ids]
+        # Figures from before a join do not list the new node among those that are not heard.
+        audible = [one for one in ids if records[one].state != JOINING or one in self.up]
+        nodes = [self._node(records[number], peers.get(number), audible) for number in ids]
         replicas = Counter(place.node for shard in shards for place in shard.members)
         leads = Counter(shard.leader for shard in shards)
         needed = self._needed()
@@ -178,7 +180,7 @@ class _Merge:
                 needed.update(node for node in good if node not in full)
         return needed
 
-    def _node(self, record: NodeRecord, peer: PeerStatus | None, ids: list[int]) -> FrameNode:
+    def _node(self, record: NodeRecord, peer: PeerStatus | None, audible: list[int]) -> FrameNode:
         number, address = record.id, peer or record
         seen = peer.state if peer is not None else "unreachable"
         node = FrameNode(
@@ -208,7 +210,7 @@ class _Merge:
         if damaged := [shard for shard, replica in figures.replicas.items() if replica.damaged]:
             node.damaged = damaged
         deaf = {number, *figures.deaf}
-        node.hears = [other for other in ids if other not in deaf]
+        node.hears = [other for other in audible if other not in deaf]
         node.trips = {other: round(us / 1000, 2) for other, us in figures.trips_us.items()}
         if (rates := heard.rates) is not None:
             node.ops, node.writes, node.reads = rates.commands, rates.writes, rates.reads

@@ -10,7 +10,7 @@ from quoit.cluster.frame import Frame
 from quoit.cluster.membership import Request
 from quoit.cluster.narrator import Event, Narrator
 from quoit.cluster.overview import frame_of
-from quoit.cluster.state import ClusterState, NodeRecord, Settings
+from quoit.cluster.state import JOINING, ClusterState, NodeRecord, Settings
 from quoit.cluster.vitals import Traffic
 from tests.unit.cluster.large import large_frame
 from tests.unit.cluster.site import Site
@@ -54,6 +54,19 @@ def test_a_node_without_replicas_knows_the_load_and_the_logs_of_the_others(
         cluster.nodes[1].replicas[0].core.last_index
     }
     assert all(node.may_stop for node in frame.nodes)
+    assert frame.nodes[0].hears == [2, 3, 4]
+
+
+def test_nobody_is_said_to_hear_a_node_that_has_joined_since_and_never_connected(
+    cluster: Cluster,
+) -> None:
+    look(cluster)
+    member = cluster.members[4]
+    state = member.cluster.state
+    joined = NodeRecord(id=5, name="n5", state=JOINING)
+    member.cluster.state = msgspec.structs.replace(state, nodes=(*state.nodes, joined))
+    frame = frame_of(member, member.status())
+    assert [node.id for node in frame.nodes] == [1, 2, 3, 4, 5]
     assert frame.nodes[0].hears == [2, 3, 4]
 
 
