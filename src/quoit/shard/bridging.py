@@ -334,9 +334,10 @@ class _Mender:
                     continue  # A bad block may have taken the key, and a deletion would hide that.
             items[physical] = raw
         if libraries in run.written:
-            self.libraries_set_back = not _libraries_fit(libraries, run.pages(libraries))
-            if not self.libraries_set_back:
+            if _libraries_fit(libraries, run.pages(libraries)):
                 items |= run.written[libraries]
+            else:
+                self.libraries_set_back = True
         return items | {prefix: None for prefix in doubtful if prefix in owners}
 
     def _owners(self, prefixes: dict[bytes, None]) -> dict[bytes, tuple[bytes, bytes]]:

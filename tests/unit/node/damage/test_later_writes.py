@@ -370,6 +370,20 @@ def test_libraries_that_contradict_each_other_are_set_back():
     assert store.ask("FCALL", "f", "0") == b":1\r\n"
 
 
+def test_libraries_that_were_set_back_are_reported_although_those_behind_a_later_gap_fit():
+    store = Store()
+    store.ask(*load("one", "f"))
+    lost = store.lose(*load("one", "g"))
+    store.ask(*load("one", "h"))
+    store.ask(*load("two", "i"))
+    lost += store.lose("SET", "a", "1")
+    store.ask(*load("three", "j"))
+    report = store.repair(lost)
+    assert store.ask("FCALL", "i", "0").startswith(b"-ERR Function not found")
+    assert store.ask("FCALL", "j", "0") == b":1\r\n"
+    assert report.libraries_set_back
+
+
 def test_a_transaction_whose_decision_was_lost_is_aborted():
     store = Store(shards=2)
     store.client.transact("SET a 1", "SET b 1")
