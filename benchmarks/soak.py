@@ -9,9 +9,9 @@ middle of a command. Each minute it prints what every node has used on average.
 The exit status is 1 if a command failed, or if a node used more in the last third of the time than in the
 third before. The log is counted apart from the other files, because it grows and shrinks by whole segments.
 It must stay below a fixed size, as must RocksDB's file of messages, which the node cuts off at 4 MiB.
-The log entries in memory have a fixed limit, too, and do not count as growth, because their size depends on
-how many shards have the busy keys. A node's chronicle would take hours to reach its limit, so the first three
-nodes begin with a full one.
+The log entries in memory and the large replies that are kept for repetitions have fixed limits, too. They do
+not count as growth, because their size depends on how many shards have the busy keys, and on recent splits.
+A node's chronicle would take hours to reach its limit, so the first three nodes begin with a full one.
 
 With --faults, every 30 seconds a node is killed, joins or is removed, or a shard splits or merges: faults.py.
 All clients then come from `quoit.connect`, and three more of them know what the store must hold: ledger.py.
@@ -58,6 +58,7 @@ from quoit.cli.cluster import LocalCluster
 from quoit.cluster.chronicle import Record, Sample, Scene
 from quoit.cluster.narrator import Event
 from quoit.runtime.chronicle_files import ChronicleFiles
+from quoit.shard.forgetting import LARGE_BYTES_MAX
 
 KEYS = 500
 ELEMENTS = 50
@@ -72,6 +73,7 @@ LOG_MB_MAX = 7 * LOG_SEGMENT_BYTES // 1_000_000
 BOUNDS = {
     "log MB": LOG_MB_MAX,
     "entries MB": 2 * LOG_CACHE_BYTES_MAX // 1_000_000,
+    "replies MB": LARGE_BYTES_MAX // 1_000_000,
     "chronicle MB": 2 * (CHRONICLE_SCENE_BYTES_MAX + 3 * CHRONICLE_FILE_BYTES_MAX) / 1e6,
     "RocksDB's LOG MB": 5,
 }
@@ -197,7 +199,7 @@ def _start(cluster: LocalCluster) -> None:
 def _used(node: dict[str, Any]) -> dict[str, float]:
     """What a node's process uses now."""
     process = Path(f"/proc/{node['pid']}")
-    entries = fetch_status(node["admin"], PATIENCE_S)["counters"]["log_cache_bytes"]
+    counters = fetch_status(node["admin"], PATIENCE_S)["counters"]
     status = dict(line.split(":", 1) for line in (process / "status").read_text().splitlines())
     sizes = Counter[str]()
     for folder, _, names in os.walk(node["data"]):
@@ -213,7 +215,8 @@ def _used(node: dict[str, Any]) -> dict[str, float]:
         "files": len(os.listdir(process / "fd")),
         "threads": int(status["Threads"]),
         "log MB": sizes["log"] / 1e6,
-        "entries MB": entries / 1e6,
+        "entries MB": counters["log_cache_bytes"] / 1e6,
+        "replies MB": counters["kept_reply_bytes"] / 1e6,
         "chronicle MB": sizes["chronicle"] / 1e6,
         "RocksDB's LOG MB": sizes["LOG"] / 1e6,
     }
@@ -383,7 +386,10 @@ def _grown(samples: list[list[dict[str, float]]]) -> list[str]:
         for what, bound in BOUNDS.items():
             if (peak := max(one[what] for one in own)) > bound:
                 found.append(f"node {number + 1}: {what} reached {peak:.0f}")
-        own = [one | {"memory MB": one["memory MB"] - one["entries MB"]} for one in own]
+        own = [
+            one | {"memory MB": one["memory MB"] - one["entries MB"] - one["replies MB"]}
+            for one in own
+        ]
         for what, most in GROWTH.items():
             before, after = (
                 mean(one[what] for one in some) for some in (own[-2 * third : -third], own[-third:])

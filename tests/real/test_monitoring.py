@@ -70,3 +70,20 @@ def test_a_gauge_shows_the_log_entries_in_memory(tmp_path):
             for _ in range(10):
                 db.set("large", os.urandom(megabyte))
             assert gauge() <= 5 * megabyte
+
+
+@pytest.mark.slow
+def test_a_gauge_shows_the_large_replies_that_are_kept_for_repetitions(tmp_path):
+    def gauge():
+        text = download(node["admin"], "/metrics", timeout_s=PATIENCE_S).decode()
+        return float(re.search(r"^quoit_kept_reply_bytes (\S+)", text, re.MULTILINE)[1])
+
+    with Cluster(tmp_path).started(1) as cluster:
+        (node,) = cluster.nodes
+        with quoit.connect(f"redis://{node['resp']}") as db:
+            db.set("large", os.urandom(50_000))
+            assert gauge() == 0
+            db.getdel("large")
+            assert 50_000 < gauge() < 51_000
+            db.incr("other")
+            assert gauge() == 0

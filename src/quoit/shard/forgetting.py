@@ -123,6 +123,10 @@ class Forgetting:
                 if holders.have_changed and key not in self._pinned:
                     lasting[key] = reply not in (b"", TOO_OLD)
 
+    def large_bytes(self) -> int:
+        """The size of all receipts with large replies."""
+        return sum(self._large_bytes)
+
     def needs_renewal(self, receipt: bytes, now_ms: int) -> bool:
         """Whether a pop that still waits should write its lasting receipt again."""
         age_ms = FORGET_MS // 8 if len(self._lasting) > LASTING_MAX // 2 else LASTING_MS // 2

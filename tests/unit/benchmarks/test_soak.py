@@ -77,10 +77,12 @@ def test_a_filled_chronicle_has_reached_all_its_limits(soak: ModuleType, tmp_pat
     assert chronicle._scenes.size > 0.99 * limits.CHRONICLE_SCENE_BYTES_MAX
 
 
-@pytest.mark.parametrize(("what", "has_grown"), [("memory MB", True), ("entries MB", False)])
-def test_memory_counts_as_growth_unless_log_entries_take_it(
+@pytest.mark.parametrize(
+    ("what", "has_grown"), [("memory MB", True), ("entries MB", False), ("replies MB", False)]
+)
+def test_memory_counts_as_growth_unless_log_entries_or_replies_take_it(
     soak: ModuleType, what: str, has_grown: bool
 ) -> None:
     calm = dict.fromkeys([*soak.GROWTH, *soak.BOUNDS], 1.0) | {"memory MB": 100.0}
-    last = calm | {"memory MB": 104.0, "entries MB": 5.0 if what == "entries MB" else 1.0}
+    last = calm | {what: 5.0} | {"memory MB": 104.0}
     assert bool(soak._grown([[calm], [calm], [last]])) == has_grown

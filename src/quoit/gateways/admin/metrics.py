@@ -27,6 +27,7 @@ __all__ = ["StatusCollector"]
 _CACHES = {
     "cache_bytes": "Size of the cache",
     "log_cache_bytes": "Size of the log entries that the node's replicas keep in memory",
+    "kept_reply_bytes": "Size of the replies above 1 KiB that the node's replicas keep for repeated writes",
 }
 _COUNTERS = {
     "reads_local": ("quoit_reads_local", "Reads that this leader answered alone, under its lease"),
