@@ -112,8 +112,9 @@ class Server:
     def warn_if_partial(self) -> bool:
         """Warn if the address is the port for clients of Redis Cluster, and return whether it is. A SCAN
         there leaves out the shards that other nodes lead, without an error."""
-        # Unlike INFO, HELLO needs no right. Redis has it from version 6 on.
-        facts = self.call("HELLO", expected_error="unknown command") or {}
+        # Unlike INFO, HELLO needs no right. Before version 6.2, Redis refuses it: the command is unknown,
+        # lacks an argument, or is not allowed.
+        facts = self.call("HELLO", expected_error="command") or {}
         if isinstance(facts, list):
             facts = dict(zip(facts[::2], facts[1::2], strict=True))
         if facts.get(b"mode") != b"cluster":

@@ -260,6 +260,35 @@ def store(monkeypatch: pytest.MonkeyPatch) -> _Store:
     return found
 
 
+@pytest.mark.parametrize(
+    "error",
+    [
+        redis.ResponseError("unknown command `HELLO`, with args beginning with: "),
+        redis.ResponseError("wrong number of arguments for 'hello' command"),
+        redis.exceptions.NoPermissionError(
+            "this user has no permissions to run the 'hello' command"
+        ),
+    ],
+)
+def test_scan_lists_the_keys_of_a_server_that_refuses_hello(
+    store: _Store,
+    error: Exception,
+    monkeypatch: pytest.MonkeyPatch,
+    capsys: pytest.CaptureFixture[str],
+) -> None:
+    execute = store.execute_command
+
+    def refuse_hello(*words: Any) -> Any:
+        if words == ("HELLO",):
+            raise error
+        return execute(*words)
+
+    monkeypatch.setattr(store, "execute_command", refuse_hello)
+    store.data["a"] = b"1"
+    assert dispatch(["kv", "scan"]) == 0
+    assert capsys.readouterr() == ("a\n", "")
+
+
 def test_values_come_out_as_they_went_in(
     store: _Store, capfdbinary: pytest.CaptureFixture[bytes]
 ) -> None:
