@@ -132,8 +132,10 @@ class Upkeep:
 
     def close(self, damaged: Callable[[EngineDamaged], object]) -> None:
         """Write everything to the disk, so that the next start has no entries to apply again, and close the
-        engine. Calls `damaged` if the next start has to repair it."""
+        engine. Calls `damaged` if the next start has to repair it, but only once, because each call counts
+        toward the number of damages after which the node stays down."""
         self._compactor.shutdown(wait=False)
+        is_reported = False
         try:
             if self._is_trusted:
                 self._empty_buffer()
@@ -141,10 +143,12 @@ class Upkeep:
                     self._engine.flush()
         except EngineDamaged as error:
             damaged(error)
+            is_reported = True
         if self._lock.locked():
             self._engine.interrupt()
         with self._lock:
             try:
                 self._engine.close()
             except EngineDamaged as error:
-                damaged(error)
+                if not is_reported:
+                    damaged(error)
