@@ -23,6 +23,7 @@ import quoit
 from quoit.cli.main import dispatch
 from quoit.cli.ports import choose
 from quoit.client.careful import sync_retry
+from quoit.client.directory import _reach
 from quoit.client.errors import DirectoryUnusable
 from quoit.client.server_log import open_log
 from quoit.node.config import NodeConfig, PeerAddress
@@ -269,6 +270,22 @@ def test_a_fork_hides_that_a_server_has_died_during_its_start(
     assert len(inherited) <= 1, "no second server is started"
     for fd in (*inherited, *(pipe for pipe, _until_s in left.values())):
         os.close(fd)
+
+
+def test_the_pipes_of_abandoned_starts_do_not_pile_up(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    popen = subprocess.Popen
+    monkeypatch.setattr(subprocess, "Popen", lambda *words, **options: popen(["true"]))
+    monkeypatch.setattr("quoit.client.directory._left", left := {})
+    monkeypatch.setattr("quoit.client.directory._START_S", 0)
+    for name in "abc":
+        steps = _reach(tmp_path / name, 0, Mock(left_s=lambda: PATIENCE_S))
+        next(steps)
+        steps.close()  # As after a cancellation.
+    assert [path.name for _process, path in left] == ["c"]
+    for pipe, _until_s in left.values():
+        os.close(pipe)
 
 
 @pytest.mark.slow

@@ -56,7 +56,8 @@ _LOG = "server.log"
 _PAUSE_S = 0.002
 _left: dict[tuple[int, Path], tuple[int, float]] = {}
 """(process, directory) -> the pipe of a server whose client gave up while it started, and until when others
-wait for that server. Only the holder of the directory's StartLock uses an entry."""
+wait for that server. Only the holder of the directory's StartLock adds an entry. A thread must remove
+an entry before it reads or closes the pipe."""
 
 
 def _reach(
@@ -96,6 +97,14 @@ def _unusable(directory: Path, reason: object) -> DirectoryUnusable:
     return DirectoryUnusable(
         f"the directory {directory} cannot be used: {reason}; the command was not run"
     )
+
+
+def _close_old_pipes() -> None:
+    """Close the pipes in `_left` for whose servers nobody waits any more. A program may never start another
+    server in the same directory."""
+    for key, (_, until_s) in _left.copy().items():
+        if key[0] == os.getpid() and real_s() >= until_s and (entry := _left.pop(key, None)):
+            os.close(entry[0])
 
 
 class _Start:
@@ -176,17 +185,17 @@ class _Start:
 
     def _is_under_way(self) -> bool:
         """Whether a server that an earlier client has left is still starting."""
+        _close_old_pipes()
         key = os.getpid(), self.directory
-        if key not in _left:
+        if (entry := _left.pop(key, None)) is None:
             return False
-        reason, until_s = _left[key]
+        reason, _ = entry
         try:
             # If it has failed, the cause may be gone by now. The next server will tell.
             self._read_reason(reason)
         except BlockingIOError:
-            if real_s() < until_s:
-                return True
-        del _left[key]
+            _left[key] = entry
+            return True
         os.close(reason)
         return False
 
