@@ -1,6 +1,7 @@
 """`quoit serve --join`. A new node gets its number and the cluster's settings from any node of the cluster.
 It stores them in its data directory (runtime/nodes_file.py) for later starts."""
 
+import os
 import secrets
 import sys
 import time
@@ -16,10 +17,11 @@ from quoit.base.errors import BadRequest, QuoitError
 from quoit.base.version import VERSION
 from quoit.base.words import url_host
 from quoit.cli.admin_client import AdminError, ask, fetch_status
-from quoit.cli.config import ServeConfig, parse_peer, peer_entry, secret_of
+from quoit.cli.config import WORKER, ServeConfig, parse_peer, peer_entry, secret_of
 from quoit.cli.listening import known_cluster, known_name
 from quoit.cli.password import without_password
 from quoit.cli.trust import ask_as_newcomer, ask_own_cluster, own_authorities
+from quoit.cluster.changes import EXPIRED_TOKEN
 from quoit.cluster.record import WAS_REMOVED
 from quoit.cluster.state import DEAD, JOINING, OBSERVERS_LEVEL, REMOVED, ClusterState
 from quoit.node.config import PeerAddress
@@ -434,6 +436,10 @@ def _register(config: ServeConfig, cluster_id: str, replaces: int) -> dict[str, 
             may_be_recorded |= not error.code
             if error.code == "WRONG_SECRET" and secret != all_lines:
                 secret = all_lines  # Releases before protocol 8 take them for one secret.
+                continue
+            if WORKER in os.environ and body["token"] and EXPIRED_TOKEN in str(error):
+                # The machine may have joined with this token long ago. The cluster's secret is enough.
+                body["token"] = ""
                 continue
             if config.observer and error.status == 400 and "observer" in str(error):
                 raise BadRequest(

@@ -13,6 +13,7 @@ from quoit.base.limits import AGE_MS_MAX, REPLICAS_MAX, USERS_BYTES_MAX, USERS_M
 from quoit.base.slots import META_SHARD
 from quoit.base.words import count
 from quoit.cluster.changes import (
+    EXPIRED_TOKEN,
     STALE,
     USED_TOKEN,
     AddToken,
@@ -138,9 +139,7 @@ def _join(state: ClusterState, change: Join, now_ms: int) -> ClusterState:
     if change.token:
         until = state.tokens.get(change.token)
         if until is None or until < now_ms:
-            raise Refused(
-                "this join token is unknown or has expired; create one with: quoit node token"
-            )
+            raise Refused(EXPIRED_TOKEN)
     if asked.id:
         known = state.node(asked.id)
     else:

@@ -14,9 +14,9 @@ from quoit.base.errors import BadRequest
 from quoit.cli import arrival, join
 from quoit.cli.admin_client import AdminError
 from quoit.cli.arrival import spare_text
-from quoit.cli.config import ServeConfig
+from quoit.cli.config import WORKER, ServeConfig
 from quoit.cli.credentials import Credentials
-from quoit.cluster.changes import Join, NodeSeen, PlaceShards
+from quoit.cluster.changes import Join, NodeSeen, PlaceShards, Refused
 from quoit.cluster.observed import fingerprint
 from quoit.cluster.rules import change_cluster
 from quoit.cluster.state import ClusterState, NodeRecord, Settings
@@ -223,3 +223,31 @@ def test_a_refusal_keeps_the_nonce_after_an_error_of_a_proxy(status, tmp_path, m
     with pytest.raises(AdminError):
         join._register(ServeConfig(data_dir=str(tmp_path), secret="s" * 32), "c", 0)
     assert join._own_nonce(str(tmp_path)) == ask.call_args.args[2]["nonce"]
+
+
+@pytest.mark.parametrize(
+    ("is_worker", "needs_token", "refusal"),
+    [(True, False, ""), (True, True, "needs a token"), (False, False, "has expired")],
+)
+def test_a_worker_joins_although_its_machine_still_has_an_expired_token(
+    is_worker, needs_token, refusal, tmp_path, monkeypatch
+):
+    """A node of a release without Quoit-Key needs a token from every other machine."""
+
+    def ask(admin, path, body, timeout_s):
+        assert body["proof"] == join_proof(b"s" * 32, "c", body)
+        if needs_token and not body["token"]:
+            raise AdminError(403, {"code": "TOKEN_NEEDED", "message": "joining needs a token"})
+        state = ClusterState(nodes=(NodeRecord(id=1, name="n1"),))
+        try:
+            change_cluster(state, Join(NodeRecord(id=0, name="", host="db2"), body["token"]), 0)
+        except Refused as error:
+            raise AdminError(409, {"code": "REFUSED", "message": str(error)}) from None
+        return {"id": 2}
+
+    monkeypatch.setattr(join, "ask", ask)
+    if is_worker:
+        monkeypatch.setenv(WORKER, "1")
+    config = ServeConfig(data_dir=str(tmp_path), secret="s" * 32, join_token="old.token")
+    with pytest.raises(AdminError, match=refusal) if refusal else nullcontext():
+        assert join._register(config, "c", 0) == {"id": 2}

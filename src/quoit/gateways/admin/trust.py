@@ -20,7 +20,7 @@ from typing import Protocol
 import msgspec
 from aiohttp import web
 
-from quoit.cluster.changes import USED_TOKEN
+from quoit.cluster.changes import EXPIRED_TOKEN, USED_TOKEN
 from quoit.cluster.member import Member
 from quoit.gateways.admin.access import is_loopback
 from quoit.gateways.admin.answers import Wrong, as_json, asked, error
@@ -196,8 +196,7 @@ class Trust:
     async def secrets(self, request: web.Request) -> web.Response:
         token = self._token(request)
         if not token:
-            text = "this join token is unknown or has expired; create one with: quoit node token"
-            return error(403, "TOKEN_NEEDED", text)
+            return error(403, "TOKEN_NEEDED", EXPIRED_TOKEN)
         if self._is_used(token):
             return error(403, "TOKEN_USED", USED_TOKEN)
         member = self.host.member
