@@ -73,7 +73,9 @@ def machine_banner(
         rows.append(("", f"and {len(workers) - WORKERS_SHOWN} more, to {workers[-1].name}"))
     first = workers[0]
     numbers = tuple(worker.node_id for worker in workers)
-    rows += _data_and_note(settings, protection, plain, needs_password(first))
+    # Workers that join may start before they get the cluster's record.
+    is_known = not settings.join or stored_record(first.data_dir) not in (None, ClusterState())
+    rows += _data_and_note(settings, protection, plain, needs_password(first), knows_plain=is_known)
     rows += _open_admin_port(first) + _missing_host(view)
     rows.append(_next(first, first.host, first.resp_port, protection, plain))
     head = (
@@ -146,7 +148,12 @@ def _addresses(
 
 
 def _data_and_note(
-    settings: ServeConfig, protection: Protection, plain: bool, has_password: bool
+    settings: ServeConfig,
+    protection: Protection,
+    plain: bool,
+    has_password: bool,
+    *,
+    knows_plain: bool = True,
 ) -> list[tuple[str, str]]:
     room = room_at(settings.data_dir)
     free = room.f_bavail * room.f_frsize
@@ -178,8 +185,9 @@ def _data_and_note(
     elif why:
         notes.append(f"no TLS: everybody on the network can read passwords and data; {why}")
     elif tls is not None and plain and is_exposed(settings):
+        unless = "" if knows_plain else ", unless plain is off"
         notes.append(
-            f"connections without TLS are accepted; safer: rediss:// with {ca}, then "
+            f"connections without TLS are accepted{unless}; safer: rediss:// with {ca}, then "
             "quoit settings plain off"
         )
     elif not (has_password or settings.password):

@@ -247,3 +247,14 @@ def test_all_workers_have_their_new_host_before_they_have_met(
         write_view(RealDisk(workers[-1].data_dir), views[-1])
     text = machine_banner(views[0], workers, workers[0])
     assert f"//{now}:7329/0" in text and "start it again" not in text
+
+
+def test_workers_that_have_no_record_yet_do_not_claim_that_plain_is_on(tmp_path: Path) -> None:
+    flags = {"host": "192.0.2.1", "secret": "s" * 32, "password": "word", "join": "a.test:7400"}
+    settings = load({"data_dir": str(tmp_path), **flags}, {})
+    config = node_options(load({"data_dir": str(tmp_path)}, {})).node
+    view = view_of(config, config.nodes)
+    (tmp_path / "nodes.json").touch()
+    assert "are accepted, unless plain is off; " in machine_banner(view, [settings], settings)
+    write_record(RealDisk(str(tmp_path)), ClusterState(version=1))
+    assert "are accepted; " in machine_banner(view, [settings], settings)
