@@ -487,7 +487,9 @@ class Waiting(Service):
         if wait is None:
             return
         if wait.trying:
-            wait.over = reply or wait.null
+            # The time-out must not replace the reply of an earlier end, such as CLIENT UNBLOCK.
+            if wait.over is None or not is_due:
+                wait.over = reply or wait.null
             # On far shards, every attempt may take longer than the command's time.
             wait.owner.may_finish = is_due and not wait.owner.given_up
             # It must not take anything later, when there is a leader again.

@@ -60,3 +60,18 @@ def test_a_wait_on_several_shards_can_get_nil_if_its_client_ends_its_input_at_on
     cluster.pass_ms(50)
     assert client.replies[ticket] == NIL
     assert b"job" in Client(cluster, 1).ask(*command.split())
+
+
+@pytest.mark.parametrize("line", ["BLPOP q 0.03", "XREAD BLOCK 30 STREAMS s $"])
+def test_a_time_out_does_not_replace_the_error_of_an_earlier_unblock(line):
+    cluster = Cluster()
+    client = Client(cluster, cluster.follower())
+    error = b"-UNBLOCKED client unblocked via CLIENT UNBLOCK\r\n"
+    cluster.slow.add((cluster.leader(), client.number))
+    client.ask(*line.split())
+    cluster.members[client.number].waiting.unblock(client.session, error)
+    cluster.pass_ms(220)
+    cluster.release()
+    cluster.run()
+    assert client.replies == {1: error}
+    assert cluster.idle()
