@@ -76,6 +76,8 @@ class Protection(msgspec.Struct, kw_only=True):
     """Whether the password is where other accounts can see it."""
     password_ignored: bool = False
     """Whether the cluster's record is known to have another password for `default`."""
+    has_failed_to_join: bool = False
+    """Whether the node would begin a cluster of its own with what it has got from another one."""
 
     def check_unchanged(self) -> None:
         """Raise Unusable if one of the `absent` files has appeared, unless it is the one that `save` writes.
@@ -195,9 +197,12 @@ def protect(values: dict[str, Any], flags: dict[str, Any]) -> Protection:
         known.password, known.token = values.get("password", ""), config.join_token
     secret = values.get("secret", "").encode("utf-8", "surrogateescape")
     known.node_key = key_of(secret, "node") if secret else ""
+    founds_alone = view is None and not (config.join or config.auto_join or config.peers)
+    has_got_files = all(is_file(home / name) for name in ("secret", "ca.pem"))
     return Protection(
         values=values, home=home, secured=secured, new=new, absent=tuple(absent), shares_ca=shares_ca,
         on_command_line="password" in flags, password_ignored=ignored,
+        has_failed_to_join=founds_alone and has_got_files,
     )  # fmt: skip
 
 
@@ -319,6 +324,8 @@ def _from_cluster(
             return {}  # This node may have used it, and missed the answer.
         raise failure_kind(error)(f"the cluster does not let this node join: {error}") from None
     except (OSError, ValueError) as error:
+        if isinstance(error, PermissionError) and config.join.startswith("http://"):
+            raise BadRequest("this token is for a cluster with TLS; leave out http://") from None
         raise failure_kind(error)(
             f"no node of a cluster answers with TLS at {without_password(config.join)}: {error}; give "
             "--join the admin address of a running node, as `quoit node token` prints it"

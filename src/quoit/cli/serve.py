@@ -101,6 +101,11 @@ def serve(
         if not settings.password and os.path.isfile(settings.password_file):
             _warn(f"{settings.password_file} is empty, so it sets no password")
         _warn_of_white_space(settings)
+        if protection.has_failed_to_join and not had_data:
+            _warn(
+                f"{protection.home} has the secret of a cluster, but no data; without --join, a node "
+                "begins a new cluster with that secret instead of joining"
+            )
         if settings.join and settings.zone and not (settings.node_id or values.get("zone")):
             _warn(
                 f"without node_id, the zone {settings.zone} comes from entry 1 of peers; if that is wrong, "

@@ -4,14 +4,16 @@ import os
 import socket
 import ssl
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
 
 from quoit.base.errors import BadRequest
-from quoit.cli import securing
+from quoit.cli import process, securing, serve
 from quoit.cli.banner import banner
 from quoit.cli.config import settled
 from quoit.cli.credentials import Credentials
+from quoit.cli.main import dispatch
 from quoit.cli.securing import protect
 from quoit.cli.security_status import Report, lines_of
 from quoit.node.config import NodeConfig, PeerAddress
@@ -195,6 +197,26 @@ def test_a_node_that_joins_with_a_password_starts_again_without_it(joining, tmp_
     write_view(RealDisk(str(tmp_path)), view_of(config, nodes))
     password = settled(protect(joining.own, {}).values).password
     assert password == sent if sent else len(password) == 32
+
+
+def test_a_token_with_a_plain_address_does_not_lead_to_advice_about_authorities(
+    joining, monkeypatch
+):
+    refusal = PermissionError("a.test:7400 needs TLS; give --ca")
+    monkeypatch.setattr(securing, "_ask_for_secrets", Mock(side_effect=refusal))
+    with pytest.raises(BadRequest, match="for a cluster with TLS; leave out http://"):
+        protect({**joining.own, **joining.join, "join": "http://a.test:7400"}, {})
+
+
+@pytest.mark.parametrize("has_tried", [False, True])
+def test_a_node_whose_join_was_refused_warns_before_it_begins_a_cluster(
+    joining, tmp_path, monkeypatch, capsys, has_tried
+):
+    protect({**joining.own, **(joining.join if has_tried else {})}, {}).save()
+    monkeypatch.setattr(serve, "open_ports", lambda settings, values: (settings, {}))
+    monkeypatch.setattr(process, "run_node", lambda *_: 0)
+    assert dispatch(["serve", "--data-dir", str(tmp_path), "--if-empty", "create"]) == 0
+    assert ("begins a new cluster with" in capsys.readouterr().err) == has_tried
 
 
 def test_a_node_that_joins_does_not_overwrite_its_password_file(joining, tmp_path):
