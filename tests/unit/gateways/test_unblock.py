@@ -29,3 +29,24 @@ def test_an_unblocked_pop_takes_nothing_at_another_node(how, reply, is_trying):
     other.run("RPUSH", "jobs", "job")
     assert other.run("LLEN", "jobs") == b":1\r\n"
     assert cluster.idle()
+
+
+@pytest.mark.parametrize(
+    ("first", "second", "reply"),
+    [("ERROR", "TIMEOUT", b"-UNBLOCKED"), ("TIMEOUT", "ERROR", b"*-1\r\n")],
+)
+def test_only_the_first_unblock_counts_while_an_attempt_is_under_way(first, second, reply):
+    cluster = Cluster()
+    if cluster.leader() == 1:
+        cluster.move_leader()
+    host = Host(cluster)
+    worker, other = host.client(), host.client()
+    session = worker.connection.session
+    cluster.slow.add((cluster.leader(), 1))
+    worker.send(encode("BLPOP", "jobs", 0))
+    counts = [other.run("CLIENT", "UNBLOCK", session.id, how) for how in (first, second)]
+    cluster.release()
+    host.turn()
+    assert worker.taken().startswith(reply)
+    assert counts == [b":1\r\n", b":0\r\n"]
+    assert cluster.idle()

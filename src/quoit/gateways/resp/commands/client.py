@@ -331,6 +331,8 @@ def _unblock(connection: "RespConnection", args: list[bytes]) -> bytes:
     waiting = connection.host.member.waiting
     if client is None or client.session not in waiting.of:
         return resp.ZERO
+    if waiting.of[client.session].unblocked:
+        return resp.ZERO  # It only waits for a leader's reply, and the first reason stands.
     waiting.unblock(client.session, _UNBLOCKED if how == b"ERROR" else b"")
     connection.kick()
     return resp.ONE
