@@ -28,6 +28,7 @@ class Upkeep:
     fail     is called with a message and the error if the engine can no longer be used
     compacted  is called after each compaction
     _is_trusted  whether `close` may write what is only in memory
+    _is_reported  whether the node already knows that the engine is damaged
     _compactor  the thread that compacts and erases, so that flushes need not wait for that
     _compacting  the newest compaction
     _compacts_again  whether something was deleted since it began
@@ -56,6 +57,7 @@ class Upkeep:
         self._compacting: asyncio.Future[None] | None = None
         self._compacts_again = False
         self._is_trusted = True
+        self._is_reported = False
         self._lock = Lock()
 
     def flush(self, token: int) -> None:
@@ -126,16 +128,17 @@ class Upkeep:
             # A flush may be under way in that thread.
             self._executor.submit(self._engine.flush).result(_SAVE_S)
 
-    def distrust(self) -> None:
-        """The node has failed, so its state in memory may be wrong. `close` leaves the rest to the log."""
+    def distrust(self, error: BaseException | None = None) -> None:
+        """The node has failed with `error`, so its state in memory may be wrong. `close` leaves the rest to
+        the log, and does not report damage to the engine again."""
         self._is_trusted = False
+        self._is_reported = isinstance(error, EngineDamaged)
 
     def close(self, damaged: Callable[[EngineDamaged], object]) -> None:
         """Write everything to the disk, so that the next start has no entries to apply again, and close the
         engine. Calls `damaged` if the next start has to repair it, but only once, because each call counts
         toward the number of damages after which the node stays down."""
         self._compactor.shutdown(wait=False)
-        is_reported = False
         try:
             if self._is_trusted:
                 self._empty_buffer()
@@ -143,12 +146,12 @@ class Upkeep:
                     self._engine.flush()
         except EngineDamaged as error:
             damaged(error)
-            is_reported = True
+            self._is_reported = True
         if self._lock.locked():
             self._engine.interrupt()
         with self._lock:
             try:
                 self._engine.close()
             except EngineDamaged as error:
-                if not is_reported:
+                if not self._is_reported:
                     damaged(error)
