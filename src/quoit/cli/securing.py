@@ -308,6 +308,9 @@ def _from_cluster(
 
     if config.plain:
         raise BadRequest("this token is for a cluster with TLS; leave out --plain")
+    if missing and config.join.startswith("http://"):
+        # Without TLS, the token is not sent, and the node would answer that it has expired.
+        raise BadRequest("this token is for a cluster with TLS; leave out http://")
     try:
         shown = pem.certificates(fetch_authorities(config.join)["pem"].encode(), config.join)
         wanted = config.join_token.rpartition(".")[2]
@@ -324,8 +327,6 @@ def _from_cluster(
             return {}  # This node may have used it, and missed the answer.
         raise failure_kind(error)(f"the cluster does not let this node join: {error}") from None
     except (OSError, ValueError) as error:
-        if isinstance(error, PermissionError) and config.join.startswith("http://"):
-            raise BadRequest("this token is for a cluster with TLS; leave out http://") from None
         raise failure_kind(error)(
             f"no node of a cluster answers with TLS at {without_password(config.join)}: {error}; give "
             "--join the admin address of a running node, as `quoit node token` prints it"

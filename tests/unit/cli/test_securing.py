@@ -10,12 +10,14 @@ import pytest
 
 from quoit.base.errors import BadRequest
 from quoit.cli import process, securing, serve
+from quoit.cli.admin_client import AdminError
 from quoit.cli.banner import banner
 from quoit.cli.config import settled
 from quoit.cli.credentials import Credentials
 from quoit.cli.main import dispatch
 from quoit.cli.securing import protect
 from quoit.cli.security_status import Report, lines_of
+from quoit.cluster.changes import EXPIRED_TOKEN
 from quoit.node.config import NodeConfig, PeerAddress
 from quoit.runtime.authority import Authority, fingerprint_of
 from quoit.runtime.disk import RealDisk
@@ -199,10 +201,15 @@ def test_a_node_that_joins_with_a_password_starts_again_without_it(joining, tmp_
     assert password == sent if sent else len(password) == 32
 
 
-def test_a_token_with_a_plain_address_does_not_lead_to_advice_about_authorities(
-    joining, monkeypatch
-):
-    refusal = PermissionError("a.test:7400 needs TLS; give --ca")
+@pytest.mark.parametrize(
+    "refusal",
+    [
+        PermissionError("a.test:7400 needs TLS; give --ca"),
+        AdminError(403, {"code": "TOKEN_NEEDED", "message": EXPIRED_TOKEN}),
+    ],
+    ids=["plain off", "plain on"],
+)
+def test_a_token_with_a_plain_address_does_not_lead_to_wrong_advice(joining, monkeypatch, refusal):
     monkeypatch.setattr(securing, "_ask_for_secrets", Mock(side_effect=refusal))
     with pytest.raises(BadRequest, match="for a cluster with TLS; leave out http://"):
         protect({**joining.own, **joining.join, "join": "http://a.test:7400"}, {})
