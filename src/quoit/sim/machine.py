@@ -113,7 +113,8 @@ class Machine:
     committed    shard -> the last entry that its replica got to apply, even if the replica has ended since
     halves       the shards that it got by applying a split
     invited      shard -> the index of the entry that gave this node its newest replica of the shard, unless
-                 the node has had that replica from the start
+                 the node has had that replica from the start, or has got a snapshot at index 0. A leader
+                 sends one if it has applied nothing since a power cut
     """
 
     def __init__(self, world: Host, number: int, clock: NodeClock) -> None:
@@ -270,6 +271,10 @@ class Machine:
             self.halves.add(int(str(facts["shard"])))
             self.world.observer.halved(self, int(str(facts["parent"])), int(str(facts["shard"])))
         if event == "snapshot_installed":
+            if not facts["index"] and self.member is not None:
+                # The event does not name its shard. A replica with an earlier snapshot replays nothing.
+                for shard in self.member.incoming.installed:
+                    self.invited.pop(shard, None)
             self.crashes.reach("snapshot installed")
 
     def _count_crash(self, point: str) -> None:
