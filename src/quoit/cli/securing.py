@@ -162,6 +162,10 @@ def protect(values: dict[str, Any], flags: dict[str, Any]) -> Protection:
         first /= f"worker-{first_known(first, config.workers)[0] + 1}"
     view = known_cluster(first)
     _refuse_placeholder(config, view)
+    if view is None and "." in config.join_token and config.join.startswith("http://"):
+        # Such a token gives access to the secret, so it may only be sent with TLS.
+        values["join"] = config.join.removeprefix("http://")
+        config = msgspec.structs.replace(config, join=values["join"])
     missing = [name for name in _NAMES if not getattr(config, name)]
     provided = {name: _stored(home / name) for name in missing if is_file(home / name)}
     absent = [name for name in missing if name not in provided]
@@ -308,9 +312,6 @@ def _from_cluster(
 
     if config.plain:
         raise BadRequest("this token is for a cluster with TLS; leave out --plain")
-    if missing and config.join.startswith("http://"):
-        # Without TLS, the token is not sent, and the node would answer that it has expired.
-        raise BadRequest("this token is for a cluster with TLS; leave out http://")
     try:
         shown = pem.certificates(fetch_authorities(config.join)["pem"].encode(), config.join)
         wanted = config.join_token.rpartition(".")[2]

@@ -10,14 +10,12 @@ import pytest
 
 from quoit.base.errors import BadRequest
 from quoit.cli import process, securing, serve
-from quoit.cli.admin_client import AdminError
 from quoit.cli.banner import banner
 from quoit.cli.config import settled
 from quoit.cli.credentials import Credentials
 from quoit.cli.main import dispatch
 from quoit.cli.securing import protect
 from quoit.cli.security_status import Report, lines_of
-from quoit.cluster.changes import EXPIRED_TOKEN
 from quoit.node.config import NodeConfig, PeerAddress
 from quoit.runtime.authority import Authority, fingerprint_of
 from quoit.runtime.disk import RealDisk
@@ -201,18 +199,16 @@ def test_a_node_that_joins_with_a_password_starts_again_without_it(joining, tmp_
     assert password == sent if sent else len(password) == 32
 
 
-@pytest.mark.parametrize(
-    "refusal",
-    [
-        PermissionError("a.test:7400 needs TLS; give --ca"),
-        AdminError(403, {"code": "TOKEN_NEEDED", "message": EXPIRED_TOKEN}),
-    ],
-    ids=["plain off", "plain on"],
-)
-def test_a_token_with_a_plain_address_does_not_lead_to_wrong_advice(joining, monkeypatch, refusal):
-    monkeypatch.setattr(securing, "_ask_for_secrets", Mock(side_effect=refusal))
-    with pytest.raises(BadRequest, match="for a cluster with TLS; leave out http://"):
-        protect({**joining.own, **joining.join, "join": "http://a.test:7400"}, {})
+@pytest.mark.parametrize("own", [{}, {"secret": "s" * 32, "password": "of the cluster"}])
+def test_a_token_with_a_dot_is_sent_with_tls_even_if_the_address_has_http(
+    joining, monkeypatch, own
+):
+    ask = Mock(return_value=joining.secrets)
+    monkeypatch.setattr(securing, "_ask_for_secrets", ask)
+    found = protect({**joining.own, **joining.join, **own, "join": "http://a.test:7400"}, {})
+    # With a known token, an address without a scheme means TLS.
+    assert found.values["join"] == "a.test:7400" and securing.known.token
+    assert [call.args for call in ask.call_args_list] == ([] if own else [("a.test:7400",)])
 
 
 @pytest.mark.parametrize("has_tried", [False, True])
