@@ -30,9 +30,9 @@ class Line(Protocol):
 
 
 class Beacon:
-    """Call `look` all the time from a thread, and `loop_runs` from the event loop's.
+    """Call `look` all the time from a thread, and `loop_runs` at each tick of the event loop.
 
-    _awake_us  when the event loop last did something
+    _awake_us  when the event loop last came to a tick
     _used      reads the processor time of the event loop's thread
     """
 
@@ -52,7 +52,8 @@ class Beacon:
         self._last_used = -1
 
     def loop_runs(self, now_us: int) -> None:
-        """The event loop does something at this time."""
+        """The event loop has come to a tick at this time. Other work must not count, because only ticks send
+        heartbeats, and one pass can read the frames that have piled up for seconds."""
         self._awake_us = now_us
 
     def pause_s(self) -> float:

@@ -15,7 +15,6 @@ import structlog
 
 from quoit.node.runner import Runner
 from quoit.node.services.long_work import AWAY_US, LongWork
-from quoit.runtime.beacon import Beacon
 from quoit.runtime.ports import EARLY_BACKLOG, Port
 from quoit.runtime.pulse import ABSENT_US, FROZEN_US, Pulse
 
@@ -57,7 +56,6 @@ class Stalls:
         now_us: Callable[[], int],
         runner: Runner,
         pulse: Pulse,
-        beacon: Beacon,
         long_work: LongWork,
         cuts: list[Callable[[], None]],
     ) -> None:
@@ -66,7 +64,6 @@ class Stalls:
         self._now_us = now_us
         self._runner = runner
         self._pulse = pulse
-        self._beacon = beacon
         self._long_work = long_work
         self._cuts = cuts
         self._busy: deque[tuple[int, int]] = deque(maxlen=ABSENT_US // AWAY_US + 1)
@@ -99,7 +96,6 @@ class Stalls:
         """Call this before reading anything. Returns whether the process was frozen."""
         now_us = self._now_us()
         awake_us, self.awake_us = self.awake_us, now_us
-        self._beacon.loop_runs(now_us)
         if self._gateway is not None:
             self._gateway.late_ns = (now_us + AWAY_US) * 1000
         lost_us = now_us - awake_us

@@ -25,7 +25,7 @@ def clock(monkeypatch):
 
 def add_stalls(events, clock, frozen=False):
     pulse = Mock(was_frozen=lambda since_us: frozen)
-    stalls = Stalls(clock.now_us, Runner(pytest.fail), pulse, Mock(), Mock(), [])
+    stalls = Stalls(clock.now_us, Runner(pytest.fail), pulse, Mock(), [])
     events.busy_us = stalls.busy_us
     return stalls
 
