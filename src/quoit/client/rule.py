@@ -438,6 +438,9 @@ class Rule(_Connection):
         if isinstance(error, redis.TimeoutError):
             # The next login forgets that the command blocks, and the program may give up during it.
             self.numbers.leave()
+            if name_of(self._name) == "UNWATCH" and not (self.numbers.busy or self.is_connected):
+                # The watch has ended with the connection. A pipeline that ends ignores only this class.
+                return redis.ConnectionError(str(error))
         else:
             self.numbers.stop_waiting()
         if self._sent in HARMLESS or isinstance(error, FINAL):
