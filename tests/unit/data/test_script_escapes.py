@@ -575,3 +575,13 @@ def test_nothing_stops_a_script_while_lua_enlarges_a_table_with_colliding_keys()
         return max(later - earlier for earlier, later in itertools.pairwise(looks))
 
     assert longest_step_ns(2**14 - 1) > 5 * min(longest_step_ns(1) for _ in range(3))
+
+
+@pytest.mark.parametrize("replacement", ["{}", "tonumber"])
+def test_the_time_limit_ends_a_gsub_that_looks_up_many_words(replacement: str) -> None:
+    """Lua compares each word with all strings that have the same hash, which can be all earlier words."""
+    source = f"return #ARGV[1]:gsub('%S+', {replacement})"
+    shard, text = Shard(), "word " * 50_000
+    assert shard.run("EVAL", source, 0, text) == b":250000\r\n"
+    shard.scripts.run_us_max = 20
+    assert b"ran for too long" in shard.run("EVAL", source, 0, text)

@@ -429,15 +429,25 @@ local function is_costly(subject, replacement)
   return count > 10 * STEPS and find(replacement, '%%%d') ~= nil
 end
 
+-- Whether gsub may create many long strings. Lua compares each with all others that have the same hash, so the time can
+-- grow with the square of their number.
+local function has_many_words(subject, pattern)
+  return type(subject) == 'string' and #subject > 10 * MANY and type(pattern) == 'string' and find(pattern, '[*+-]')
+end
+
 function safe.gsub(subject, pattern, replacement, most)
   subject, pattern, replacement = text_of(subject), text_of(pattern), text_of(replacement)
-  if type(replacement) == 'table' and getmetatable(replacement) ~= nil then
-    local values = replacement
-    replacement = function(key) -- A lookup may pass through many tables, and the hook runs only in Lua code.
-      return values[key]
+  local given, kind = replacement, type(replacement)
+  -- The hook runs only in Lua code. With a metatable, a lookup may pass through many tables.
+  if kind == 'table' and (getmetatable(given) ~= nil or has_many_words(subject, pattern)) then
+    kind, replacement = 'function', function(key)
+      return given[key]
+    end
+  elseif kind == 'function' and has_many_words(subject, pattern) and debug.getinfo(given, 'S').what == 'C' then
+    replacement = function(...)
+      return given(...)
     end
   end
-  local kind = type(replacement)
   local is_valid = type(pattern) == 'string' and (kind == 'string' or kind == 'table' or kind == 'function')
   if not is_valid or quick(subject, pattern) and not is_costly(subject, replacement) then
     return gsub(subject, pattern, replacement, most)
