@@ -585,3 +585,17 @@ def test_the_time_limit_ends_a_gsub_that_looks_up_many_words(replacement: str) -
     assert shard.run("EVAL", source, 0, text) == b":250000\r\n"
     shard.scripts.run_us_max = 20
     assert b"ran for too long" in shard.run("EVAL", source, 0, text)
+
+
+@pytest.mark.parametrize("command", ["SCRIPT", "FUNCTION"])
+def test_a_first_line_with_many_quoted_options_takes_little_memory(command: str) -> None:
+    source = b"#!lua" + b" flags=''" * 50_000 + b"\nreturn 1"
+    shard = Shard()
+    tracemalloc.start()
+    try:
+        reply = shard.run(command, "LOAD", source)
+        peak = tracemalloc.get_traced_memory()[1]
+    finally:
+        tracemalloc.stop()
+    assert reply.startswith(b"$40" if command == "SCRIPT" else b"-ERR Invalid metadata")
+    assert peak < 12 * len(source)

@@ -12,6 +12,7 @@ from quoit.data.commands.scripting import (
     give_way,
     keys_and_arguments,
     keys_of_call,
+    unquoted,
 )
 from quoit.data.deadline import Overdue
 from quoit.data.errors import CommandError
@@ -79,9 +80,9 @@ def _library_name(source: bytes) -> bytes:
     """The name in the first line of a library, as in `#!lua name=mylib`."""
     if source[:2] != b"#!":
         raise CommandError("ERR Missing library metadata")
-    engine, *options = first_line(source[2:]).split() or [b""]
+    engine, *options = first_line(source[2:]) or [b""]
     name = None
-    for option in options:
+    for option in map(unquoted, options):
         key, _, value = option.partition(b"=")
         if key.lower() != b"name":
             raise CommandError(f"ERR Invalid metadata value given: {_plain(option)}")

@@ -5,6 +5,7 @@ command. Unlike in Redis, a script that fails changes nothing.
 """
 
 import re
+from itertools import chain
 
 from quoit.base import limits
 from quoit.data.commands.parse import integer
@@ -23,13 +24,14 @@ __all__ = [
     "give_way",
     "keys_and_arguments",
     "keys_of_call",
+    "unquoted",
 ]
 
 _NOSCRIPT = "NOSCRIPT No matching script. Please use EVAL."
 FLAGS_OF_CALLS = ("noscript", "stale", "skip_monitor", "no_mandatory_keys")
 _COMPLEXITY = "Depends on the script that is executed"
 _NO_WRITES = "no-writes"
-_QUOTED = re.compile(rb"""(?<!\S)(\w++=)(["'])(\S*)\2(?!\S)""")
+_QUOTED = re.compile(rb"""(\w++=)(["'])(\S*)\2""")
 
 _HELP = (
     "SCRIPT <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
@@ -61,16 +63,26 @@ def keys_and_arguments(args: list[bytes]) -> tuple[list[bytes], list[bytes]]:
     return args[3 : 3 + count], args[3 + count :]
 
 
-def first_line(source: bytes) -> bytes:
-    """The first line of a script or library, without the quotes around values."""
-    return _QUOTED.sub(lambda found: found[1] + found[3], source.split(b"\n", 1)[0])
+def first_line(source: bytes) -> list[bytes]:
+    """The words in the first line of a script or library."""
+    return source.split(b"\n", 1)[0].split()
+
+
+def unquoted(option: bytes) -> bytes:
+    """An option of that line without the quotes around its value."""
+    found = _QUOTED.fullmatch(option)
+    return found[1] + found[3] if found else option
 
 
 def _shebang(source: bytes) -> set[str] | None:
     """The flags in the first line of a script, as in `#!lua flags=no-writes`, or None without such a line."""
     if source[:2] != b"#!":
         return None
-    engine, *options = first_line(source).decode("utf-8", "surrogateescape").split()
+    first, *others = first_line(source)
+    # The line does not count toward the length of a script, so it may repeat an option a million times.
+    words = chain([first], map(unquoted, dict.fromkeys(others)))
+    options = (one for word in words for one in word.decode("utf-8", "surrogateescape").split())
+    engine = next(options)
     if engine != "#!lua":
         raise CommandError(f"ERR Unexpected engine in script shebang: {engine}")
     named: set[str] = set()
