@@ -9,6 +9,7 @@ from pathlib import Path
 
 import msgspec
 import pytest
+from tests.known_limits import beyond
 from tests.unit.data.conftest import Shard
 
 from quoit.base import limits
@@ -577,7 +578,9 @@ def test_nothing_stops_a_script_while_lua_enlarges_a_table_with_colliding_keys()
     assert longest_step_ns(2**14 - 1) > 5 * min(longest_step_ns(1) for _ in range(3))
 
 
-@pytest.mark.parametrize("replacement", ["{}", "tonumber"])
+@pytest.mark.parametrize(
+    "replacement", ["{}", "tonumber", beyond("nothing stops a gsub that copies captures", "'%1'")]
+)
 def test_the_time_limit_ends_a_gsub_that_looks_up_many_words(replacement: str) -> None:
     """Lua compares each word with all strings that have the same hash, which can be all earlier words."""
     source = f"return #ARGV[1]:gsub('%S+', {replacement})"
