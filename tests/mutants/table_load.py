@@ -257,8 +257,8 @@ LOAD_MUTANTS = [
         what="after a long script, a client whose input is unread counts as idle and is disconnected",
         module="quoit.gateways.resp.room",
         function="Room._look_later",
-        old="partial(self.later, _POLL_S, self._look)",
-        new="self._look",
+        old="self.later(_LOOK_S, self._look_soon)",
+        new="self.later(_LOOK_S, self._look)",
         checks="test",
         test="tests/unit/gateways/test_room.py"
         "::test_a_client_that_has_sent_during_a_long_script_is_not_idle",

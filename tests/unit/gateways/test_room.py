@@ -109,6 +109,21 @@ def test_a_client_that_has_sent_during_a_long_script_is_not_idle(node: Node) -> 
     assert sender.raw(rest[MB // 2 :]) == OK and not node.evicted
 
 
+def test_a_client_is_not_idle_before_the_node_has_read_from_it_again(node: Node) -> None:
+    """asyncio's own loop can run two timers without serving a socket in between."""
+    first, second, third = (node.client() for _ in range(3))
+    stays = node.client()
+    stays.run("CLIENT", "NO-EVICT", "ON")
+    _begin(stays, 12 * MB - 100_000)
+    rests = [_begin(client, MB) for client in (first, second, third)]
+    node.go_on(5)
+    assert first.raw(rests[0]) == OK
+    node.go_on()
+    node.go_on(0.1)
+    node.go_on()
+    assert not second.transport.aborted and second.raw(rests[1]) == OK
+
+
 def test_unread_replies_beyond_the_limit_cost_the_largest_client_its_connection(node: Node) -> None:
     node.client().run("SET", "big", b"x" * 4 * MB)
     small, large, last = (node.client() for _ in range(3))

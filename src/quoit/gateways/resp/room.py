@@ -16,7 +16,6 @@ the limit are in use. Then:
 import os
 from collections.abc import Callable
 from contextlib import suppress
-from functools import partial
 from pathlib import Path
 from typing import Protocol
 
@@ -82,6 +81,8 @@ class Room:
     _sender  the client that may send a large request although there is little room
     _waiting  the clients from which the node does not read, in the order in which they came
     _called  whether `later` will call `_let_go_on`
+    _looks_soon  whether the event loop serves the sockets for the last time before a look. Nobody is admitted
+             meanwhile, because the look could come before the node reads from that client
     _seen    what the clients held at the last look, while some are waiting; else None
     _seen_progress  their `progress` at that time. A busy client may hold the same at each look
     _seen_sender  the client that had the turn at the last look; _seen_ticket: its `next_ticket` then
@@ -95,7 +96,7 @@ class Room:
         self._sizes: dict[Holder, int] = {}
         self._sender: Holder | None = None
         self._waiting: dict[Holder, None] = {}
-        self._called = False
+        self._called = self._looks_soon = False
         self._seen: dict[Holder, int] | None = None
         self._seen_progress: dict[Holder, int] = {}
         self._seen_sender: Holder | None = None
@@ -158,6 +159,8 @@ class Room:
 
     def _let_go_on(self) -> None:
         self._called = False
+        if self._looks_soon:
+            return  # `_look` lets them go on.
         while self._waiting and (self._sender is None or not self._is_scarce()):
             client = next(iter(self._waiting))
             del self._waiting[client]
@@ -173,6 +176,7 @@ class Room:
 
     def _look(self) -> None:
         """Disconnect clients that only hold memory for which others wait."""
+        self._looks_soon = False
         self._measure()
         seen, self._seen = self._seen or {}, None
         progress, self._seen_progress = self._seen_progress, {}
@@ -199,8 +203,12 @@ class Room:
         self._seen_progress = {client: client.progress for client in self._sizes}
         self._seen_sender = self._sender
         self._seen_ticket = 0 if self._sender is None else self._sender.next_ticket
-        # A long command may take all of this time, and the timer then fires before any socket is served.
-        self.later(_LOOK_S, partial(self.later, _POLL_S, self._look))
+        self.later(_LOOK_S, self._look_soon)
+
+    def _look_soon(self) -> None:
+        # A long command may have taken all the time since the last look, so that no socket was served.
+        self._looks_soon = True
+        self.later(_POLL_S, self._look)
 
     def _sends_slowly(self, seen: dict[Holder, int]) -> bool:
         """Whether the client that has the turn has hardly used it since the last look."""
