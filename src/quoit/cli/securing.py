@@ -162,8 +162,9 @@ def protect(values: dict[str, Any], flags: dict[str, Any]) -> Protection:
         first /= f"worker-{first_known(first, config.workers)[0] + 1}"
     view = known_cluster(first)
     _refuse_placeholder(config, view)
-    if view is None and "." in config.join_token and config.join.startswith("http://"):
-        # Such a token gives access to the secret, so it may only be sent with TLS.
+    if "." in config.join_token and config.join.startswith("http://"):
+        # Such a token gives access to the secret, so it may only be sent with TLS. Later starts with the same
+        # settings ask that address for the other nodes, and it may refuse plain requests.
         values["join"] = config.join.removeprefix("http://")
         config = msgspec.structs.replace(config, join=values["join"])
     missing = [name for name in _NAMES if not getattr(config, name)]
