@@ -323,6 +323,8 @@ def undecided(state: ClusterState, seen: Observed) -> str:
     _remove_empty(state, seen, leaving)
     if leaving.why:
         return leaving.why[0]
+    if leaving.change is not None:
+        return "a decommissioned node has no replicas left, and is about to be removed"
     advice = room_advice(state, seen.full)
     if state.splits:
         return f"shard {state.splits[0].shard} is being split{advice}"

@@ -180,3 +180,9 @@ def test_a_superseded_job_without_a_successor_is_a_failure(
     served.sleep(1)
     assert wait_while(served, monkeypatch, "/v1/settings", {"dead_after_s": 1}) == 1
     assert "nothing to move" in quoit("ring plan")
+
+
+@pytest.mark.parametrize("node", ["n3", "n5"], ids=["with replicas", "empty"])
+def test_waiting_includes_the_removal_of_a_decommissioned_node(quoit: Quoit, node: str) -> None:
+    quoit(f"node decommission {node} --no-wait", "job wait")
+    assert "): removed" in quoit(f"node info {node}")
