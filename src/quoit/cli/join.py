@@ -16,6 +16,7 @@ import msgspec
 from quoit.base.errors import BadRequest, QuoitError
 from quoit.base.version import VERSION
 from quoit.base.words import url_host
+from quoit.cli import credentials
 from quoit.cli.admin_client import AdminError, ask, fetch_status
 from quoit.cli.config import WORKER, ServeConfig, parse_peer, peer_entry, secret_of
 from quoit.cli.listening import known_cluster, known_name
@@ -417,6 +418,9 @@ def _register(config: ServeConfig, cluster_id: str, replaces: int) -> dict[str, 
         "admin_port": config.admin_port, "token": config.join_token, "zone": config.zone,
         "weight": config.weight, "nonce": _own_nonce(config.data_dir),
     }  # fmt: skip
+    has_tls = config.join.startswith("https://") or credentials.known.authorities()
+    if WORKER in os.environ and "." in config.join_token and not has_tls:
+        body["token"] = ""  # It gives access to the secret, which this machine has already.
     if replaces:
         body["replaces"] = replaces
     if config.observer:

@@ -15,7 +15,7 @@ from quoit.cli import arrival, join
 from quoit.cli.admin_client import AdminError
 from quoit.cli.arrival import spare_text
 from quoit.cli.config import WORKER, ServeConfig
-from quoit.cli.credentials import Credentials
+from quoit.cli.credentials import Credentials, known
 from quoit.cluster.changes import Join, NodeSeen, PlaceShards, Refused
 from quoit.cluster.observed import fingerprint
 from quoit.cluster.rules import change_cluster
@@ -248,6 +248,19 @@ def test_a_worker_joins_although_its_machine_still_has_an_expired_token(
     monkeypatch.setattr(join, "ask", ask)
     if is_worker:
         monkeypatch.setenv(WORKER, "1")
-    config = ServeConfig(data_dir=str(tmp_path), secret="s" * 32, join_token="old.token")
+    config = ServeConfig(data_dir=str(tmp_path), secret="s" * 32, join_token="old")
     with pytest.raises(AdminError, match=refusal) if refusal else nullcontext():
         assert join._register(config, "c", 0) == {"id": 2}
+
+
+@pytest.mark.parametrize("has_authority", [False, True])
+def test_an_added_worker_sends_a_token_with_a_dot_only_with_tls(
+    has_authority, tmp_path, monkeypatch
+):
+    monkeypatch.setattr(join, "ask", ask := Mock())
+    monkeypatch.setattr(known, "ca", "an authority" if has_authority else "")
+    monkeypatch.delenv("QUOIT_CA", raising=False)
+    monkeypatch.setenv(WORKER, "1")
+    config = ServeConfig(data_dir=str(tmp_path), join="a.test:7400", join_token="a.b")
+    join._register(config, "c", 0)
+    assert ask.call_args.args[2]["token"] == ("a.b" if has_authority else "")
