@@ -9,6 +9,7 @@ from typing import Any
 import quoit
 from quoit.client.testing import MemoryStore
 from tests.client.fake import SILENCE, FakeNode
+from tests.known_limits import limit
 from tests.real.nodes import PATIENCE_S, until
 
 
@@ -39,3 +40,19 @@ def test_a_subscriber_adds_a_channel_after_its_client_was_closed(quoit_memory: M
         db.close()
         _subscribe(subscriber, "b")
         assert db.pubsub_numsub("a", "b") == [(b"a", 1), (b"b", 1)]
+
+
+@limit("redis-py forgets an unsubscription that the server has not confirmed")
+def test_a_new_connection_does_not_undo_an_unsubscription() -> None:
+    with (
+        closing(FakeNode(SILENCE, SILENCE, SILENCE, SILENCE)) as node,
+        quoit.connect(f"redis://{node.address}") as db,
+        db.pubsub() as subscriber,
+    ):
+        subscriber.subscribe("a")
+        subscriber.unsubscribe("a")
+        until(lambda: len(node.asked) == 2, "the unsubscription")
+        subscriber.connection._sock.close()
+        _subscribe(subscriber, "b")
+        until(lambda: node.asked[-1][1] == b"b", "the new subscription")
+        assert [channel for _, channel in node.asked[2:]] == [b"b"]
