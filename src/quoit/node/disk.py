@@ -412,12 +412,15 @@ class Disk:
         self, replicas: dict[int, Replica], reach: dict[int, int], *, waits: bool
     ) -> None:
         """Remove each shard's entries up to its index in `reach`, as far as that is possible now (see
-        `Compaction.erase`), and the segments that nobody needs any more."""
+        `Compaction.erase`), and the segments that nobody needs any more. If the last flush lacks some of
+        these entries because they were not applied yet, this asks for another one."""
         holding = self.log.holding(1)
         for shard, index in reach.items():
             replica = replicas.get(shard)
             if replica is None:
                 continue
+            if self.compaction.started.get(shard, 0) < min(index, replica.state.applied_index):
+                self.compaction.want_flush()
             update = self.compaction.erase(replica, index, waits=waits)
             if update is not None:
                 self.updates.append(update)

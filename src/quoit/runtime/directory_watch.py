@@ -119,13 +119,8 @@ class DirectoryWatch:
 
     def _forget(self) -> None:
         """Remove the entries up to the lost segment's end, as far as the engine has them durably."""
-        disk, compaction = self._disk, self._disk.compaction
+        disk = self._disk
         if not disk.log.has_segment(self._taken):
             self._taken = 0  # The next write removes the files, and `forget_entries` asks for one.
-        for shard, replica in self._replicas.items():
-            # The first flush lacks the entries that were not committed yet.
-            reach = self._reach.get(shard, 0)
-            if compaction.started.get(shard, 0) < reach <= replica.state.applied_index:
-                compaction.want_flush()
         disk.forget_entries(self._replicas, self._reach, waits=False)
         self._kick()

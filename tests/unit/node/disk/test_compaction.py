@@ -526,3 +526,36 @@ def test_the_engine_is_flushed_soon_after_much_was_deleted_but_not_all_the_time(
     assert counters["flushes"] == before + 1
     cluster.pass_ms(2_000)
     assert counters["flushes"] == before + 2
+
+
+@pytest.mark.parametrize("is_replaced", [False, True])
+def test_erasure_removes_a_segment_whose_last_entry_was_committed_after_the_flush(is_replaced):
+    """Between distant nodes, a commit can take longer than a round needs for the tables of a small store."""
+    cluster = Cluster()
+    leader = cluster.leader()
+    node = cluster.nodes[leader]
+    disk, old = node.disk, node.disk.log.segment
+    links = {(leader, follower) for follower in cluster.followers()}
+    (cluster.cut if is_replaced else cluster.slow).update(links)
+    for number in range(3):
+        Client(cluster, leader).ask("SET", f"k{number}", "v")
+    disk.end_segment()
+    disk.compaction.want_flush()
+    cluster.run()
+    reach = {0: disk.log.reach(0)}
+    assert disk.compaction.durable[0] < reach[0]
+    if is_replaced:
+        cluster.stop(leader)
+        cluster.settle()
+        cluster.cut.clear()
+        cluster.start(leader)
+        node = cluster.nodes[leader]
+        disk = node.disk
+    cluster.release()
+    cluster.pass_ms(300)
+    flushes = node.counters["flushes"]
+    for _ in range(5):
+        disk.forget_entries(node.replicas, reach, waits=True)
+        cluster.pass_ms(20)
+    assert not disk.log.has_segment(old)
+    assert node.counters["flushes"] == flushes + 1
