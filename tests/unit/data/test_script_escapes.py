@@ -602,3 +602,12 @@ def test_a_first_line_with_many_quoted_options_takes_little_memory(command: str)
         tracemalloc.stop()
     assert reply.startswith(b"$40" if command == "SCRIPT" else b"-ERR Invalid metadata")
     assert peak < 12 * len(source)
+
+
+def test_a_gsub_of_single_letters_looks_them_up_without_the_hook() -> None:
+    """The hook makes it up to ten times slower, and single letters cannot collide."""
+    shard = Shard()
+    shard.scripts.run_us_max = 20
+    assert (
+        shard.run("EVAL", "return #ARGV[1]:gsub('[a-z]', {})", 0, "a" * 110_000) == b":110000\r\n"
+    )

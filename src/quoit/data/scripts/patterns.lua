@@ -432,7 +432,10 @@ end
 -- Whether gsub may create many long strings. Lua compares each with all others that have the same hash, so the time can
 -- grow with the square of their number.
 local function has_many_words(subject, pattern)
-  return type(subject) == 'string' and #subject > 10 * MANY and type(pattern) == 'string' and find(pattern, '[*+-]')
+  if type(subject) ~= 'string' or #subject <= 10 * MANY or type(pattern) ~= 'string' then
+    return false
+  end
+  return find((gsub(pattern, '%[%^?[%w_ -]+%]', '.')), '[*+-]') -- The dash of a range repeats nothing.
 end
 
 function safe.gsub(subject, pattern, replacement, most)
