@@ -247,13 +247,14 @@ class _Tail:
     later    the entries behind the first gap, in order
     reach    the greatest index that the shard's log had
     owed     the index that an earlier start found to be owed after damage, or 0
+    is_guess  whether that start knew no term of the shard, so that the log may have gone beyond `owed`
     proven   whether a record after the last gap says how far the log went
     in_doubt  whether records are missing behind `entries`, in which another leader may have replaced some
     """
 
     __slots__ = (
-        "applied", "chosen", "entries", "hard_state", "in_doubt", "later", "owed", "proven", "reach",
-        "shared", "sole",
+        "applied", "chosen", "entries", "hard_state", "in_doubt", "is_guess", "later", "owed", "proven",
+        "reach", "shared", "sole",
     )  # fmt: skip
 
     def __init__(self, sole: Sole, applied: tuple[Index, Term], *, shared: bool) -> None:
@@ -265,7 +266,7 @@ class _Tail:
         self.hard_state = HardState()
         self.reach = self.owed = self.chosen = 0
         self.proven = True
-        self.in_doubt = False
+        self.in_doubt = self.is_guess = False
 
     @property
     def last(self) -> Index:
@@ -274,8 +275,10 @@ class _Tail:
 
     @property
     def lost(self) -> int:
-        """How many entries may be missing."""
-        return max(0, max(self.reach, self.owed) - self.last)
+        """How many entries may be missing. Those that a peer has sent since a guess prove nothing, because a
+        later one may have added other voters."""
+        least = int(self.is_guess and self.sole.has_peers)
+        return max(least, max(self.reach, self.owed) - self.last)
 
     def begin_half(self) -> None:
         """The shard's first entry stands for its data at a split, which will be applied again."""
@@ -349,9 +352,9 @@ class _Tail:
             self.end_doubt(self.hard_state.term)
             self.chosen = a
         elif kind == form.DAMAGED:
-            self.owed = a
+            self.owed, self.is_guess = a, bool(a and not b and not entry_kind)
         elif kind == form.HEALED:
-            self.owed = 0
+            self.owed, self.is_guess = 0, False
 
     def _end(self, index: Index) -> None:
         """The log had no entry after `index` at this point."""
@@ -447,4 +450,4 @@ class _Salvage:
             # Nothing of it is needed, but the log remembers how far it went.
             tail = self.tails[shard]
             tail.applied = (max(tail.reach, tail.owed), 0)
-            tail.entries, tail.later = [], []
+            tail.entries, tail.later, tail.is_guess = [], [], False

@@ -2,12 +2,14 @@
 
 import pytest
 
+from quoit.base import limits
 from quoit.base.slots import slot_of
 from quoit.shard.state import state_key
 from tests.known_limits import beyond
 from tests.unit.node.damage.test_forgotten_halves import HALF, NEW, OK, ruin, split
 from tests.unit.node.damage.test_limits_of_damage import flip
 from tests.unit.node.harness import Client, Cluster
+from tests.unit.node.members.test_membership import begin, finish
 
 pytestmark = pytest.mark.slow
 
@@ -150,3 +152,44 @@ def test_the_only_voter_leads_a_new_half_although_its_parent_has_lost_an_entry(d
     cluster.start(node)
     cluster.pass_s(1)
     assert Client(cluster, node).ask("GET", "a") == NEW
+
+
+@pytest.mark.parametrize("shares_another", [False, True])
+def test_a_former_only_voter_that_restarts_while_it_catches_up_does_not_lead_alone(
+    monkeypatch, shares_another
+):
+    """Another shard with more voters keeps the start from mending the log as a whole."""
+    monkeypatch.setattr(limits, "APPEND_BYTES_MAX", 200)
+    cluster = Cluster(3, shards=1 + shares_another, founders=(1,))
+    if shares_another:
+        finish(cluster, begin(cluster, "add-replica", 3, shard=1))
+    operation = begin(cluster, "add-replica", 2)
+    while not cluster.nodes[2].counters["snapshots_installed"]:
+        cluster.pass_ms(10)
+    cluster.nodes[1].disk.compaction.want_flush()
+    cluster.run()
+    cluster.still = {1}
+    for _ in range(4):
+        assert Client(cluster, 1).ask("SET", "b", "old" * 70) == OK
+    finish(cluster, operation)
+    finish(cluster, begin(cluster, "add-replica", 3))
+    finish(cluster, begin(cluster, "leader", 2))  # Only its log goes back far enough.
+    assert Client(cluster, 1).ask("SET", "b", "new") == OK
+
+    ruin(cluster, 1, cluster.engines[1].crash(0))
+    cluster.still = set()
+    state = cluster.nodes[1].replicas[0].state
+    flushed = state.applied_index
+    for _ in range(600):
+        if state.applied_index > flushed:
+            break
+        cluster.clock.us += 5_000
+        for node in cluster.nodes.values():
+            node.tick()
+        cluster.step()
+    assert state.applied_index > flushed and state.members.voters == (1,)
+    cluster.stop(1)
+    cluster.start(1)
+    cluster.pass_s(1)
+    assert [Client(cluster, node).ask("GET", "b") for node in (1, 2, 3)] == [NEW] * 3
+    assert not cluster.nodes[1].replicas[0].core.damaged
