@@ -319,6 +319,9 @@ class FeedReader:
                 if shard not in finished and (cursor.reach == reach or not is_full)
             ]
             if unread:
+                if rounds >= _ROUNDS_MAX:
+                    # An idle shard would hold the reply back until all others are read to their ends.
+                    yield from self._mark(finished, self.written)
                 finished |= yield from self._read_parts(unread)
                 rounds += 1
                 if not finished.issuperset(unread):
@@ -331,14 +334,19 @@ class FeedReader:
                 goal = max(goal, self.written)
             if goal <= passed or (has_marked and not self.found):
                 break
-            lagging = [shard for shard in self.cursors if self.cursors[shard].at.moment < goal]
-            yield from _ask_heads(PASS, [shard for shard in lagging if shard in finished])
-            finished.difference_update(lagging)
+            yield from self._mark(finished, goal)
             has_marked = True
         self.after = max(self.after, (passed, LAST))
         if passed < self.begun:
             return []
         return [progress(self.after)] if (is_quiet or is_tired) and passed > self.told[0] else []
+
+    def _mark(self, finished: set[int], goal: int) -> Asking[None]:
+        """Ask the finished shards that have not reached this moment for marks, and remove them from
+        `finished`."""
+        lagging = [shard for shard in self.cursors if self.cursors[shard].at.moment < goal]
+        yield from _ask_heads(PASS, [shard for shard in lagging if shard in finished])
+        finished.difference_update(lagging)
 
     def _read_parts(self, shards: list[int]) -> Asking[set[int]]:
         """Read on in these shards. Returns those that have nothing more now."""
