@@ -1,7 +1,9 @@
 """A store in memory has no thread that deletes expired keys, so its callers do."""
 
 import secrets
+import time
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from types import SimpleNamespace
 
 import pytest
@@ -10,6 +12,7 @@ import redis
 import quoit
 from quoit.runtime.seams import RealClock
 from tests.known_limits import beyond
+from tests.real.nodes import PATIENCE_S
 
 
 @pytest.fixture
@@ -99,3 +102,27 @@ def test_the_store_gets_ahead_of_a_frozen_clock(db: redis.Redis, clock: SimpleNa
     db.set("late", "value", ex=1800)
     clock.wall_ms += 1801 * 10**3
     assert db.exists("late")
+
+
+@pytest.mark.parametrize(
+    ("read", "write"),
+    [
+        ("BLPOP first second 0", "RPUSH second job"),
+        ("XREAD BLOCK 0 STREAMS first second 0 0", "XADD second * job 1"),
+    ],
+)
+def test_a_blocked_command_is_served_when_its_key_of_another_type_expires(
+    db: redis.Redis, clock: SimpleNamespace, read: str, write: str
+) -> None:
+    with ThreadPoolExecutor() as threads:
+        reply = threads.submit(db.execute_command, *read.split())
+        try:
+            while not db.info()["blocked_clients"]:
+                time.sleep(0.001)
+            db.set("first", "text", ex=1)
+            db.execute_command(*write.split())
+            clock.now_us += 2 * 10**6
+            clock.wall_ms += 2 * 10**3
+            assert "job" in str(reply.result(PATIENCE_S))
+        finally:
+            db.close()

@@ -30,6 +30,7 @@ from quoit.data.keys import MAIN
 from quoit.gateways.resp.connection import RespConnection
 from quoit.gateways.resp.gateway import Host, RespGateway, RespSettings
 from quoit.node.config import NodeConfig, PeerAddress
+from quoit.node.services.waits import ALL
 from quoit.runtime.seams import RealClock
 from quoit.shard.splitting import Census
 from quoit.shard.state import ShardState, encode_state
@@ -378,8 +379,8 @@ class Store:
     def pass_time(self, connection: RespConnection) -> float:
         """End the connection's blocking command if its time is over. There is no thread that does it, so the
         one that waits has to. Likewise, a subscriber lets keys expire if that causes notifications or
-        messages for a cache, and a consumer because its stream may be among them. Returns the seconds until
-        the next call."""
+        messages for a cache, and a consumer because its stream may be among them. So does a command that
+        a key of another type may keep from its other keys. Returns the seconds until the next call."""
         self.check_process()
         # A damaged node may have forgotten the blocking command, so `feed` has to start it again.
         if self.damaged or (connection.subscriptions and self.member.notices.chosen.flags):
@@ -388,10 +389,12 @@ class Store:
         wait = self.member.waiting.of.get(connection.session)
         is_consumer = wait is not None and wait.spec.name == "XREADGROUP"
         listens = wait is None or bool(connection.subscriptions)
-        if is_consumer or (listens and self.member.tracking.caches):
+        has_several_keys = wait is not None and len(wait.keys) > 1
+        may_be_held_up = wait is not None and has_several_keys and wait.kind == ALL
+        if is_consumer or may_be_held_up or (listens and self.member.tracking.caches):
             self.tick(connection)
-        # Another client may turn notifications or tracking on while a listener sleeps.
-        most_s = _EXPIRY_S if is_consumer or listens else math.inf
+        # During the sleep, another client may turn notifications or tracking on, or change a key's type.
+        most_s = _EXPIRY_S if is_consumer or has_several_keys or listens else math.inf
         if wait is None or not wait.deadline_us:
             return most_s
         left_us = wait.deadline_us - self.clock.now_us()
