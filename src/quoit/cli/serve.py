@@ -5,7 +5,9 @@ import inspect
 import os
 import re
 import sys
+from collections.abc import Iterable
 from functools import partial
+from ipaddress import IPv6Address
 from pathlib import Path
 from typing import Annotated, Any, Literal, get_args, get_origin, get_type_hints
 
@@ -20,6 +22,7 @@ from quoit.cli.config import (
     ServeConfig,
     is_exposed,
     merged,
+    parse_peer,
     settled,
 )
 from quoit.cli.empty_directory import check_empty, check_file_store, check_joiner, has_data, is_used
@@ -101,6 +104,7 @@ def serve(
         if not settings.password and os.path.isfile(settings.password_file):
             _warn(f"{settings.password_file} is empty, so it sets no password")
         _warn_of_white_space(settings)
+        _warn_of_colons(settings.peers)
         if protection.has_failed_to_join and not had_data:
             _warn(
                 f"{protection.home} has the secret of a cluster, but no data; without --join, a node "
@@ -188,6 +192,20 @@ def _warn_of_white_space(settings: ServeConfig) -> None:
             _warn(
                 f"the {name} begins or ends with white space, which does not count in a file; give every "
                 f"node the same QUOIT_{name.upper()} at each start, even one that has joined with a token"
+            )
+
+
+def _warn_of_colons(peers: Iterable[str]) -> None:
+    """A node may be running with one such entry, so it must still start."""
+    for text in peers:
+        host = parse_peer(text).host
+        try:
+            if ":" in host:
+                IPv6Address(host)
+        except ValueError:
+            _warn(
+                f"no node can be reached at the host {host!r}; write ports with slashes, "
+                "as in 1=10.0.0.1:7401/7379/7400, and repeat --peers for each node"
             )
 
 
