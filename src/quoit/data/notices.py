@@ -146,7 +146,7 @@ def _events(spec: Spec, args: list[bytes], place: int, is_gone: bool, now_ms: in
         count_at = 2 if name.startswith("B") else 1
         event = sides[args[count_at + 1 + int(args[count_at])].upper()]
     elif name == "ZADD":
-        given = takewhile(_ZADD_OPTIONS.__contains__, (word.upper() for word in args[2:8]))
+        given = takewhile(_ZADD_OPTIONS.__contains__, (word.upper() for word in args[2:]))
         event = "zincr" if b"INCR" in given else "zadd"
     elif name == "MOVE":
         event = "move_from"

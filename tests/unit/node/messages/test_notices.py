@@ -198,6 +198,7 @@ def test_the_events_of_many_keys_do_not_each_look_at_all_arguments():
         ("RPUSH right x y", "BLMPOP 0 1 right LEFT", [b"0__:lpop right"]),
         ("ZADD max 1 x 2 y", "ZMPOP 2 gone max MIN", [b"0__:zpopmin max"]),
         ("ZADD a 1 x", "ZADD a XX incr 1 x", [b"0__:zincr a"]),
+        ("ZADD a 1 x", "ZADD a CH CH CH CH CH CH INCR 1 x", [b"0__:zincr a"]),
         ("ZADD a 1 x", "ZADD a 1 incr", [b"0__:zadd a"]),
         ("SET a 1", "BITOP AND a gone", [b"0__:del a"]),
         ("XGROUP CREATE a g 0 MKSTREAM", "XGROUP DELCONSUMER a g nobody", []),
