@@ -124,6 +124,23 @@ def test_a_client_is_not_idle_before_the_node_has_read_from_it_again(node: Node)
     assert not second.transport.aborted and second.raw(rests[1]) == OK
 
 
+def test_a_client_whose_input_has_waited_for_other_pipelines_is_not_idle(
+    node: Node, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """asyncio's own loop can parse that input and run a timer without serving a socket in between."""
+    sender, waits = node.client(), node.client()
+    rest = _begin(sender, 14 * MB, left=MB)
+    with monkeypatch.context() as patch:
+        patch.setattr(node.gateway.intake, "must_wait", lambda go_on: True)
+        sender.send(rest[:50_000])
+    _begin(waits, MB)
+    assert not (sender.transport.reading or waits.transport.reading)
+    node.go_on(5)
+    sender.connection.go_on()
+    node.go_on(0.1)
+    assert not node.evicted and sender.raw(rest[50_000:]) == OK
+
+
 def test_unread_replies_beyond_the_limit_cost_the_largest_client_its_connection(node: Node) -> None:
     node.client().run("SET", "big", b"x" * 4 * MB)
     small, large, last = (node.client() for _ in range(3))

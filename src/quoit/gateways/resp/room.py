@@ -84,7 +84,8 @@ class Room:
     _looks_soon  whether the event loop serves the sockets for the last time before a look. Nobody is admitted
              meanwhile, because the look could come before the node reads from that client
     _seen    what the clients held at the last look, while some are waiting; else None
-    _seen_progress  their `progress` at that time. A busy client may hold the same at each look
+    _seen_progress  their `progress` at that time. A busy client may hold the same at each look. Clients that
+             waited for the node are left out, because it may go on with them only just before the next look
     _seen_sender  the client that had the turn at the last look; _seen_ticket: its `next_ticket` then
     """
 
@@ -200,7 +201,7 @@ class Room:
 
     def _look_later(self) -> None:
         self._seen = dict(self._sizes)
-        self._seen_progress = {client: client.progress for client in self._sizes}
+        self._seen_progress = {one: one.progress for one in self._sizes if not one.waits}
         self._seen_sender = self._sender
         self._seen_ticket = 0 if self._sender is None else self._sender.next_ticket
         self.later(_LOOK_S, self._look_soon)
