@@ -30,6 +30,8 @@ def test_the_flag_for_new_keys_is_shown_beside_the_one_for_all_events(cluster):
     admin = cluster.line()
     admin(f"CONFIG SET {SETTING} KEAn")
     assert admin(f"CONFIG GET {SETTING}")[1] == b"AKEn"
+    admin(f"CONFIG SET {SETTING} Kgn")
+    assert admin(f"CONFIG GET {SETTING}")[1] == b"gnK"  # Without A, as in Redis.
 
 
 def test_the_last_of_two_values_counts(cluster):

@@ -62,8 +62,9 @@ def parse_flags(text: str) -> str | None:
 
 def shown_flags(flags: str) -> str:
     """These flags as Redis shows them."""
-    kinds = "A" if set(_ALL) <= set(flags) else "".join(one for one in _ALL if one in flags)
-    return kinds + "".join(one for one in "KEnm" if one in flags)
+    if set(_ALL) <= set(flags):
+        return "A" + "".join(one for one in "KEnm" if one in flags)
+    return "".join(one for one in _ALL + "nKEm" if one in flags)
 
 
 def observed(
