@@ -15,6 +15,7 @@ import os
 import re
 import signal
 import socket
+import stat
 import struct
 import time
 from collections.abc import Iterator
@@ -187,6 +188,13 @@ class DirectoryLock:
             return False
         except OSError:
             return True  # The disk has a problem. The log notices it and stops the node.
+
+    def remove_socket(self) -> None:
+        """Remove the socket if the disk allows that, because tools such as `shutil.copytree` fail on it. Call
+        this before `release`, after which the socket may be that of the next process."""
+        with contextlib.suppress(OSError):
+            if stat.S_ISSOCK(os.lstat(_SOCKET, dir_fd=self._held.place).st_mode):
+                os.unlink(_SOCKET, dir_fd=self._held.place)
 
     def release(self) -> None:
         """Let another process use the directory."""
