@@ -306,3 +306,13 @@ def test_the_handler_of_xpcall_is_called_for_its_own_error(shard):
 
 def test_a_size_in_a_format_of_struct_has_only_the_digits_of_ascii() -> None:
     assert "invalid format option" in text_of(r"return select(2, pcall(struct.pack, 'i\178', 1))")
+
+
+@pytest.mark.parametrize("count", [10, 30_000])
+@pytest.mark.parametrize("pattern", ["(a)=(b+", "(a+)=(b+"])
+@pytest.mark.parametrize("values", ["{a = 'x'}", "setmetatable({}, {__index = {a = 'x'}})"])
+def test_a_gsub_with_a_table_needs_only_the_first_capture_to_be_closed(
+    values: str, pattern: str, count: int
+) -> None:
+    source = f"return ('a=b '):rep({count}):gsub('{pattern}', {values}) == ('x '):rep({count})"
+    assert text_of(source) == "true"

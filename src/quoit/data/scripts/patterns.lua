@@ -101,11 +101,12 @@ local function steps(size, pattern)
       error('pattern is too long')
     end
     local anchored = byte(pattern) == 94
-    weight = {power = anchored and 0 or 1, factor = #pattern + 1}
+    weight = {power = anchored and 0 or 1, factor = #pattern + 1, unclosed = 0}
     local fails, is_slow = false, false
     local items = compile(pattern, anchored and 2 or 1)
     for number = #items, 1, -1 do
       local kind, set = items[number][1], items[number][2]
+      weight.unclosed = weight.unclosed + (kind == '(' and 1 or kind == ')' and -1 or 0)
       is_slow = is_slow or (kind == '*' or kind == '+') and #set.text > LONG_CLASS
       if kind == '?' and fails then
         weight.factor = weight.factor * 2
@@ -443,7 +444,7 @@ function safe.gsub(subject, pattern, replacement, most)
   local given, kind = replacement, type(replacement)
   -- The hook runs only in Lua code. With a metatable, a lookup may pass through many tables.
   if kind == 'table' and (getmetatable(given) ~= nil or has_many_words(subject, pattern)) then
-    kind, replacement = 'function', function(key)
+    replacement = function(key)
       return given[key]
     end
   elseif kind == 'function' and has_many_words(subject, pattern) and debug.getinfo(given, 'S').what == 'C' then
@@ -453,7 +454,11 @@ function safe.gsub(subject, pattern, replacement, most)
   end
   local is_valid = type(pattern) == 'string' and (kind == 'string' or kind == 'table' or kind == 'function')
   if not is_valid or quick(subject, pattern) and not is_costly(subject, replacement) then
-    return gsub(subject, pattern, replacement, most)
+    -- A function gets all captures, so Lua refuses one that is not closed. A table needs only the first.
+    local is_wrapped = kind == 'table' and replacement ~= given
+    if not (is_wrapped and is_valid and type(subject) == 'string' and weights[pattern].unclosed > 0) then
+      return gsub(subject, pattern, replacement, most)
+    end
   end
   local anchored = byte(pattern) == 94
   local items = compile(pattern, anchored and 2 or 1)
@@ -470,7 +475,7 @@ function safe.gsub(subject, pattern, replacement, most)
         return find(digit, '%d') and tostring(capture(tonumber(digit))) or digit
       end)
     elseif kind == 'table' then
-      text = replacement[capture(1)]
+      text = given[capture(1)]
     else
       text = replacement(captures(capture, 1, math.max(level, 1)))
     end
