@@ -319,8 +319,9 @@ class FeedReader:
                 if shard not in finished and (cursor.reach == reach or not is_full)
             ]
             if unread:
-                if rounds >= _ROUNDS_MAX:
+                if rounds >= _ROUNDS_MAX and self.written >= self.after[0]:
                     # An idle shard would hold the reply back until all others are read to their ends.
+                    # No mark reaches an ID in the future, so busy shards would get marks in turn for ever.
                     yield from self._mark(finished, self.written)
                 finished |= yield from self._read_parts(unread)
                 rounds += 1

@@ -3,7 +3,7 @@
 import pytest
 
 from quoit.node.services import feed_reader, history
-from tests.unit.node.backups.test_feed import Consumer
+from tests.unit.node.backups.test_feed import Consumer, entries
 from tests.unit.node.harness import Client, Cluster
 from tests.unit.node.held_letters import key_in
 
@@ -24,3 +24,19 @@ def test_an_idle_shard_does_not_delay_replies_until_the_end_of_a_long_log(has_ma
     consumer.send("BLOCK", "50")
     assert isinstance(consumer.take(ms=200), list)
     assert consumer.read_all() == [(wanted, "first")] * has_match + [(wanted, "last")]
+
+
+def test_a_consumer_whose_id_is_in_the_future_causes_no_marks(monkeypatch):
+    """In a busy store, the shards would get marks in turn, and its XREAD would not end."""
+    monkeypatch.setattr(history, "_PART_BYTES", 100)
+    monkeypatch.setattr(feed_reader, "_ROUNDS_MAX", 4)
+    cluster = Cluster(1, shards=2)
+    client = Client(cluster, 1)
+    consumer = Consumer(cluster, 1, str(cluster.clock.wall_ms() + 600_000))
+    client.ask("SET", key_in(cluster, 0, "key"), "v")
+    assert consumer.read() is None
+    for _ in range(10):
+        client.ask("SET", key_in(cluster, 0, "key"), "v" * 100)
+    before = entries(cluster)
+    assert consumer.read() is None
+    assert entries(cluster) == before
