@@ -564,6 +564,14 @@ def test_malformed_settings_of_a_bucket_are_refused(s3, monkeypatch):
         assert "hidden" not in str(caught.value)
 
 
+@pytest.mark.parametrize("folder", ["shop//", "shop/./"])
+def test_a_name_that_cannot_be_listed_is_not_taken_for_a_fault_of_the_network(s3, folder):
+    open_place("s3://backups/shop").create("name", b"")
+    s3.objects[f"{folder}notes"] = s3.objects["shop/name"]
+    with pytest.raises(BackupError, match=f"{folder}.*rename or delete"):
+        open_place("s3://backups/shop").ages()
+
+
 def test_a_refusal_is_not_taken_for_a_bucket_that_cannot_be_reached(s3):
     """With --every, the command would otherwise run for ever without making a backup."""
     place = open_place("s3://backups")

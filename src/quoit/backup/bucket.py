@@ -169,6 +169,10 @@ def _explained(url: str, error: Exception) -> BackupError:
         return Refused(f"the bucket of {url} does not exist ({reason}); create it first")
     if text.startswith("Generic URL error"):
         return Refused(f"{url} is not a valid address ({reason})")
+    if "object with invalid path" in text:
+        return BackupError(
+            f"cannot list {url} ({reason}); rename or delete the objects whose names begin like that"
+        )
     if "BadScheme" in text:
         return Refused(f"the endpoint of {url} has no TLS; to accept that, set AWS_ALLOW_HTTP=true")
     if "error sending request" in reason:
