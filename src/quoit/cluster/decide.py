@@ -323,8 +323,11 @@ def undecided(state: ClusterState, seen: Observed) -> str:
     _remove_empty(state, seen, leaving)
     if leaving.why:
         return leaving.why[0]
-    if leaving.change is not None:
-        return "a decommissioned node has no replicas left, and is about to be removed"
+    voters = _voters(state, seen)
+    for node in state.nodes:
+        if node.state == DECOMMISSIONING and node.id not in voters:
+            # The record may first have to adopt moves by hand, or to move its own replica.
+            return f"{node.name} is being decommissioned, and is not removed yet"
     advice = room_advice(state, seen.full)
     if state.splits:
         return f"shard {state.splits[0].shard} is being split{advice}"

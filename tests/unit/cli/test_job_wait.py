@@ -186,3 +186,8 @@ def test_a_superseded_job_without_a_successor_is_a_failure(
 def test_waiting_includes_the_removal_of_a_decommissioned_node(quoit: Quoit, node: str) -> None:
     quoit(f"node decommission {node} --no-wait", "job wait")
     assert "): removed" in quoit(f"node info {node}")
+
+
+def test_waiting_includes_the_removal_of_a_node_that_was_emptied_by_hand(quoit: Quoit) -> None:
+    quoit("shard move 0 n3 n4", "shard move 1 n3 n5", "node decommission n3 --no-wait", "job wait")
+    assert "): removed" in quoit("node info n3")
