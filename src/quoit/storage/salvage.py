@@ -333,7 +333,7 @@ class _Tail:
 
     def take(self, item: form.Item) -> None:
         """Apply an item."""
-        kind, entry_kind, _, a, b, data, _ = item
+        kind, entry_kind, shard, a, b, data, _ = item
         if kind == form.HARD:
             self.hard_state = newer(self.hard_state, HardState(a, b))
         elif kind == form.ENTRY:
@@ -352,7 +352,9 @@ class _Tail:
             self.end_doubt(self.hard_state.term)
             self.chosen = a
         elif kind == form.DAMAGED:
-            self.owed, self.is_guess = a, bool(a and not b and not entry_kind)
+            self.owed = a
+            # The log may name shards that have no replica here. They must not keep it from being mended.
+            self.is_guess = not (b or entry_kind) and shard in self.sole.applied
         elif kind == form.HEALED:
             self.owed, self.is_guess = 0, False
 
@@ -450,4 +452,4 @@ class _Salvage:
             # Nothing of it is needed, but the log remembers how far it went.
             tail = self.tails[shard]
             tail.applied = (max(tail.reach, tail.owed), 0)
-            tail.entries, tail.later, tail.is_guess = [], [], False
+            tail.entries, tail.later = [], []

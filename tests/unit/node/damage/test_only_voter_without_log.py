@@ -154,6 +154,20 @@ def test_the_only_voter_leads_a_new_half_although_its_parent_has_lost_an_entry(d
     assert Client(cluster, node).ask("GET", "a") == NEW
 
 
+def catch_up_while_alone(cluster):
+    """Node 1 applies some entries from the time when it was the only voter."""
+    state = cluster.nodes[1].replicas[0].state
+    flushed = state.applied_index
+    for _ in range(600):
+        if state.applied_index > flushed and state.members.voters == (1,):
+            return
+        cluster.clock.us += 5_000
+        for node in cluster.nodes.values():
+            node.tick()
+        cluster.step()
+    raise AssertionError("node 1 has applied no such entry")
+
+
 @pytest.mark.parametrize("shares_another", [False, True])
 def test_a_former_only_voter_that_restarts_while_it_catches_up_does_not_lead_alone(
     monkeypatch, shares_another
@@ -178,16 +192,40 @@ def test_a_former_only_voter_that_restarts_while_it_catches_up_does_not_lead_alo
 
     ruin(cluster, 1, cluster.engines[1].crash(0))
     cluster.still = set()
-    state = cluster.nodes[1].replicas[0].state
-    flushed = state.applied_index
-    for _ in range(600):
-        if state.applied_index > flushed:
-            break
-        cluster.clock.us += 5_000
-        for node in cluster.nodes.values():
-            node.tick()
-        cluster.step()
-    assert state.applied_index > flushed and state.members.voters == (1,)
+    catch_up_while_alone(cluster)
+    cluster.stop(1)
+    cluster.start(1)
+    cluster.pass_s(1)
+    assert [Client(cluster, node).ask("GET", "b") for node in (1, 2, 3)] == [NEW] * 3
+    assert not cluster.nodes[1].replicas[0].core.damaged
+
+
+def test_a_replica_without_its_log_does_not_lead_alone_when_it_catches_up_past_an_old_removal(
+    monkeypatch,
+):
+    """The engine has other voters when the log is lost, so the start records no index to reach."""
+    monkeypatch.setattr(limits, "APPEND_BYTES_MAX", 200)
+    cluster = Cluster(3, founders=(1,))
+    finish(cluster, begin(cluster, "add-replica", 3))
+    begin(cluster, "add-replica", 2)
+    while not cluster.nodes[2].counters["snapshots_installed"]:
+        cluster.pass_ms(10)
+    cluster.stop(1)  # Node 2 remains a learner, so its log goes back far enough.
+    cluster.start(1)
+    cluster.settle()
+    finish(cluster, begin(cluster, "leader", 1))
+    flush(cluster, 1)
+    cluster.still = {1}
+    finish(cluster, begin(cluster, "remove-replica", 3))
+    for _ in range(8):
+        assert Client(cluster, 1).ask("SET", "b", "old" * 70) == OK
+    for kind, node in [("add-replica", 2), ("add-replica", 3), ("leader", 2)]:
+        finish(cluster, begin(cluster, kind, node))
+    assert Client(cluster, 1).ask("SET", "b", "new") == OK
+
+    ruin(cluster, 1, cluster.engines[1].crash(0))
+    cluster.still = set()
+    catch_up_while_alone(cluster)
     cluster.stop(1)
     cluster.start(1)
     cluster.pass_s(1)
