@@ -127,6 +127,7 @@ class _Recovery:
     gap_bytes number of written bytes after the invalid place that belong to no valid record
     later     number of valid records after the invalid place; `reach`, `promised` and `hard_states` contain
               the greatest indexes, terms and hard states in them
+    forgotten shard -> whether the last DAMAGED or HEALED item in those records says that it knew no term
     """
 
     def __init__(self, disk: Disk, mark: Mark, numbers: list[int]) -> None:
@@ -147,6 +148,7 @@ class _Recovery:
         self.reach: dict[ShardId, Index] = {}
         self.promised: dict[ShardId, Term] = {}
         self.hard_states: dict[ShardId, HardState] = {}
+        self.forgotten: dict[ShardId, bool] = {}
         self.place = "the end"
 
     def run(self) -> Found:
@@ -277,7 +279,9 @@ class _Recovery:
 
     def _collect_promises(self, payload: bytes) -> None:
         reach, promised = self.reach, self.promised
-        for kind, _, shard, a, b, _, _ in form.items(payload, 0):
+        for kind, keeps_promises, shard, a, b, _, _ in form.items(payload, 0):
+            if kind in (form.DAMAGED, form.HEALED):
+                self.forgotten[shard] = kind == form.DAMAGED and not (b or keeps_promises)
             if kind in (form.ENTRY, form.RESET, form.COMPACTED, form.DAMAGED, form.LAST):
                 reach[shard] = max(reach.get(shard, 0), a)
                 promised[shard] = max(promised.get(shard, 0), b)
@@ -305,6 +309,7 @@ class _Recovery:
             scan.hard_state = newer(scan.hard_state, state)
             # Terms that the log has got since it forgot one may be those of replaced leaders.
             has_forgotten = scan.damaged and not (scan.must_term or scan.keeps_promises)
+            has_forgotten = self.forgotten.get(shard, has_forgotten)
             scan.damaged, scan.keeps_promises = True, False
             scan.must_reach = max(
                 scan.must_reach, self.reach.get(shard, 0), last, scan.last_index

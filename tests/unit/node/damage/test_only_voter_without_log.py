@@ -5,6 +5,7 @@ import pytest
 from quoit.base import limits
 from quoit.base.slots import slot_of
 from quoit.shard.state import state_key
+from quoit.storage import log_format as form
 from tests.known_limits import beyond
 from tests.unit.node.damage.test_forgotten_halves import HALF, NEW, OK, ruin, split
 from tests.unit.node.damage.test_limits_of_damage import flip
@@ -168,9 +169,10 @@ def catch_up_while_alone(cluster):
     raise AssertionError("node 1 has applied no such entry")
 
 
+@pytest.mark.parametrize("decays", [False, True])
 @pytest.mark.parametrize("shares_another", [False, True])
 def test_a_former_only_voter_that_restarts_while_it_catches_up_does_not_lead_alone(
-    monkeypatch, shares_another
+    monkeypatch, shares_another, decays
 ):
     """Another shard with more voters keeps the start from mending the log as a whole."""
     monkeypatch.setattr(limits, "APPEND_BYTES_MAX", 200)
@@ -193,7 +195,10 @@ def test_a_former_only_voter_that_restarts_while_it_catches_up_does_not_lead_alo
     ruin(cluster, 1, cluster.engines[1].crash(0))
     cluster.still = set()
     catch_up_while_alone(cluster)
+    segment = form.segment_name(cluster.nodes[1].disk.log.segment)
     cluster.stop(1)
+    if decays:
+        cluster.disks[1].flip_at(segment, form.RECORD_HEAD)
     cluster.start(1)
     cluster.pass_s(1)
     assert [Client(cluster, node).ask("GET", "b") for node in (1, 2, 3)] == [NEW] * 3
@@ -231,3 +236,24 @@ def test_a_replica_without_its_log_does_not_lead_alone_when_it_catches_up_past_a
     cluster.pass_s(1)
     assert [Client(cluster, node).ask("GET", "b") for node in (1, 2, 3)] == [NEW] * 3
     assert not cluster.nodes[1].replicas[0].core.damaged
+
+
+@pytest.mark.parametrize("shares_another", [False, True])
+def test_the_only_voter_returns_if_its_log_decays_before_the_record_of_an_earlier_healing(
+    shares_another,
+):
+    cluster = Cluster(3, shards=1 + shares_another)
+    finish(cluster, begin(cluster, "leader", 2))
+    assert Client(cluster, 2).ask("SET", "b", "decays") == OK
+    ruin(cluster, 1)
+    cluster.pass_s(2)
+    for kind, node in [("leader", 1), ("remove-replica", 2), ("remove-replica", 3)]:
+        finish(cluster, begin(cluster, kind, node))
+    assert Client(cluster, 1).ask("SET", "b", "new") == OK
+    flush(cluster, 1)
+    disk, segment = cluster.disks[1], form.segment_name(cluster.nodes[1].disk.log.segment)
+    cluster.stop(1)
+    disk.flip_at(segment, disk.open(segment).pread(0, 1 << 20).index(b"decays"))
+    cluster.start(1)
+    cluster.pass_s(2)
+    assert Client(cluster, 1).ask("GET", "b") == NEW
