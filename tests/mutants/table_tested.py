@@ -548,7 +548,7 @@ TESTED_MUTANTS = [
         "test_the_log_has_its_reserve_right_after_a_write_that_fills_a_segment",
     ),
     Mutant(
-        id="xNT1",
+        id="xNEWTERM",
         what="a new replica answers in a term that is still being written",
         module="quoit.node.shards",
         function="Shards._make",
