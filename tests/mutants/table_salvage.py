@@ -201,7 +201,7 @@ SALVAGE_MUTANTS = [
     ),
     _mutant(
         27, "a power cut empties the files from before a repair", "cli.repair:_keep",
-        '*kept.rglob("*"), ', "",
+        '*filter(_can_sync, kept.rglob("*")), ', "",
         "cli/test_repair.py", "test_the_old_files_are_durable_before_a_repair_changes_the_log",
     ),
     _mutant(
