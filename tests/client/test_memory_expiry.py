@@ -1,7 +1,6 @@
 """A store in memory has no thread that deletes expired keys, so its callers do."""
 
 import secrets
-import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from types import SimpleNamespace
@@ -12,7 +11,7 @@ import redis
 import quoit
 from quoit.runtime.seams import RealClock
 from tests.known_limits import beyond
-from tests.real.nodes import PATIENCE_S
+from tests.real.nodes import PATIENCE_S, until
 
 
 @pytest.fixture
@@ -117,8 +116,7 @@ def test_a_blocked_command_is_served_when_its_key_of_another_type_expires(
     with ThreadPoolExecutor() as threads:
         reply = threads.submit(db.execute_command, *read.split())
         try:
-            while not db.info()["blocked_clients"]:
-                time.sleep(0.001)
+            until(lambda: db.info()["blocked_clients"], "the blocked command")
             db.set("first", "text", ex=1)
             db.execute_command(*write.split())
             clock.now_us += 2 * 10**6

@@ -196,7 +196,8 @@ def _warn_of_white_space(settings: ServeConfig) -> None:
 
 
 def _warn_of_colons(peers: Iterable[str]) -> None:
-    """A node may be running with one such entry, so it must still start."""
+    """Warn of peers whose host has a colon but is not an IPv6 address. This is not an error, because a node
+    with one such entry may be in use, and must still start."""
     for text in peers:
         host = parse_peer(text).host
         try:

@@ -380,7 +380,8 @@ class Store:
         """End the connection's blocking command if its time is over. There is no thread that does it, so the
         one that waits has to. Likewise, a subscriber lets keys expire if that causes notifications or
         messages for a cache, and a consumer because its stream may be among them. So does a command that
-        a key of another type may keep from its other keys. Returns the seconds until the next call."""
+        waits on several keys, because one of the wrong type holds it up until that key expires. Returns the
+        seconds until the next call."""
         self.check_process()
         # A damaged node may have forgotten the blocking command, so `feed` has to start it again.
         if self.damaged or (connection.subscriptions and self.member.notices.chosen.flags):

@@ -275,8 +275,8 @@ class _Tail:
 
     @property
     def lost(self) -> int:
-        """How many entries may be missing. Those that a peer has sent since a guess prove nothing, because a
-        later one may have added other voters."""
+        """How many entries may be missing. If `owed` is only a guess and the node has peers, this is at least
+        one, because an entry that has not arrived yet may have added other voters."""
         least = int(self.is_guess and self.sole.has_peers)
         return max(least, max(self.reach, self.owed) - self.last)
 

@@ -81,8 +81,8 @@ class Room:
     _sender  the client that may send a large request although there is little room
     _waiting  the clients from which the node does not read, in the order in which they came
     _called  whether `later` will call `_let_go_on`
-    _looks_soon  whether the event loop serves the sockets for the last time before a look. Nobody is admitted
-             meanwhile, because the look could come before the node reads from that client
+    _looks_soon  whether `_look` is about to run. No waiting client is admitted until then, because it would
+             seem idle before the node has read from it
     _seen    what the clients held at the last look, while some are waiting; else None
     _seen_progress  their `progress` at that time. A busy client may hold the same at each look. Clients that
              waited for the node are left out, because it may go on with them only just before the next look
