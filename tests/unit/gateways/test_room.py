@@ -378,6 +378,19 @@ def test_the_limit_can_be_changed(node: Node, monkeypatch: pytest.MonkeyPatch) -
     assert node.evicted == 1
 
 
+def test_nobody_is_disconnected_if_the_limit_is_removed_just_before_a_look(node: Node) -> None:
+    quiet, sender, waits = (node.client() for _ in range(3))
+    quiet.run("SUBSCRIBE", *range(100))
+    _begin(sender, 13 * MB)
+    _begin(waits, MB)
+    node.go_on(5)
+    assert node.client().run("CONFIG", "SET", "maxmemory-clients", 0) == OK
+    node.go_on()
+    node.go_on(0.1)
+    node.go_on()
+    assert not node.evicted and waits.transport.reading
+
+
 def test_everything_that_a_client_holds_counts() -> None:
     node = Node(unread_bytes_max=200_000)
     value = b"x" * 100_000

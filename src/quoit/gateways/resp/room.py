@@ -193,7 +193,8 @@ class Room:
         ]
         if self._sender in idle or self._sends_slowly(seen):
             self._sender = None
-        self._disconnect(idle, self.limit * 3 // 4, "others wait for the memory that it holds")
+        if self._is_scarce():  # The limit may have been removed just now.
+            self._disconnect(idle, self.limit * 3 // 4, "others wait for the memory that it holds")
         # A client that reads slowly may have made room without a word.
         self._go_on_soon()
         if self._waiting:
