@@ -254,6 +254,17 @@ def test_nobody_waits_for_ever_for_a_client_that_may_stay(node: Node) -> None:
     assert silent.raw(more) == OK and not node.evicted
 
 
+def test_clients_that_may_stay_get_their_turns_at_once_beyond_the_limit() -> None:
+    node = Node(all_bytes_max=2 * MB)
+    clients = [node.client() for _ in range(12)]
+    for client in clients:
+        client.run("CLIENT", "NO-EVICT", "ON")
+    rests = [_begin(client, 2 * MB if client is clients[0] else MB) for client in clients]
+    for client, rest in zip(clients, rests, strict=True):
+        assert client.transport.reading and client.raw(rest) == OK
+        node.go_on()
+
+
 def test_a_client_that_sends_slowly_lets_others_go_first(node: Node) -> None:
     stays, slow, quick, last = (node.client() for _ in range(4))
     stays.run("CLIENT", "NO-EVICT", "ON")

@@ -116,7 +116,7 @@ class Room:
         self._note(client, size)
         if 0 < self.limit < self.total:
             self._enforce()
-        elif self._waiting:
+        if self._waiting:
             self._go_on_soon()
 
     def _note(self, client: Holder, size: int) -> None:
