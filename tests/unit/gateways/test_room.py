@@ -342,6 +342,23 @@ def test_a_client_that_only_reads_its_replies_loses_its_turn(node: Node) -> None
     assert reader.raw(b"\n").endswith(b"+PONG\r\n") and not node.evicted
 
 
+def test_a_client_that_has_become_small_while_it_waited_takes_no_turn(node: Node) -> None:
+    node.client().run("SET", "big", b"x" * 150_000)
+    first, reader, last = (node.client() for _ in range(3))
+    _begin(node.client(), 12 * MB - 100_000)
+    rest = _begin(first, MB)
+    reader.transport.jammed = True
+    reader.send(encode("GET", "big") * 2 + encode("PING")[:-1])
+    reader.transport.unjam()
+    _begin(last, MB)
+    assert not (reader.transport.reading or last.transport.reading)
+    assert first.raw(rest) == OK
+    node.go_on()
+    assert reader.transport.reading and reader.raw(b"\n").endswith(b"+PONG\r\n")
+    node.go_on()
+    assert last.transport.reading
+
+
 def test_a_client_that_loses_its_turn_while_its_message_waits_gets_another_one(node: Node) -> None:
     stays, first, second, third = (node.client() for _ in range(4))
     stays.run("CLIENT", "NO-EVICT", "ON")

@@ -165,7 +165,8 @@ class Room:
         while self._waiting and (self._sender is None or not self._is_scarce()):
             client = next(iter(self._waiting))
             del self._waiting[client]
-            if self._is_scarce():
+            # A client that has become small may never report its size again, and so would keep the turn.
+            if self._is_scarce() and self._sizes.get(client, 0) >= _LARGE_BYTES:
                 self._sender = client
             client.admit()
 
