@@ -15,6 +15,7 @@ import quoit
 from quoit.base.errors import InvariantViolated
 from quoit.client.memory import MemoryConnection
 from quoit.client.store import Store, store_named
+from quoit.runtime.seams import RealClock
 from tests.known_limits import beyond
 
 Connect = Callable[..., Any]
@@ -449,3 +450,23 @@ def test_a_pop_that_is_cancelled_after_an_invalidation_takes_no_element(
         assert other.lrange("jobs", 0, -1) == [b"job"]
 
     asyncio.run(main())
+
+
+def test_an_exception_in_the_commands_behind_a_pop_that_times_out_reaches_the_program(
+    connect: Connect, name: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    db, store = connect(f"memory:{name}"), store_named(name)
+    now_us = store.clock.now_us()
+    monkeypatch.setattr(RealClock, "now_us", staticmethod(lambda: now_us))
+    pass_time = Store.pass_time
+
+    def time_out(*args: Any) -> float:
+        nonlocal now_us
+        now_us += 2 * 10**6
+        return pass_time(*args)
+
+    monkeypatch.setattr(Store, "pass_time", time_out)
+    monkeypatch.setattr(store.member.channels, "publish", Mock(side_effect=MemoryError))
+    with pytest.raises(MemoryError):
+        db.pipeline(transaction=False).blpop("jobs", 1).publish("news", "idle").execute()
+    assert db.incr("n") == 1

@@ -418,6 +418,7 @@ class Store:
                 self._remove_gone()
                 self.member.waiting.tick(self.clock.now_us())
                 self._turns()
+                self._raise()
             except BaseException:
                 self.damaged = True
                 raise
@@ -452,7 +453,7 @@ class Store:
             connection.connection_lost(None)
 
     def _raise(self) -> None:
-        """Raise the exception that the node has caught."""
+        """Raise the exception that the node has caught, if there is one."""
         error, self.error = self.error, None
         if isinstance(error, QuoitError):
             raise OutcomeUnknown(
