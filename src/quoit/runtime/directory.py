@@ -189,6 +189,15 @@ class DirectoryLock:
         except OSError:
             return True  # The disk has a problem. The log notices it and stops the node.
 
+    def has_other_files(self) -> bool:
+        """Whether the directory has another file `lock` by now, as when somebody has emptied it and put
+        another store there. Then `place` leads to the files of that store."""
+        try:
+            found = os.stat("lock", dir_fd=self._held.place)
+            return not os.path.samestat(found, os.fstat(self._fd))
+        except OSError:
+            return False
+
     def remove_socket(self) -> None:
         """Remove the socket if the disk allows that, because tools such as `shutil.copytree` fail on it. Call
         this before `release`, after which the socket may be that of the next process."""

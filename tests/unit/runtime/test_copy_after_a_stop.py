@@ -2,10 +2,13 @@
 
 import shutil
 
+import pytest
+
+from quoit.base.errors import DiskFault
 from quoit.gateways.resp.gateway import RespGateway, RespSettings
 from quoit.runtime.directory import DirectoryLock, connected_socket, listening_socket
 from quoit.runtime.driver import Driver
-from tests.unit.runtime.test_driver import options, run
+from tests.unit.runtime.test_driver import OK, Client, options, run
 
 
 async def serving(place):
@@ -37,3 +40,43 @@ def test_a_node_whose_directory_was_moved_leaves_the_socket_of_its_successor(tmp
 
     run(main)
     assert not (tmp_path / "moved" / "sock").exists()
+
+
+def move_files(source, target):
+    target.mkdir(exist_ok=True)
+    for path in list(source.iterdir()):
+        path.rename(target / path.name)
+
+
+def contents(directory):
+    return {path: path.read_bytes() for path in directory.rglob("*") if path.is_file()}
+
+
+@pytest.mark.slow
+def test_a_node_that_stops_leaves_the_store_that_has_replaced_its_files(tmp_path):
+    """A node looks at its directory only once a second, and its tables have the same names as the others."""
+    home = tmp_path / "old" / "n1"
+
+    async def writing(name):
+        driver = Driver(options(tmp_path / name, engine="rocks"))
+        await driver.start()
+        assert await Client(driver).ask("SET", "key", name) == OK
+        return driver
+
+    async def main():
+        await (await writing("new")).stop()
+        driver = await writing("old")
+        move_files(home, tmp_path / "aside")
+        move_files(tmp_path / "new" / "n1", home)
+        before = contents(home / "data")
+        with listening_socket(home):
+            with pytest.raises(DiskFault, match="were replaced"):
+                await driver.stop()
+            connected_socket(home).close()
+        assert contents(home / "data") == before
+        # A process would end here. This one has to close its files.
+        move_files(home, tmp_path / "new" / "n1")
+        move_files(tmp_path / "aside", home)
+        await driver.stop()
+
+    run(main)
