@@ -145,7 +145,9 @@ def _must_wait(once: Once, places: dict[bytes, int], newest: dict[bytes, int]) -
     # A repetition must not run after a later command of its session, whose changes it could undo.
     # The late original of a pipeline's read could see them.
     is_overtaken = (once.is_again or once.is_kept) and once.number < newest.get(once.session, -1)
-    return is_overtaken or once.number <= places.get(once.place, -1)
+    # The receipt of an older command in its place would replace one that only stops a repetition's original.
+    shares_place = once.is_again and once.place in places
+    return is_overtaken or shares_place or once.number <= places.get(once.place, -1)
 
 
 def _keeps(replica: "Replica", item: Item) -> bool:

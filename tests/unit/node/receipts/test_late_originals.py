@@ -124,3 +124,21 @@ def test_an_original_takes_nothing_after_its_repetition_has_found_another_type(s
     assert connection(cluster, 3).ask(*words) == OVERTAKEN
     assert connection(cluster, 1, again=1).ask(*words).endswith(b"job\r\n")
     assert cluster.idle()
+
+
+@pytest.mark.parametrize("line", ["INCR n", "BLPOP q 0"])
+def test_an_older_write_in_the_same_batch_does_not_replace_the_receipt_of_a_repetition(line):
+    """The client has given up its first write, whose place the pipeline behind it uses again."""
+    cluster = Cluster()
+    leader = cluster.leader()
+    older, later = connection(cluster, leader), Client(cluster, leader)
+    repetition, original = Client(cluster, leader), Client(cluster, cluster.follower())
+    if line == "INCR n":
+        count(later, 2, depth=2, again=2)
+        later.ticket += 1
+        assert later.ask("INCR", "later") == b":1\r\n"
+    count(repetition, 2, depth=2, again=2)
+    count(original, 2, depth=2)
+    older.send("INCR", "older")
+    repetition.ask(*line.split())
+    assert original.ask(*line.split()) == OVERTAKEN
