@@ -29,7 +29,7 @@ class Flush(msgspec.Struct, frozen=True):
     before     the last earlier moment that can be restored, or None
     databases  those that had keys
     keys       how many keys it has deleted
-    is_exact   False if `keys` may be too low, because the backups lack the step in which a shard deletes them
+    is_exact   False if `keys` may be too low, because the backups may lack a shard's deletion
     """
 
     moment: int
@@ -62,16 +62,12 @@ def find_flushes(
     if logs.problems:
         # A restore cannot get past the damage.
         found = survey(archive, reads_all=True)
-    flushes = [
-        Flush(
-            moment,
-            _last_before(found.restores, moment),
-            sorted(keys),
-            max(0, keys.total()),
-            moment not in inexact,
-        )
-        for moment, keys in sorted(deleted.items())
-    ]
+    flushes = []
+    for moment, keys in sorted(deleted.items()):
+        before = _last_before(found.restores, moment)
+        # In a time that cannot be restored, the backups may lack all steps of a shard.
+        is_exact = before == moment - 1 and moment not in inexact
+        flushes.append(Flush(moment, before, sorted(keys), max(0, keys.total()), is_exact))
     return flushes, list(dict.fromkeys([*found.problems, *logs.problems]))
 
 

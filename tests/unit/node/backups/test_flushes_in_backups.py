@@ -199,3 +199,24 @@ def test_a_flush_is_listed_although_a_shard_has_not_yet_deleted_its_keys(
     cluster.pass_s(3)
     back_up(cluster, archive)
     assert find_flushes(archive)[0] == [Flush(flush.moment, flush.before, [0], 1)]
+
+
+@pytest.mark.parametrize("first", [0, 1])
+def test_the_count_is_not_exact_if_one_shard_was_copied_after_the_flush(archive, first):
+    """The shard's log, which no backup has, may be that of the home or of the other one."""
+    cluster = Cluster(1, shards=2)
+    write(cluster, "v")
+    bases = []
+
+    def meanwhile(name, shard=None, *_):
+        if name == "BASE":
+            bases.append(shard)
+            if len(bases) == 2:
+                ask(cluster, "FLUSHALL")
+
+    source = Source(Through(cluster, 1, meanwhile))
+    heads = source.begin()
+    source.begin = lambda: heads[::-1] if first else heads
+    create(source, archive)
+    [flush], _ = find_flushes(archive)
+    assert (bases[0], flush.keys < 12, flush.is_exact) == (first, True, False)
