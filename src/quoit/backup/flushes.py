@@ -129,7 +129,7 @@ class _Transactions:
     unfinished  engine key of an intent that flushes and is decided -> the moment of that, and the databases
     _prepared   engine key of an intent -> its moment if it flushes, else None
     _flushing   engine key of an intent that flushes -> the databases
-    _decided    the moments of the decisions
+    _decided    the moments of the decisions, or that of an intent if the backups lack the decision
     """
 
     def __init__(self) -> None:
@@ -160,7 +160,7 @@ class _Transactions:
                 del self._flushing[key]
                 self.unfinished.pop(key, None)
                 # The decision may be in a gap. All keys were locked when the intent was written.
-                moment = self._decided.get(transaction, prepared)
+                moment = self._decided.setdefault(transaction, prepared)
         return moment
 
     def _decide(self, transaction: Id, moment: int) -> None:

@@ -220,3 +220,18 @@ def test_the_count_is_not_exact_if_one_shard_was_copied_after_the_flush(archive,
     create(source, archive)
     [flush], _ = find_flushes(archive)
     assert (bases[0], flush.keys < 12, flush.is_exact) == (first, True, False)
+
+
+def test_a_flush_is_listed_once_although_the_backups_lack_its_decision(archive):
+    cluster = Cluster(1, shards=3)
+    write(cluster, "v")
+
+    def meanwhile(*words):
+        if words == ("BASE", 0):
+            ask(cluster, "FLUSHALL")
+
+    source = Source(Through(cluster, 1, meanwhile))
+    heads = source.begin()
+    source.begin = lambda: heads[::-1]
+    create(source, archive)
+    assert len(find_flushes(archive)[0]) == 1
