@@ -418,9 +418,9 @@ def _register(config: ServeConfig, cluster_id: str, replaces: int) -> dict[str, 
         "admin_port": config.admin_port, "token": config.join_token, "zone": config.zone,
         "weight": config.weight, "nonce": _own_nonce(config.data_dir),
     }  # fmt: skip
-    has_tls = config.join.startswith("https://") or credentials.known.authorities()
-    if WORKER in os.environ and "." in config.join_token and not has_tls:
-        body["token"] = ""  # It gives access to the secret, which this machine has already.
+    if WORKER in os.environ and "." in config.join_token:
+        if not (config.join.startswith("https://") or credentials.known.authorities()):
+            body["token"] = ""  # It gives access to the secret, which this machine has already.
     if replaces:
         body["replaces"] = replaces
     if config.observer:

@@ -264,3 +264,15 @@ def test_an_added_worker_sends_a_token_with_a_dot_only_with_tls(
     config = ServeConfig(data_dir=str(tmp_path), join="a.test:7400", join_token="a.b")
     join._register(config, "c", 0)
     assert ask.call_args.args[2]["token"] == ("a.b" if has_authority else "")
+
+
+@pytest.mark.parametrize(("is_worker", "token"), [(False, ""), (False, "a"), (True, "a")])
+def test_a_join_without_tls_does_not_read_quoit_ca(is_worker, token, tmp_path, monkeypatch):
+    monkeypatch.setattr(join, "ask", ask := Mock())
+    monkeypatch.setattr(known, "ca", "")
+    monkeypatch.setenv("QUOIT_CA", str(tmp_path / "missing.pem"))
+    if is_worker:
+        monkeypatch.setenv(WORKER, "1")
+    config = ServeConfig(data_dir=str(tmp_path), join="http://a.test:7400", join_token=token)
+    join._register(config, "c", 0)
+    assert ask.call_args.args[2]["token"] == token
