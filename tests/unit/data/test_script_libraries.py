@@ -316,3 +316,18 @@ def test_a_gsub_with_a_table_needs_only_the_first_capture_to_be_closed(
 ) -> None:
     source = f"return ('a=b '):rep({count}):gsub('{pattern}', {values}) == ('x '):rep({count})"
     assert text_of(source) == "true"
+
+
+@pytest.mark.parametrize(
+    "arguments",
+    [
+        "string.gsub, 'ab ', '%a+'",
+        "string.gsub, ('ab '):rep(50000), '%a+'",
+        "string.gsub, ('ab '):rep(5000), '(%a+) '",
+        "table.sort, {'a', 'b'}",
+        "table.foreach, {a = 1}",
+        "table.foreachi, {'a'}",
+    ],
+)
+def test_the_error_of_a_callback_names_no_variable_of_the_sandbox(arguments: str) -> None:
+    assert " to '?' (number expected" in text_of(f"return select(2, pcall({arguments}, math.pow))")

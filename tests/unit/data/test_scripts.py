@@ -592,7 +592,7 @@ def test_our_pattern_matching_is_that_of_lua():
 
     runtime = lua51.LuaRuntime(encoding=None)
     chunk = runtime.eval(b"loadstring")(interpreter.get_data("quoit.data.scripts", "patterns.lua"))
-    ours = chunk(interpreter.locate, 4096, -1, lambda: None)
+    ours = chunk(interpreter.locate, 4096, -1, lambda: None, lambda callback: callback)
     differ = runtime.execute(
         b"""
         local ours = ...

@@ -4,8 +4,8 @@
 -- forever. We call them if an upper bound of their steps is low enough, which is nearly always true. Otherwise we run
 -- the same search in Lua, where a script that takes too long can be stopped.
 
--- `check` stops the script if its time is over.
-local locate, PATTERN_MAX, STEPS, check = ...
+-- `check` stops the script if its time is over, and `hooked` wraps a callback (see sandbox.lua).
+local locate, PATTERN_MAX, STEPS, check, hooked = ...
 
 local MANY = 1e4
 
@@ -448,9 +448,7 @@ function safe.gsub(subject, pattern, replacement, most)
       return given[key]
     end
   elseif kind == 'function' and has_many_words(subject, pattern) and debug.getinfo(given, 'S').what == 'C' then
-    replacement = function(...)
-      return given(...)
-    end
+    replacement = hooked(given)
   end
   local is_valid = type(pattern) == 'string' and (kind == 'string' or kind == 'table' or kind == 'function')
   if not is_valid or quick(subject, pattern) and not is_costly(subject, replacement) then
@@ -463,6 +461,7 @@ function safe.gsub(subject, pattern, replacement, most)
   local anchored = byte(pattern) == 94
   local items = compile(pattern, anchored and 2 or 1)
   local out, from, count = {}, 1, 0
+  local nameless = {given} -- See `hooked`.
   while count + 1 <= (tonumber(most) or math.huge) do
     local start, stop, capture, level = search(subject, items, from, anchored)
     if not start then
@@ -477,7 +476,7 @@ function safe.gsub(subject, pattern, replacement, most)
     elseif kind == 'table' then
       text = given[capture(1)]
     else
-      text = replacement(captures(capture, 1, math.max(level, 1)))
+      text = nameless[1](captures(capture, 1, math.max(level, 1)))
     end
     if not text then
       text = sub(subject, start, stop - 1)

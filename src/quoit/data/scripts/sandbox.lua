@@ -464,10 +464,19 @@ end
 local libraries = {bit = imported(bits), cjson = cjson, struct = imported(packing)}
 libraries.cmsgpack = chunks.msgpack(libraries.struct, take)
 
+-- Wrap a callback that may be in C, because the hook runs only in Lua code. An error about its arguments would name the
+-- variable through which it is called, so keep it in a table.
+local function hooked(callback)
+  local nameless = {callback}
+  return function(...)
+    return nameless[1](...)
+  end
+end
+
 local strings = copy(string)
 strings.dump = nil
 setmetatable(strings, {__index = {['...'] = select}}) -- See varargs.py.
-for name, value in pairs(chunks.patterns(python.locate, python.pattern_max, 1e7, check)) do
+for name, value in pairs(chunks.patterns(python.locate, python.pattern_max, 1e7, check, hooked)) do
   strings[name] = value
 end
 strings.gfind = strings.gmatch -- its name in Lua 5.0
@@ -598,10 +607,7 @@ end
 function tables.sort(values, before)
   check_length(values)
   if type(before) == 'function' and getinfo(before, 'S').what == 'C' then
-    local compare = before
-    before = function(one, other) -- The hook runs only in Lua code.
-      return compare(one, other)
-    end
+    before = hooked(before)
   end
   if before ~= nil or type(values) ~= 'table' or #values < 20 and is_quick(values) then
     return table.sort(values, before)
@@ -632,16 +638,12 @@ end
 
 -- If `visit` is in C, too, Lua's own function can go through nested tables without ever running the hook.
 function tables.foreach(values, visit)
-  return table.foreach(values, type(visit) == 'function' and function(key, value)
-    return visit(key, value)
-  end or visit)
+  return table.foreach(values, type(visit) == 'function' and hooked(visit) or visit)
 end
 
 function tables.foreachi(values, visit)
   check_length(values)
-  return table.foreachi(values, type(visit) == 'function' and function(place, value)
-    return visit(place, value)
-  end or visit)
+  return table.foreachi(values, type(visit) == 'function' and hooked(visit) or visit)
 end
 
 local numbers = copy(math)
