@@ -307,16 +307,13 @@ class _Recovery:
             term, vote, last = self.mark.shards.get(shard, (0, 0, 0))
             state = newer(self.hard_states.get(shard), HardState(term, vote))
             scan.hard_state = newer(scan.hard_state, state)
-            # Terms that the log has got since it forgot one may be those of replaced leaders.
-            has_forgotten = scan.damaged and not (scan.must_term or scan.keeps_promises)
-            has_forgotten = self.forgotten.get(shard, has_forgotten)
+            has_forgotten = self.forgotten.get(shard, scan.has_forgotten)
             scan.damaged, scan.keeps_promises = True, False
             scan.must_reach = max(
                 scan.must_reach, self.reach.get(shard, 0), last, scan.last_index
             ) + slack  # fmt: skip
-            promised = max(self.promised.get(shard, 0), scan.hard_state.term)
-            if not has_forgotten or promised > scan.hard_state.term:
-                scan.must_term = max(scan.must_term, promised)
+            promised = max(self.promised.get(shard, 0), scan.hard_state.term, scan.must_term)
+            scan.must_term = 0 if has_forgotten else promised
             if promised > scan.hard_state.term:
                 # The record of this term is lost, and with write-all no other replica need know of it. Their
                 # leader reaches it only if this replica refuses lower ones.

@@ -57,6 +57,13 @@ class ShardScan:
         """The index of the last entry."""
         return self.base + len(self.entries)
 
+    @property
+    def has_forgotten(self) -> bool:
+        """Whether earlier damage has taken all terms, and the replica has not healed since. Further damage
+        must not change that: terms that the log has got since may be those of replaced leaders, and
+        `must_reach` is still only a guess."""
+        return self.damaged and not (self.must_term or self.keeps_promises)
+
     def entry(self, entry: Entry, location: int) -> None:
         """Append an entry. Replaces all entries from its index on."""
         entries, locations = self.entries, self.locations
@@ -153,10 +160,11 @@ class ShardScan:
             self.unloaded = max(0, self.unloaded - drop)
             self.base = index
             return
+        if not self.has_forgotten:
+            last_term = self.entries[-1].term if self.entries else 0
+            self.must_term = max(self.must_term, last_term, self.hard_state.term)
         self.damaged, self.keeps_promises = True, False
         self.must_reach = max(self.must_reach, self.last_index)
-        last_term = self.entries[-1].term if self.entries else 0
-        self.must_term = max(self.must_term, last_term, self.hard_state.term)
         self._clear(index)
 
     def result(self, shard: ShardId) -> ShardRecovery:

@@ -1,9 +1,10 @@
-"""A node has lost its log and its mark. Then the record decays that says whether its replica has healed."""
+"""A node has lost its log and its mark. Then a record of its new log decays."""
 
 import pytest
 
 from quoit.base import limits
 from quoit.storage import log_format as form
+from quoit.storage.recovery import segment_numbers
 from quoit.storage.segment_reader import SegmentReader
 from tests.known_limits import beyond
 from tests.unit.node.damage.test_only_voter_without_log import (
@@ -19,22 +20,28 @@ from tests.unit.node.damage.test_only_voter_without_log import (
 )
 
 
-def restart(cluster, decayed_kind):
-    """Restart node 1. Unless the kind is None, the first record with such an item decays meanwhile."""
-    disk, segment = cluster.disks[1], cluster.nodes[1].disk.log.segment
+def decay(disk, kind, *, last=False):
+    """Change a bit in the first or last record of the newest segment that has an item of this kind."""
+    segment, places, at = segment_numbers(disk)[-1], [], 0
+    with SegmentReader(disk, segment, None) as reader:
+        while (record := reader.record(at)) is not None:
+            if any(item[0] == kind for item in form.items(record[2], 0)):
+                places.append(at)
+            at += form.RECORD_HEAD + len(record[2])
+    disk.flip_at(form.segment_name(segment), places[-1 if last else 0] + form.RECORD_HEAD + 3)
+
+
+def restart(cluster, decayed_kind, *, last=False):
+    """Restart node 1. Unless the kind is None, a record with such an item decays meanwhile."""
     cluster.stop(1)
     if decayed_kind is not None:
-        with SegmentReader(disk, segment, None) as reader:
-            at = 0
-            while all(item[0] != decayed_kind for item in form.items(reader.record(at)[2], 0)):
-                at += form.RECORD_HEAD + len(reader.record(at)[2])
-        disk.flip_at(form.segment_name(segment), at + form.RECORD_HEAD + 3)
+        decay(cluster.disks[1], decayed_kind, last=last)
     cluster.start(1)
     cluster.pass_s(2)
 
 
-@pytest.mark.parametrize("kind", [None, beyond("it leads alone with old data", form.DAMAGED)])
-def test_a_former_only_voter_that_still_catches_up_does_not_lead(monkeypatch, kind):
+def catching_up(monkeypatch, writes=8, *, changes_term=False):
+    """Node 1 has lost its log, and has got some of the entries from the time when it was the only voter."""
     monkeypatch.setattr(limits, "APPEND_BYTES_MAX", 200)
     cluster = Cluster(3, founders=(1,))
     operation = begin(cluster, "add-replica", 2)
@@ -43,7 +50,12 @@ def test_a_former_only_voter_that_still_catches_up_does_not_lead(monkeypatch, ki
     cluster.nodes[1].disk.compaction.want_flush()
     cluster.run()
     cluster.still = {1}
-    for _ in range(8):
+    if changes_term:
+        cluster.stop(1)
+        cluster.start(1)
+        cluster.settle()
+        operation = begin(cluster, "add-replica", 2)
+    for _ in range(writes):
         assert Client(cluster, 1).ask("SET", "b", "old" * 70) == OK
     finish(cluster, operation)
     finish(cluster, begin(cluster, "add-replica", 3))
@@ -52,9 +64,61 @@ def test_a_former_only_voter_that_still_catches_up_does_not_lead(monkeypatch, ki
     ruin(cluster, 1, cluster.engines[1].crash(0))
     cluster.still = set()
     catch_up_while_alone(cluster)
+    return cluster
+
+
+@pytest.mark.parametrize("kind", [None, beyond("it leads alone with old data", form.DAMAGED)])
+def test_a_former_only_voter_that_still_catches_up_does_not_lead(monkeypatch, kind):
+    cluster = catching_up(monkeypatch)
     for _ in range(2):
         cluster.step()
     restart(cluster, kind)
+    assert [Client(cluster, node).ask("GET", "b") for node in (1, 2, 3)] == [NEW] * 3
+
+
+def catch_up_to(cluster, index):
+    """Node 1 gets the entries up to about this one, and no later ones."""
+
+    def without_later_entries(source, target, frame):
+        frame.core[:] = [one for one in frame.core if not is_later(one[1])]
+        return frame
+
+    def is_later(message):
+        return getattr(message, "entries", ()) and message.prev_index >= index
+
+    cluster.edit = without_later_entries
+    cluster.pass_ms(500)
+    core = cluster.nodes[1].replicas[0].core
+    assert core.applied_index >= index and core.members.voters == (1,)
+
+
+def test_it_does_not_lead_if_the_record_of_a_compaction_decays(monkeypatch):
+    cluster = catching_up(monkeypatch)
+    catch_up_to(cluster, 6)
+    cluster.settings["log_tail_entries"] = 0
+    restart(cluster, None)
+    flush(cluster, 1)
+    disk = cluster.nodes[1].disk
+    disk.forget_entries({}, {}, waits=False)  # The next write removes the older segments.
+    cluster.pass_ms(100)
+    assert segment_numbers(cluster.disks[1]) == [disk.log.segment]
+    cluster.edit = None
+    restart(cluster, form.COMPACTED, last=True)
+    assert [Client(cluster, node).ask("GET", "b") for node in (1, 2, 3)] == [NEW] * 3
+
+
+def test_it_does_not_lead_if_the_record_of_a_new_term_decays_with_the_mark(monkeypatch):
+    cluster = catching_up(monkeypatch, writes=60, changes_term=True)
+    catch_up_to(cluster, 6)
+    cluster.power_off(1)
+    disk = cluster.disks[1]
+    decay(disk, form.HARD, last=True)
+    for name, page in disk.written_pages("mark"):
+        disk.lose(name, page)
+    cluster.start(1)
+    catch_up_to(cluster, cluster.nodes[1].replicas[0].core.must_reach)
+    cluster.edit = None
+    restart(cluster, None)
     assert [Client(cluster, node).ask("GET", "b") for node in (1, 2, 3)] == [NEW] * 3
 
 
