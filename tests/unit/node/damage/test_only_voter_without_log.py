@@ -257,3 +257,35 @@ def test_the_only_voter_returns_if_its_log_decays_before_the_record_of_an_earlie
     cluster.start(1)
     cluster.pass_s(2)
     assert Client(cluster, 1).ask("GET", "b") == NEW
+
+
+@pytest.mark.parametrize("dies", [False, True])
+def test_the_only_voter_serves_no_old_data_if_the_lost_part_of_its_log_had_a_snapshot(dies):
+    """The snapshot has skipped more entries than the lost bytes can have held."""
+    cluster = Cluster(3, log_tail_entries=8)
+    finish(cluster, begin(cluster, "leader", 2))
+    client = Client(cluster, 2)
+    assert client.ask("SET", "b", "x" * 4096) == OK  # The first page is full.
+    for node in (2, 3):
+        cluster.disconnect(1, node)
+    for _ in range(400):
+        assert client.ask("SET", "b", "old") == OK
+    flush(cluster, 2)
+    for node in (2, 3):
+        cluster.connect(1, node)
+    cluster.pass_s(1)
+    assert cluster.nodes[1].counters["snapshots_installed"]
+    for kind, node in [("leader", 1), ("remove-replica", 2), ("remove-replica", 3)]:
+        finish(cluster, begin(cluster, kind, node))
+    cluster.pass_s(2)
+    assert Client(cluster, 1).ask("SET", "b", "new") == OK
+
+    ruin(cluster, 1, cluster.engines[1].crash(0), cluster.disks[1].written_pages("log")[:1])
+    if dies:
+        cluster.stop(1)
+        cluster.start(1)
+    for _ in range(2):
+        cluster.pass_s(1)
+        assert 0 not in cluster.nodes[1].serving
+        cluster.power_off(1)
+        cluster.start(1)
