@@ -785,6 +785,28 @@ def test_a_task_takes_effect_once_if_its_pipeline_renames_the_keys(tmp_path: Pat
     asyncio.run(main())
 
 
+@pytest.mark.parametrize("unwatches", [False, True])
+def test_a_task_takes_effect_once_if_its_pipeline_queues_in_a_coroutine(unwatches: bool) -> None:
+    class Traced(redis.asyncio.client.Pipeline):
+        async def execute_command(self, *args: Any, **options: Any) -> Any:
+            return await super().execute_command(*args, **options)
+
+    db: Any = quoit.connect_async(f"memory:{uuid.uuid4().hex}")
+    db.pipeline = lambda: Traced(db.connection_pool, db.response_callbacks, True, None)
+
+    async def writes(tx: Any) -> None:
+        if unwatches:
+            await tx.unwatch()
+        tx.multi()
+        await tx.incr("count")
+
+    async def main() -> None:
+        done = [await quoit.once(db, 1, writes, "count") for _ in range(2)]
+        assert (done, await db.get("count")) == ([True, False], b"1")
+
+    asyncio.run(main())
+
+
 @pytest.mark.parametrize("is_async", [False, True])
 @pytest.mark.parametrize("in_memory", [False, True])
 @pytest.mark.parametrize("watches", [(), ("count",)])

@@ -175,7 +175,7 @@ async def commit_if_async(
                             return False
                 if turns.has_new_socket and watches:
                     _check_unchanged(before, before and await turns.watch_again_async(watches))
-                turns.queue_key(key, new, keep_s)
+                await turns.queue_key(key, new, keep_s)
                 with attempts.committing(tx):
                     await tx.execute()
             except redis.WatchError as error:

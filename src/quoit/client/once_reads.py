@@ -174,10 +174,15 @@ class Reads:
 
     def now(self, *args: Any, **options: Any) -> Any:
         """Run a command at once, even after `tx.multi()`. It takes the same way as the first WATCH, because a
-        subclass of the pipeline may rename keys. With asyncio, await the result."""
+        subclass of the pipeline may rename keys."""
+        with self._without_queuing():
+            return self._execute_command(*args, **options)
+
+    @contextmanager
+    def _without_queuing(self) -> Iterator[None]:
         has_begun, self._tx.explicit_transaction = self._tx.explicit_transaction, False
         try:
-            return self._execute_command(*args, **options)
+            yield
         finally:
             self._tx.explicit_transaction = has_begun
 
@@ -333,6 +338,11 @@ class Turns(Reads):
             finally:
                 self._reader = None
 
+    async def now(self, *args: Any, **options: Any) -> Any:
+        """Like `Reads.now`. The `execute_command` of a subclass may do nothing until it is awaited."""
+        with self._without_queuing():
+            return await self._execute_command(*args, **options)
+
     async def dump_async(self, keys: tuple[str | bytes, ...]) -> list[Any] | None:
         """Like `dump`."""
         with (
@@ -364,12 +374,13 @@ class Turns(Reads):
             self._undo_select()
         await self._reset()
 
-    def queue_key(self, key: bytes, value: str, keep_s: int | None) -> None:
+    async def queue_key(self, key: bytes, value: str, keep_s: int | None) -> None:
         """Queue the task's SET after the end of the context. It has to take the same way as the GET, because
-        a subclass of the pipeline may rename keys."""
+        a subclass of the pipeline may rename keys. It may also queue a command only when that is awaited."""
         self._tx.execute_command = self._execute_command
-        self._tx.set(key, value, ex=keep_s)
+        queued = self._tx.set(key, value, ex=keep_s)
         self._tx.execute_command = _refuse_late
+        await queued
 
     async def __aenter__(self) -> None:
         if (task := asyncio.current_task()) is not None:
