@@ -470,3 +470,28 @@ def test_an_exception_in_the_commands_behind_a_pop_that_times_out_reaches_the_pr
     with pytest.raises(MemoryError):
         db.pipeline(transaction=False).blpop("jobs", 1).publish("news", "idle").execute()
     assert db.incr("n") == 1
+
+
+def test_a_client_keeps_its_element_if_another_ones_commands_fail_as_both_time_out(
+    name: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    now_us = RealClock().now_us()
+    monkeypatch.setattr(RealClock, "now_us", staticmethod(lambda: now_us))
+
+    async def main() -> None:
+        nonlocal now_us
+        async with quoit.connect_async(f"memory:{name}") as db:
+            store = store_named(name)
+            await db.rpush("jobs", "job")
+            monkeypatch.setattr(store.member.channels, "publish", Mock(side_effect=MemoryError))
+            taking = db.pipeline(transaction=False).blpop("a", 0.05).lpop("jobs")
+            failing = db.pipeline(transaction=False).blpop("b", 60).publish("news", "idle")
+            both = asyncio.gather(taking.execute(), failing.execute(), return_exceptions=True)
+            while len(store.member.waiting.of) < 2:
+                await asyncio.sleep(0)
+            now_us += 61 * 10**6
+            taken, failure = await both
+            assert taken == [None, b"job"]
+            assert isinstance(failure, Exception)
+
+    asyncio.run(main())

@@ -400,7 +400,7 @@ class Store:
             return most_s
         left_us = wait.deadline_us - self.clock.now_us()
         if left_us <= 0:
-            uninterrupted(self._end_waits)
+            uninterrupted(lambda: self._end_waits(connection))
         return min(max(left_us, 0) / 1e6 + 1e-3, most_s)
 
     def tick(self, connection: RespConnection) -> None:
@@ -408,8 +408,9 @@ class Store:
         if self.clock.now_us() >= self.node.next_tick_us:
             uninterrupted(lambda: self.feed(connection, b""))
 
-    def _end_waits(self) -> None:
-        """End the blocking commands whose time is over."""
+    def _end_waits(self, connection: RespConnection) -> None:
+        """End the blocking commands whose time is over, and run the commands behind them. An exception there
+        is raised only if it has cut `connection`, whose replies may otherwise have popped elements."""
         with self.lock:
             self.user = get_ident()
             try:
@@ -418,7 +419,8 @@ class Store:
                 self._remove_gone()
                 self.member.waiting.tick(self.clock.now_us())
                 self._turns()
-                self._raise()
+                if (pipe := self.pipes.get(connection)) is None or pipe.closed:
+                    self._raise()
             except BaseException:
                 self.damaged = True
                 raise
