@@ -59,6 +59,7 @@ _FOLLOWERS_S = 30.0
 """How long slow followers may keep old entries. Afterwards they need a snapshot."""
 _ATTEMPTS = 16
 """A round that fails is repeated after this part of `erase_after_days`."""
+_FULL = "the disk is full"
 _BEHIND = "a replica is behind, so it may not know of some deletions"
 _MERGING = "a merge of shards has not ended, and old replies stay until it has"
 _EXPIRED = (
@@ -192,7 +193,7 @@ class Erasure:
             await self._until(lambda: not self._follows_old_replies(), FORGET_MS / 1000)
         await self._prune_index()
         if not disk.space.has_room:
-            raise _Unfinished("the disk is full")
+            raise _Unfinished(_FULL)
         segments = await asyncio.to_thread(self._segments)
         disk.end_segment()
         if not await self._until(lambda: not disk.ends_segment, _PATIENCE_S):
@@ -317,10 +318,12 @@ class Erasure:
         return any(found)
 
     async def _flush(self) -> None:
-        done = asyncio.Event()
-        self._member.disk.when_flushed(lambda now_us: done.set())
-        self._kick()
-        await done.wait()
+        """Wait for a flush of the engine, however slow the disk is, unless it has no room for that."""
+        disk, done = self._member.disk, asyncio.Event()
+        disk.when_flushed(lambda now_us: done.set())
+        while not await self._until(done.is_set, _PATIENCE_S):
+            if disk.compaction.lacks_room:
+                raise _Unfinished(_FULL)
 
     async def _until(self, is_done: Callable[[], bool], patience_s: float) -> bool:
         end_s = self._loop.time() + patience_s

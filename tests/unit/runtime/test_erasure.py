@@ -377,6 +377,38 @@ def test_a_round_that_cannot_remove_the_tables_says_so_and_does_not_count(
 
 
 @pytest.mark.slow
+def test_a_round_fails_if_the_disk_fills_up_in_the_middle_of_it(tmp_path, later, monkeypatch):
+    """Otherwise nothing reports that the round is overdue, and the server of a `file:` store never ends."""
+    full, free_bytes = [], RealDisk.free_bytes
+    monkeypatch.setattr(RealDisk, "free_bytes", lambda self: 0 if full else free_bytes(self))
+
+    def fill_disk(engine):
+        patch.setattr(erasure, "_PATIENCE_S", 0.1)
+        full.append(True)
+
+    async def main():
+        driver = Driver(options(tmp_path, engine="rocks"))
+        await driver.start()
+        await Client(driver).ask("SET", "a", "1")
+        begun_ms = driver.erasure.begun_ms
+        patch.setattr(RocksEngine, "erase", fill_disk)
+        later(4)
+        await until(lambda: driver.erasure.problem)
+        assert driver.erasure.problem == "the disk is full"
+        assert not driver.erasure.is_running
+        patch.undo()
+        full.clear()
+        await until(lambda: driver.member.disk.space.has_room)
+        driver.erasure.problem = ""
+        later(1)
+        await erased(driver, begun_ms)
+        await driver.stop()
+
+    with monkeypatch.context() as patch:
+        asyncio.run(main())
+
+
+@pytest.mark.slow
 def test_no_step_of_a_round_needs_more_room_than_a_large_disk_keeps_free(tmp_path, monkeypatch):
     monkeypatch.setattr(rocks, "_TABLE_BYTES", 128 * 1024)
     engine = RocksEngine(str(tmp_path))
