@@ -146,6 +146,7 @@ class DirectoryLock:
         self._path = directory / "lock"
         self._held = _locked(directory)
         self._fd = self._held.lock
+        self._own = self._identities()
         followed = Path(f"/proc/self/fd/{self._held.place}")
         self.place = followed if followed.is_dir() else directory
         self.found_ns = os.fstat(self._fd).st_mtime_ns
@@ -189,14 +190,20 @@ class DirectoryLock:
         except OSError:
             return True  # The disk has a problem. The log notices it and stops the node.
 
+    def _identities(self) -> set[tuple[int, int]]:
+        """The devices and inodes of `lock` and `log`, as far as they exist."""
+        found = set()
+        for name in ("lock", "log"):
+            with contextlib.suppress(OSError):
+                status = os.stat(name, dir_fd=self._held.place)
+                found.add((status.st_dev, status.st_ino))
+        return found
+
     def has_other_files(self) -> bool:
-        """Whether the directory has another file `lock` by now, as when somebody has emptied it and put
-        another store there. Then `place` leads to the files of that store."""
-        try:
-            found = os.stat("lock", dir_fd=self._held.place)
-            return not os.path.samestat(found, os.fstat(self._fd))
-        except OSError:
-            return False
+        """Whether somebody has emptied the directory and put another store there. Then `place` leads to the
+        files of that store."""
+        found = self._identities()
+        return bool(found) and found.isdisjoint(self._own)
 
     def remove_socket(self) -> None:
         """Remove the socket if the disk allows that, because tools such as `shutil.copytree` fail on it. Call

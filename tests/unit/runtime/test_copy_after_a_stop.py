@@ -1,10 +1,11 @@
 """docs/how-to/run-a-cluster.md says that any tool can copy a directory that nobody uses."""
 
+import contextlib
 import shutil
 
 import pytest
 
-from quoit.base.errors import DiskFault
+from quoit.base.errors import BadRequest, DiskFault
 from quoit.gateways.resp.gateway import RespGateway, RespSettings
 from quoit.runtime.directory import DirectoryLock, connected_socket, listening_socket
 from quoit.runtime.driver import Driver
@@ -43,9 +44,11 @@ def test_a_node_whose_directory_was_moved_leaves_the_socket_of_its_successor(tmp
 
 
 def move_files(source, target):
+    """Leaves the small files, which another thread of the node may be replacing."""
     target.mkdir(exist_ok=True)
-    for path in list(source.iterdir()):
-        path.rename(target / path.name)
+    for name in ("lock", "log", "data"):
+        with contextlib.suppress(FileNotFoundError):
+            (source / name).rename(target / name)
 
 
 def contents(directory):
@@ -53,7 +56,8 @@ def contents(directory):
 
 
 @pytest.mark.slow
-def test_a_node_that_stops_leaves_the_store_that_has_replaced_its_files(tmp_path):
+@pytest.mark.parametrize("has_lock", [True, False])
+def test_a_node_that_stops_leaves_the_store_that_has_replaced_its_files(tmp_path, has_lock):
     """A node looks at its directory only once a second, and its tables have the same names as the others."""
     home = tmp_path / "old" / "n1"
 
@@ -66,9 +70,18 @@ def test_a_node_that_stops_leaves_the_store_that_has_replaced_its_files(tmp_path
     async def main():
         await (await writing("new")).stop()
         driver = await writing("old")
-        move_files(home, tmp_path / "aside")
-        move_files(tmp_path / "new" / "n1", home)
-        before = contents(home / "data")
+        close, before = driver._close, {}
+
+        def swap_and_close():
+            driver._close = close
+            move_files(home, tmp_path / "aside")
+            move_files(tmp_path / "new" / "n1", home)
+            if not has_lock:
+                (home / "lock").unlink()
+            before.update(contents(home / "data"))
+            close()
+
+        driver._close = swap_and_close
         with listening_socket(home):
             with pytest.raises(DiskFault, match="were replaced"):
                 await driver.stop()
@@ -80,3 +93,12 @@ def test_a_node_that_stops_leaves_the_store_that_has_replaced_its_files(tmp_path
         await driver.stop()
 
     run(main)
+
+
+def test_a_lock_that_a_refused_process_has_created_is_no_other_store(tmp_path):
+    lock = DirectoryLock(tmp_path)
+    (tmp_path / "lock").unlink()
+    with pytest.raises(BadRequest, match="another process"):
+        DirectoryLock(tmp_path)
+    assert not lock.has_other_files()
+    lock.release()
