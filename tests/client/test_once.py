@@ -22,7 +22,7 @@ from quoit.client.simulated_lines import _Channel
 from quoit.client.testing import MemoryStore
 from quoit.sim.options import Options
 from tests.client.fake import HANG_UP, FakeNode
-from tests.known_limits import beyond
+from tests.known_limits import beyond, limit
 
 _LOST_CANCEL = "before Python 3.13, a failing TaskGroup discards a cancellation"
 _LEFT_CANCEL = "before Python 3.13, a failed TaskGroup looks like a cancellation"
@@ -783,6 +783,36 @@ def test_a_task_takes_effect_once_if_its_pipeline_renames_the_keys(tmp_path: Pat
         assert (done, await db.get("app:count")) == ([True, False], b"1")
 
     asyncio.run(main())
+
+
+@limit(
+    "after a conflict, the task's key is checked under the name that it has without the subclass"
+)
+def test_a_task_takes_effect_once_if_single_methods_of_its_pipeline_rename_the_keys() -> None:
+    class Prefixed(redis.client.Pipeline):
+        def get(self, key: Any) -> Any:
+            return super().get(b"app:" + key)
+
+        def set(self, key: Any, *args: Any, **options: Any) -> Any:
+            return super().set(b"app:" + key, *args, **options)
+
+        def watch(self, *keys: Any) -> Any:
+            return super().watch(*(b"app:" + key for key in keys))
+
+    db: Any = quoit.connect(f"memory:{uuid.uuid4().hex}")
+    db.pipeline = lambda: Prefixed(db.connection_pool, db.response_callbacks, True, None)
+    rivals = [
+        lambda: (db.set("app:once:1", 1), db.delete("app:once:1")),
+        lambda: quoit.once(db, 1, lambda tx: tx.incr("count")),
+    ]
+
+    def writes(tx: Any) -> None:
+        if rivals:
+            rivals.pop(0)()
+        tx.incr("count")
+
+    quoit.once(db, 1, writes)
+    assert db.get("count") == b"1"
 
 
 @pytest.mark.parametrize("unwatches", [False, True])
