@@ -283,9 +283,10 @@ def receipts_of(
     if old:
         # As long as the disk takes new writes, receipts must go as fast as they come.
         old = _first_within(old, (most if replica.host.has_room else room) // 4)
-    if prepares:
-        old |= replica.receipts.owed(most // (2 * _RECEIPT_BYTES), now_ms, below)
     noted = old | void | replica.receipts.note(kept, now_ms, below, room, popped)
+    if prepares:
+        # A write of this batch may have the place of an omitted read. The greater number has to stay.
+        noted |= replica.receipts.owed(most // (2 * _RECEIPT_BYTES), now_ms, [*below, noted])
     return noted | _pins(replica, repeated, now_ms) if repeated else noted
 
 

@@ -5,7 +5,7 @@ import pytest
 from quoit.base import limits
 from quoit.gateways.admin.health import losses
 from quoit.node.dispatcher import UNKNOWN
-from quoit.node.services.participant import run_step
+from quoit.node.services.participant import Prepare, run_step
 from quoit.shard.intents import ABORT, Change, Intent
 from quoit.shard.receipts import UNCHANGED
 from quoit.storage.api import ShardUpdate
@@ -14,7 +14,7 @@ from tests.known_limits import beyond
 from tests.unit.node.blocking.test_large_pops import JOB
 from tests.unit.node.disk.test_full_disk import fill
 from tests.unit.node.harness import Client, Cluster
-from tests.unit.node.held_letters import key_in
+from tests.unit.node.held_letters import HeldLetters, another_leaders_shard, key_in
 from tests.unit.node.receipts.test_receipts import count
 
 
@@ -152,6 +152,33 @@ def test_a_read_on_a_full_disk_does_not_displace_the_receipt_of_a_later_write():
     assert Client(cluster, 1).ask("DEL", home, key_in(cluster, 1, "missing")) == b":0\r\n"
     count(client, 3, again=1)
     assert client.ask("LPOP", other) == b"$1\r\na\r\n"
+
+
+def test_an_older_write_beside_an_intent_does_not_displace_the_receipt_of_a_read():
+    """The client has given up its first write, whose place the pipeline behind it uses again."""
+    cluster = Cluster(shards=4)
+    shard = another_leaders_shard(cluster)
+    home, other = key_in(cluster, 0), key_in(cluster, shard)
+    Client(cluster, 1).ask("SET", other, "job")
+    fill(cluster)
+    held = HeldLetters(cluster, Prepare)
+    first, older, second = (
+        Client(cluster, 1),
+        Client(cluster, cluster.leader(shard)),
+        Client(cluster, 1),
+    )
+    count(older, 1)
+    count(first, 2, depth=2)
+    count(second, 2, depth=2, again=2)
+    first.send("GET", other)
+    first.ask("DEL", home, other)
+    [prepare] = held.held
+    cluster.edit = None
+    cluster.deliver(*prepare)
+    older.ask("DEL", key_in(cluster, shard, "missing"))
+    second.send("GET", other)
+    second.ask("DEL", home, other)
+    assert second.replies == {1: UNCHANGED, 2: b":1\r\n"}
 
 
 def test_the_reads_of_a_pipeline_share_a_batch_when_the_log_has_no_room(monkeypatch):
