@@ -58,7 +58,7 @@ def find_flushes(
                 deleted[moment][db] += _count_flushed(effects, db)
     for moment, databases in transactions.unfinished.values():
         deleted[moment].update(dict.fromkeys(databases, 0))
-    inexact = {moment for moment, _ in transactions.unfinished.values()}
+    inexact = transactions.guessed | {moment for moment, _ in transactions.unfinished.values()}
     if logs.problems:
         # A restore cannot get past the damage.
         found = survey(archive, reads_all=True)
@@ -127,6 +127,7 @@ class _Transactions:
     """The transactions that are under way.
 
     unfinished  engine key of an intent that flushes and is decided -> the moment of that, and the databases
+    guessed     the moments of intents whose decisions the backups lack, and with them the home's deletion
     _prepared   engine key of an intent -> its moment if it flushes, else None
     _flushing   engine key of an intent that flushes -> the databases
     _decided    the moments of the decisions, or that of an intent if the backups lack the decision
@@ -134,6 +135,7 @@ class _Transactions:
 
     def __init__(self) -> None:
         self.unfinished: dict[bytes, tuple[int, list[int]]] = {}
+        self.guessed: set[int] = set()
         self._prepared: dict[bytes, int | None] = {}
         self._flushing: dict[bytes, list[int]] = {}
         self._decided: dict[Id, int] = {}
@@ -159,8 +161,11 @@ class _Transactions:
             elif (prepared := self._prepared.pop(key)) is not None:
                 del self._flushing[key]
                 self.unfinished.pop(key, None)
-                # The decision may be in a gap. All keys were locked when the intent was written.
-                moment = self._decided.setdefault(transaction, prepared)
+                if transaction not in self._decided:
+                    # The decision may be in a gap. All keys were locked when the intent was written.
+                    self._decided[transaction] = prepared
+                    self.guessed.add(prepared)
+                moment = self._decided[transaction]
         return moment
 
     def _decide(self, transaction: Id, moment: int) -> None:

@@ -9,12 +9,13 @@ from quoit.backup.create import create
 from quoit.backup.flushes import Flush, find_flushes
 from quoit.backup.place import open_place
 from quoit.backup.restore import replayed
-from quoit.backup.source import Source
+from quoit.backup.source import Gone, Source
 from quoit.cli import backup
-from quoit.node.services.participant import Participant
+from quoit.node.services.participant import Participant, Vote
 from quoit.storage.memory import MemoryEngine
 from tests.unit.node.backups.test_history import Through, back_up, lose_history, values, write
 from tests.unit.node.harness import Client, Cluster
+from tests.unit.node.held_letters import HeldLetters
 from tests.unit.node.splits.test_splitting import merge, split
 
 
@@ -235,3 +236,23 @@ def test_a_flush_is_listed_once_although_the_backups_lack_its_decision(archive):
     source.begin = lambda: heads[::-1]
     create(source, archive)
     assert len(find_flushes(archive)[0]) == 1
+
+
+def test_the_count_is_not_exact_if_a_gap_begins_between_the_intent_and_the_decision(archive):
+    cluster = Cluster(3, shards=2)
+    write(cluster, "v")
+    back_up(cluster, archive)
+    held = HeldLetters(cluster, Vote)
+    assert Client(cluster, cluster.leader(0)).ask("FLUSHALL") is None
+    back_up(cluster, archive)
+    held.release()
+    errors = [Gone("the log was compacted")]
+
+    def meanwhile(*words):
+        if words[:2] == ("LOG", 0) and errors:
+            raise errors.pop()
+
+    back_up(cluster, archive, before=meanwhile)
+    [flush], _ = find_flushes(archive)
+    assert (flush.keys < 12, flush.is_exact) == (True, False)
+    assert values(archive, flush.before) == {b"v"}
