@@ -445,6 +445,28 @@ def shown(shards: list[ShardStatus], *commands: str) -> list[Any]:
     return [decoded(client.run("CLUSTER", command)) for command in commands]
 
 
+@pytest.mark.parametrize("port", [0, 7402])
+def test_the_map_names_each_slot_once_while_the_node_knows_only_some_splits(port: int) -> None:
+    """A node that has restarted knows its own shards first. redis-py raises if a slot has two masters."""
+    member = Cluster().members[1]
+    member.shards.router.learn(5, 100, 199, 2)
+    place = Place()
+    status = place.host.commands.status()
+    status.peers[0].cluster_port = port
+    status.shards = [
+        msgspec.structs.replace(one, leader=leader)
+        for leader, one in enumerate(member.status().shards, 1)
+    ]
+    place.host.commands.status = lambda: status  # type: ignore[method-assign]
+    client = place.client()
+    slots, shards, nodes, info = (
+        decoded(client.run("CLUSTER", name)) for name in ("SLOTS", "SHARDS", "NODES", "INFO")
+    )
+    assert [row[:2] for row in slots] == [row[1] for row in shards] == [[0, 99], [100, 16383]]
+    assert [line.split()[-1] for line in nodes.splitlines()[:2]] == ["0-99", "100-16383"]
+    assert "cluster_slots_fail:0\r\n" in info
+
+
 def test_the_map_names_the_ports_for_cluster_clients() -> None:
     slots, shards, nodes = shown(halves(2), "SLOTS", "SHARDS", "NODES")
     assert [(row[:2], [node[1] for node in row[2:]]) for row in slots] == [

@@ -16,9 +16,14 @@ An observer is in no map. It never leads, so the sum is right without it, and it
 
 from bisect import bisect_right
 
+from msgspec.structs import replace
+
+from quoit.base.limits import SLOTS
 from quoit.cluster.status import NodeStatus, PeerStatus, ShardStatus
 
-__all__ = ["SlotMap", "has_cluster_ports", "is_online", "named_peers", "nodes_of", "port_of"]
+__all__ = [
+    "SlotMap", "has_cluster_ports", "is_online", "named_peers", "named_shards", "nodes_of", "port_of",
+]  # fmt: skip
 
 
 def is_online(peer: PeerStatus) -> bool:
@@ -29,6 +34,16 @@ def is_online(peer: PeerStatus) -> bool:
 def named_peers(status: NodeStatus) -> list[PeerStatus]:
     """The nodes that clients are told of. Only an observer itself names an observer."""
     return [peer for peer in status.peers if not peer.observer or peer.id == status.node_id]
+
+
+def named_shards(status: NodeStatus) -> list[ShardStatus]:
+    """The shards that clients are told of, in the order of their slots, each up to the start of the next.
+
+    The ranges in the status overlap while the node has heard of only some splits, as after its start. Clients
+    refuse such a map, but a wrong owner does no harm, because every node passes commands on."""
+    shards = sorted(status.shards, key=lambda shard: shard.slot_low)
+    ends = [*(shard.slot_low for shard in shards[1:]), SLOTS]
+    return [replace(shard, slot_high=end - 1) for shard, end in zip(shards, ends, strict=False)]
 
 
 def has_cluster_ports(status: NodeStatus) -> bool:
@@ -64,7 +79,7 @@ class SlotMap:
     def __init__(self, status: NodeStatus) -> None:
         self.ranges: list[tuple[int, int, int]] = []
         self.replicas: list[PeerStatus] = []
-        for shard in sorted(status.shards, key=lambda shard: shard.slot_low):
+        for shard in named_shards(status):
             for peer in nodes_of(status, shard)[:1]:
                 low = shard.slot_low
                 if self.ranges and self.ranges[-1][1:] == (low - 1, peer.id):

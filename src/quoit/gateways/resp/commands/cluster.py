@@ -27,6 +27,7 @@ from quoit.gateways.resp.slot_map import (
     has_cluster_ports,
     is_online,
     named_peers,
+    named_shards,
     nodes_of,
     port_of,
 )
@@ -119,7 +120,7 @@ def _slots(status: NodeStatus, proto: int) -> bytes:
         peers = {peer.id: peer for peer in status.peers}
         places = [(low, high, [peers[node], *found.replicas]) for low, high, node in found.ranges]
     else:
-        shards = sorted(status.shards, key=lambda shard: shard.slot_low)
+        shards = named_shards(status)
         places = [(one.slot_low, one.slot_high, nodes_of(status, one)) for one in shards]
     return resp.array(
         [
@@ -142,7 +143,7 @@ def _shards(status: NodeStatus, proto: int) -> list[bytes]:
         return _masters(status, proto)
     peers = {peer.id: peer for peer in status.peers}
     rows = []
-    for shard in sorted(status.shards, key=lambda shard: shard.slot_low):
+    for shard in named_shards(status):
         members = [*shard.replicas, *shard.learners]
         # The leader may no longer be a member: one that was removed leads until another one is elected.
         members = [shard.leader, *(node for node in members if node != shard.leader)]
@@ -252,7 +253,7 @@ _MAPS: dict[bytes, Callable[[NodeStatus, int], list[bytes]]] = {
 
 
 def _info(status: NodeStatus) -> str:
-    reachable = sum(shard.slot_high - shard.slot_low + 1 for shard in status.shards if shard.leader)
+    reachable = sum(one.slot_high - one.slot_low + 1 for one in named_shards(status) if one.leader)
     term = max((shard.term for shard in status.shards), default=0)
     facts = {
         "cluster_state": "ok" if reachable == SLOTS else "fail",
