@@ -248,7 +248,7 @@ class _Tail:
     reach    the greatest index that the shard's log had
     owed     the index that an earlier start found to be owed after damage, or 0
     is_guess  whether the log may have gone beyond `owed` and `reach`, because that start knew no term of the
-              shard, or because the engine of an only voter is beyond them
+              shard, or because the engine or the entries are beyond the limit that recovery has set
     proven   whether a record after the last gap says how far the log went
     in_doubt  whether records are missing behind `entries`, in which another leader may have replaced some
     """
@@ -443,7 +443,7 @@ class _Salvage:
             if scan is not None:
                 tail.hard_state = newer(tail.hard_state, scan.hard_state)
                 # Lost records with a snapshot skip any number of indexes (see Shards._reopen).
-                tail.is_guess |= not tail.shared and 0 < scan.must_reach < tail.applied[0]
+                tail.is_guess |= shard in self.sole.applied and 0 < scan.must_reach < tail.last
             if mark.sequence > self.sequence or (not tail.proven and mark.sequence >= self.gap):
                 tail.reach = max(tail.reach, last)
             elif not tail.proven and scan is not None:

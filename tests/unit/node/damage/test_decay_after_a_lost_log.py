@@ -3,6 +3,7 @@
 import pytest
 
 from quoit.base import limits
+from quoit.quorum.members import Members
 from quoit.storage import log_format as form
 from quoit.storage.recovery import segment_numbers
 from quoit.storage.segment_reader import SegmentReader
@@ -135,3 +136,50 @@ def test_a_replica_that_has_healed_and_become_the_only_voter_leads(kind):
     flush(cluster, 1)
     restart(cluster, kind)
     assert Client(cluster, 1).ask("GET", "b") == NEW
+
+
+def catching_up_after_a_snapshot(monkeypatch):
+    """Node 1 has lost its mark and the part of its log with a snapshot. The goal that it has computed from
+    the number of lost bytes is an entry from the time when it was the only voter."""
+    monkeypatch.setattr(limits, "APPEND_BYTES_MAX", 200)
+    cluster = Cluster(3, log_tail_entries=8)
+    finish(cluster, begin(cluster, "leader", 2))
+    client = Client(cluster, 2)
+    assert client.ask("SET", "b", "x" * 4096) == OK  # The first page is full.
+    cluster.disconnect(1, 2)
+    for _ in range(380):
+        assert client.ask("SET", "b", "old") == OK
+    flush(cluster, 2)
+    cluster.connect(1, 2)
+    cluster.pass_s(1)
+    assert cluster.nodes[1].counters["snapshots_installed"]
+    cluster.still = {1}
+    finish(cluster, begin(cluster, "leader", 1))
+    finish(cluster, begin(cluster, "remove-replica", 3))
+    # A learner keeps the entries that node 1 will need.
+    cluster.nodes[1].replicas[0].core.change(Members((1,), (2,)), cluster.clock.us)
+    for _ in range(40):
+        assert Client(cluster, 1).ask("SET", "b", "old") == OK
+    for kind, node in [("add-replica", 2), ("add-replica", 3), ("leader", 2)]:
+        finish(cluster, begin(cluster, kind, node))
+        cluster.pass_s(1)
+    assert Client(cluster, 1).ask("SET", "b", "new") == OK
+
+    ruin(cluster, 1, cluster.engines[1].crash(0), cluster.disks[1].written_pages("log")[:1])
+    cluster.still = set()
+    return cluster, cluster.nodes[1].replicas[0].core.must_reach
+
+
+def test_it_does_not_lead_if_its_log_has_passed_a_goal_that_was_too_low(monkeypatch):
+    cluster, goal = catching_up_after_a_snapshot(monkeypatch)
+    catch_up_to(cluster, goal - 8)
+    flush(cluster, 1)
+    catch_up_to(cluster, goal + 8)
+    cluster.power_off(1)
+    cluster.edit = lambda source, target, frame: None if target == 1 else frame
+    cluster.start(1)
+    cluster.pass_s(2)
+    assert not cluster.nodes[1].serving
+    cluster.edit = None
+    cluster.pass_s(2)
+    assert [Client(cluster, node).ask("GET", "b") for node in (1, 2, 3)] == [NEW] * 3
