@@ -1,5 +1,6 @@
 """A node has lost its log and its mark. Then a record of its new log decays."""
 
+import msgspec
 import pytest
 
 from quoit.base import limits
@@ -78,14 +79,18 @@ def test_a_former_only_voter_that_still_catches_up_does_not_lead(monkeypatch, ki
 
 
 def catch_up_to(cluster, index):
-    """Node 1 gets the entries up to about this one, and no later ones."""
+    """Node 1 gets the entries up to this one, and no later ones."""
 
     def without_later_entries(source, target, frame):
-        frame.core[:] = [one for one in frame.core if not is_later(one[1])]
+        frame.core[:] = [(shard, cut(one)) for shard, one in frame.core if not is_later(one)]
         return frame
 
     def is_later(message):
         return getattr(message, "entries", ()) and message.prev_index >= index
+
+    def cut(message):
+        entries = [one for one in getattr(message, "entries", ()) if one.index <= index]
+        return msgspec.structs.replace(message, entries=entries) if entries else message
 
     cluster.edit = without_later_entries
     cluster.pass_ms(500)
@@ -170,11 +175,12 @@ def catching_up_after_a_snapshot(monkeypatch):
     return cluster, cluster.nodes[1].replicas[0].core.must_reach
 
 
-def test_it_does_not_lead_if_its_log_has_passed_a_goal_that_was_too_low(monkeypatch):
+@pytest.mark.parametrize("more", [8, beyond("nothing shows that the goal was too low", 0)])
+def test_it_does_not_lead_if_its_log_has_reached_a_goal_that_was_too_low(monkeypatch, more):
     cluster, goal = catching_up_after_a_snapshot(monkeypatch)
     catch_up_to(cluster, goal - 8)
     flush(cluster, 1)
-    catch_up_to(cluster, goal + 8)
+    catch_up_to(cluster, goal + more)
     cluster.power_off(1)
     cluster.edit = lambda source, target, frame: None if target == 1 else frame
     cluster.start(1)
