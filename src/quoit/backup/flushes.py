@@ -18,7 +18,7 @@ from quoit.backup.verify import survey
 from quoit.data.effects import Effects
 from quoit.data.keys import MAIN
 from quoit.quorum.agreement import Entry
-from quoit.shard.intents import Id, decode_intent, is_intent, split_key
+from quoit.shard.intents import Id, decode_decision, decode_intent, intent_key, is_intent, split_key
 from quoit.shard.replay import steps
 
 __all__ = ["Flush", "find_flushes"]
@@ -58,7 +58,7 @@ def find_flushes(
                 deleted[moment][db] += _count_flushed(effects, db)
     for moment, databases in transactions.unfinished.values():
         deleted[moment].update(dict.fromkeys(databases, 0))
-    inexact = transactions.guessed | {moment for moment, _ in transactions.unfinished.values()}
+    inexact = transactions.guessed.union(transactions.awaited.values())
     if logs.problems:
         # A restore cannot get past the damage.
         found = survey(archive, reads_all=True)
@@ -127,6 +127,7 @@ class _Transactions:
     """The transactions that are under way.
 
     unfinished  engine key of an intent that flushes and is decided -> the moment of that, and the databases
+    awaited     the moment of the decision for each decided intent, even one that only a base has
     guessed     the moments of intents whose decisions the backups lack, and with them the home's deletion
     _prepared   engine key of an intent -> its moment if it flushes, else None
     _flushing   engine key of an intent that flushes -> the databases
@@ -135,6 +136,7 @@ class _Transactions:
 
     def __init__(self) -> None:
         self.unfinished: dict[bytes, tuple[int, list[int]]] = {}
+        self.awaited: dict[bytes, int] = {}
         self.guessed: set[int] = set()
         self._prepared: dict[bytes, int | None] = {}
         self._flushing: dict[bytes, list[int]] = {}
@@ -146,11 +148,12 @@ class _Transactions:
         moment: int | None = effects.moment
         for key, record in effects.transactions.items():
             transaction = split_key(key)
+            self.awaited.pop(key, None)
             if not is_intent(key):
                 if record is None:
                     self._decided.pop(transaction, None)
                 else:
-                    self._decide(transaction, effects.moment)
+                    self._decide(transaction, effects.moment, decode_decision(record))
             elif record is not None:
                 flushed = decode_intent(record).flushed
                 self._prepared[key] = effects.moment if flushed else None
@@ -168,8 +171,9 @@ class _Transactions:
                 moment = self._decided[transaction]
         return moment
 
-    def _decide(self, transaction: Id, moment: int) -> None:
+    def _decide(self, transaction: Id, moment: int, others: list[int]) -> None:
         self._decided[transaction] = moment
-        for key, databases in self._flushing.items():
-            if split_key(key) == transaction:
-                self.unfinished[key] = moment, databases
+        for key in (intent_key(shard, transaction) for shard in others):
+            self.awaited[key] = moment
+            if key in self._flushing:
+                self.unfinished[key] = moment, self._flushing[key]

@@ -256,3 +256,20 @@ def test_the_count_is_not_exact_if_a_gap_begins_between_the_intent_and_the_decis
     [flush], _ = find_flushes(archive)
     assert (flush.keys < 12, flush.is_exact) == (True, False)
     assert values(archive, flush.before) == {b"v"}
+
+
+def test_the_count_is_not_exact_if_only_a_base_has_the_intent_of_a_shard(archive, monkeypatch):
+    cluster = Cluster(3, shards=2)
+    write(cluster, "v")
+    held = HeldLetters(cluster, Vote)
+    assert Client(cluster, cluster.leader(0)).ask("FLUSHALL") is None
+    back_up(cluster, archive)
+    with monkeypatch.context() as patch:
+        patch.setattr(Participant, "_commit", lambda *_: None)
+        held.release()
+        assert keys_at(archive, back_up(cluster, archive).moment) == 0
+    [flush], _ = find_flushes(archive)
+    assert (flush.keys < 12, flush.is_exact) == (True, False)
+    cluster.pass_s(3)
+    back_up(cluster, archive)
+    assert find_flushes(archive)[0] == [Flush(flush.moment, flush.moment - 1, [0], 12)]
