@@ -369,3 +369,35 @@ def test_an_uncommitted_split_does_not_count_during_a_merge(monkeypatch):
     node = survivor(cluster, leader)
     assert rescued(node) == dict.fromkeys(KEYS, "new")
     assert rescued(deposed, node) == rescued(node, deposed) == dict.fromkeys(KEYS, "new")
+
+
+@pytest.mark.parametrize("has_restarted", [False, True])
+def test_a_damaged_log_is_reported_although_its_lost_part_had_a_snapshot(has_restarted):
+    """Without the mark, the number of lost bytes gives an index that the engine has passed."""
+    cluster = Cluster(log_tail_entries=8)
+    number, client = cluster.follower(), Client(cluster, cluster.leader())
+    assert client.ask("SET", "a", "x" * 4096) == b"+OK\r\n"  # The first page is full.
+    cluster.disconnect(number, cluster.leader())
+    for _ in range(380):
+        client.ask("SET", "a", "old")
+    flush(cluster)
+    cluster.connect(number, cluster.leader())
+    cluster.pass_s(1)
+    assert cluster.nodes[number].counters["snapshots_installed"]
+    flush(cluster)
+    cluster.still = {number}
+    assert client.ask("SET", "a", "new") == b"+OK\r\n"
+    for other in set(cluster.nodes) - {number}:
+        cluster.power_off(other)
+    first, disk = cluster.nodes[number].shards.first, cluster.disks[number]
+    engine = cluster.engines[number].crash(0)
+    cluster.power_off(number)
+    for name, page in disk.written_pages("log")[1:] + disk.written_pages("mark"):
+        disk.lose(name, page)
+    node = Survivor("n", engine, disk, first)
+    if has_restarted:
+        cluster.engines[number] = engine
+        cluster.start(number)
+        cluster.pass_s(1)
+        node = survivor(cluster, number)
+    assert (rescued(node), Remains([node]).damaged) == ({"a": "old"}, [node])
