@@ -472,8 +472,11 @@ def test_an_exception_in_the_commands_behind_a_pop_that_times_out_reaches_the_pr
     assert db.incr("n") == 1
 
 
+@pytest.mark.parametrize(
+    "wait", ["BLPOP a 0.05", "XREADGROUP GROUP group me BLOCK 50 STREAMS stream >"]
+)
 def test_a_client_keeps_its_element_if_another_ones_commands_fail_as_both_time_out(
-    name: str, monkeypatch: pytest.MonkeyPatch
+    name: str, monkeypatch: pytest.MonkeyPatch, wait: str
 ) -> None:
     now_us = RealClock().now_us()
     monkeypatch.setattr(RealClock, "now_us", staticmethod(lambda: now_us))
@@ -484,14 +487,15 @@ def test_a_client_keeps_its_element_if_another_ones_commands_fail_as_both_time_o
             store = store_named(name)
             await db.rpush("jobs", "job")
             monkeypatch.setattr(store.member.channels, "publish", Mock(side_effect=MemoryError))
-            taking = db.pipeline(transaction=False).blpop("a", 0.05).lpop("jobs")
+            await db.xgroup_create("stream", "group", mkstream=True)
+            taking = db.pipeline(transaction=False).execute_command(*wait.split()).lpop("jobs")
             failing = db.pipeline(transaction=False).blpop("b", 60).publish("news", "idle")
             both = asyncio.gather(taking.execute(), failing.execute(), return_exceptions=True)
             while len(store.member.waiting.of) < 2:
                 await asyncio.sleep(0)
             now_us += 61 * 10**6
             taken, failure = await both
-            assert taken == [None, b"job"]
+            assert taken in ([None, b"job"], [[], b"job"])
             assert isinstance(failure, Exception)
 
     asyncio.run(main())

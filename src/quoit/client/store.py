@@ -321,7 +321,8 @@ class Store:
                     connection.data_received(data)
                 if self.kicked or self.member.links.to_self:
                     self._turns()
-                if self.error is not None:
+                # Without `data`, the client only lets time pass, as in `_end_waits`.
+                if self.error is not None and (data or pipe is None or pipe.closed):
                     self._raise()
                 if pipe is None:
                     return "not run"
