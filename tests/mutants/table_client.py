@@ -476,7 +476,7 @@ CLIENT_MUTANTS = [
         module="quoit.client.once_reads",
         function="Turns.queue_key",
         old="self._tx.execute_command = _refuse_late",
-        new="pass",
+        new="self._tx.execute_command = self._execute_command",
         checks="test",
         test="tests/client/test_once.py::test_a_read_that_comes_during_the_commit_does_not_join_it",
     ),

@@ -377,10 +377,17 @@ class Turns(Reads):
     async def queue_key(self, key: bytes, value: str, keep_s: int | None) -> None:
         """Queue the task's SET after the end of the context. It has to take the same way as the GET, because
         a subclass of the pipeline may rename keys. It may also queue a command only when that is awaited."""
-        self._tx.execute_command = self._execute_command
-        queued = self._tx.set(key, value, ex=keep_s)
-        self._tx.execute_command = _refuse_late
-        await queued
+        caller = asyncio.current_task()
+
+        def execute_command(*args: Any, **options: Any) -> Any:
+            run = self._execute_command if asyncio.current_task() is caller else _refuse_late
+            return run(*args, **options)
+
+        self._tx.execute_command = execute_command
+        try:
+            await self._tx.set(key, value, ex=keep_s)
+        finally:
+            self._tx.execute_command = _refuse_late
 
     async def __aenter__(self) -> None:
         if (task := asyncio.current_task()) is not None:
