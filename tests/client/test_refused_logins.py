@@ -61,6 +61,40 @@ def test_a_fault_of_the_clients_machine_closes_no_other_connection(db, monkeypat
     assert db.set("key", 2)
 
 
+def _fail_to_connect(patch, codes):
+    """Give the node's name an address of each family in `codes`, which fails with that family's error."""
+
+    def look_up(host, port, *args):
+        return [(family, socket.SOCK_STREAM, 0, "", ("127.0.0.1", port)) for family in codes]
+
+    class Failing(socket.socket):
+        def __init__(self, family, *args, **options):
+            self.code = codes[family]
+            super().__init__()
+
+        def connect(self, address):
+            raise OSError(self.code, errno.errorcode[self.code])
+
+    patch.setattr(socket, "getaddrinfo", look_up)
+    patch.setattr(socket, "socket", Failing)
+
+
+@pytest.mark.parametrize(
+    ("codes", "stays"),
+    [
+        ({socket.AF_INET: errno.EADDRNOTAVAIL}, True),
+        ({socket.AF_INET: errno.EHOSTUNREACH, socket.AF_INET6: errno.EADDRNOTAVAIL}, False),
+    ],
+    ids=["no free port", "a lost node and no IPv6"],
+)
+def test_a_lack_of_local_ports_closes_no_other_connection(db, node, monkeypatch, codes, stays):
+    with monkeypatch.context() as patch:
+        _fail_beside_an_open_connection(db, lambda: _fail_to_connect(patch, codes))
+    node.greetings.clear()
+    assert db.set("key", 2)
+    assert stays == ([b"CLIENT", b"ONCE"] not in [words[:2] for words in node.greetings])
+
+
 @pytest.mark.slow
 def test_a_login_that_times_out_closes_the_other_connections(db, node):
     greeting = node.greeting

@@ -197,10 +197,15 @@ class _Node(Trial):
         elif "CERTIFICATE_VERIFY_FAILED" in str(error):
             # If the certificate has expired, the open connections work and could not be opened again.
             self.hosts.refused((self.host, self.port), reason=_UNTRUSTED)
-        elif _spares_open_connections(error):
+        elif _spares_open_connections(error) or self._lacks_ports(error):
             self.hosts.refused((self.host, self.port))
         else:
             self.avoid(is_stall=self._is_stall(error))  # type: ignore[attr-defined]
+
+    def _lacks_ports(self, error: Exception) -> bool:
+        """Whether a login has failed because this machine has no free local port."""
+        cause = error.__context__
+        return isinstance(cause, OSError) and cause.errno == errno.EADDRNOTAVAIL
 
     def _note_interruption(self, error: BaseException, since_s: float) -> None:
         """Count the time of a login if `error` is a cancellation, or comes from a signal handler."""
@@ -349,6 +354,18 @@ class NodeConnection(_Node, Careful, Connection):
             # The lookup would raise this error, which redis-py does not take for a failed connection.
             raise socket.gaierror(socket.EAI_NONAME, "This is not a valid host name") from None
         return super()._connect()
+
+    def _lacks_ports(self, error: Exception) -> bool:
+        if not super()._lacks_ports(error):
+            return False
+        # Unlike asyncio, redis-py reports only the error of a name's last address. On a machine without IPv6,
+        # such an address causes the same error, which hides that the node is gone.
+        try:
+            found = socket.getaddrinfo(self.host, self.port, self.socket_type, socket.SOCK_STREAM)
+        except OSError as failure:
+            raise_own(failure)
+            return False
+        return len({family for family, *_ in found}) == 1
 
     def _is_suspect(self) -> bool:
         if self._unread < 0:
