@@ -19,7 +19,7 @@ from quoit.runtime.paths import exists, expanded, may_exist, unambiguous
 if TYPE_CHECKING:
     from quoit.runtime.partial_flush import Versions
     from quoit.shard.bridging import Bridged
-    from quoit.storage.api import Engine
+    from quoit.storage.api import Engine, Recovery
 
 __all__ = ["main"]
 
@@ -212,6 +212,7 @@ def _repair(
                     accept_loss=accept_loss, bridged=None if stop_at_gap else bridged, copy=copy,
                 )  # fmt: skip
                 log.close()
+                is_damaged = recovery.damaged or _has_damaged_replica(engine, recovery)
                 if recovery.lost:
                     _close_after_loss(directory, engine)
             if missing:
@@ -225,7 +226,7 @@ def _repair(
             raise BadRequest(f"{reason}.{_where(kept)}") from error
         finally:
             lock.release()
-    if recovery.damaged:
+    if is_damaged:
         raise BadRequest(
             "the log is damaged, and other nodes had a part of the data, so it cannot be repaired alone; "
             f"restore a copy of the directory.{_where(kept)}"
@@ -245,6 +246,18 @@ def _repair(
     if kept is not None:
         shutil.rmtree(kept)
     return text
+
+
+def _has_damaged_replica(engine: "Engine", recovery: "Recovery") -> bool:
+    """Whether damage that an earlier start or repair has found still affects a replica. The log can also
+    name damaged shards that have no replica here any more, and these do no harm."""
+    from quoit.node.inventory import stored_states
+
+    damaged = [shard for shard, found in recovery.shards.items() if found.damaged]
+    if not damaged:
+        return False
+    states = stored_states(engine)
+    return not states or any(shard in states and not states[shard].removed for shard in damaged)
 
 
 def _close_after_loss(directory: Path, engine: "Engine") -> None:

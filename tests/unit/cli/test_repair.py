@@ -7,6 +7,7 @@ import os
 import re
 import shutil
 import signal
+from contextlib import closing
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -18,8 +19,10 @@ from quoit.cli import main
 from quoit.client import directory_server
 from quoit.node.config import NodeConfig, PeerAddress
 from quoit.quorum.agreement import EMPTY, Entry
+from quoit.quorum.members import Members
 from quoit.runtime.disk import RealDisk
 from quoit.runtime.nodes_file import view_of, write_view
+from quoit.shard.state import ShardState, encode_state, state_key
 from quoit.storage.api import ShardUpdate
 from quoit.storage.engine import RocksEngine
 from quoit.storage.identity import Identity, claim, seal
@@ -116,6 +119,40 @@ def test_a_loss_is_named_and_has_to_be_accepted(
     assert (kept / "log" / "0000000000000001.log").read_bytes() == before
     assert main.dispatch(["repair", str(directory)]) == 0
     assert "the log is sound" in capsys.readouterr().out
+
+
+def store_states(directory: Path, states: dict[int, ShardState]) -> None:
+    with closing(RocksEngine(str(directory / "data"))) as engine:
+        engine.write([([], {state_key(shard): encode_state(one) for shard, one in states.items()})])
+        engine.flush()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("has_data", [True, False])
+def test_a_log_that_cannot_be_repaired_is_not_called_sound_at_the_second_attempt(
+    directory: Path, capsys: pytest.CaptureFixture[str], has_data: bool
+) -> None:
+    """Only the damaged record could have said that the other voter has left."""
+    config = NodeConfig(node_id=1, cluster_id="local", nodes=(OWN,), founders=(1, 2))
+    write_view(RealDisk(str(directory)), view_of(config, config.nodes))
+    if has_data:
+        store_states(directory, {0: ShardState(members=Members((1, 2)))})
+    damage(directory)
+    for _ in range(2):
+        assert main.dispatch(["repair", str(directory)]) == 1
+        assert "cannot be repaired alone" in capsys.readouterr().err
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("others", [{}, {7: ShardState(removed=True)}])
+def test_a_damaged_shard_without_a_replica_needs_no_repair(
+    directory: Path, others: dict[int, ShardState]
+) -> None:
+    log, _ = Log.open(RealDisk(str(directory / "log")), 1 << 16)
+    write(log, ShardUpdate(7, None, [], None, None, damaged=(5, 1)))
+    log.close()
+    store_states(directory, {0: ShardState(members=Members((1,))), **others})
+    assert main.dispatch(["repair", str(directory)]) == 0
 
 
 @pytest.mark.slow
