@@ -146,7 +146,7 @@ class DirectoryLock:
         self._path = directory / "lock"
         self._held = _locked(directory)
         self._fd = self._held.lock
-        self._own = self._identities()
+        self._own = set(self._identities())
         followed = Path(f"/proc/self/fd/{self._held.place}")
         self.place = followed if followed.is_dir() else directory
         self.found_ns = os.fstat(self._fd).st_mtime_ns
@@ -190,20 +190,18 @@ class DirectoryLock:
         except OSError:
             return True  # The disk has a problem. The log notices it and stops the node.
 
-    def _identities(self) -> set[tuple[int, int]]:
-        """The devices and inodes of `lock` and `log`, as far as they exist."""
-        found = set()
+    def _identities(self) -> Iterator[tuple[int, int]]:
+        """The devices and inodes of `lock` and then `log`, as far as they exist."""
         for name in ("lock", "log"):
             with contextlib.suppress(OSError):
                 status = os.stat(name, dir_fd=self._held.place)
-                found.add((status.st_dev, status.st_ino))
-        return found
+                yield status.st_dev, status.st_ino
 
     def has_other_files(self) -> bool:
-        """Whether somebody has emptied the directory and put another store there. Then `place` leads to the
-        files of that store."""
-        found = self._identities()
-        return bool(found) and found.isdisjoint(self._own)
+        """Whether somebody may have put another store into the directory, so that `place` leads to its files.
+        The folder `log` counts only without a `lock`, because unpacking an archive keeps folders."""
+        found = next(self._identities(), None)
+        return found is not None and found not in self._own
 
     def remove_socket(self) -> None:
         """Remove the socket if the disk allows that, because tools such as `shutil.copytree` fail on it. Call

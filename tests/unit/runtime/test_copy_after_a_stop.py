@@ -5,7 +5,7 @@ import shutil
 
 import pytest
 
-from quoit.base.errors import BadRequest, DiskFault
+from quoit.base.errors import DiskFault
 from quoit.gateways.resp.gateway import RespGateway, RespSettings
 from quoit.runtime.directory import DirectoryLock, connected_socket, listening_socket
 from quoit.runtime.driver import Driver
@@ -95,10 +95,10 @@ def test_a_node_that_stops_leaves_the_store_that_has_replaced_its_files(tmp_path
     run(main)
 
 
-def test_a_lock_that_a_refused_process_has_created_is_no_other_store(tmp_path):
+def test_an_archive_that_is_unpacked_into_the_old_folders_is_another_store(tmp_path):
     lock = DirectoryLock(tmp_path)
     (tmp_path / "lock").unlink()
-    with pytest.raises(BadRequest, match="another process"):
-        DirectoryLock(tmp_path)
     assert not lock.has_other_files()
+    (tmp_path / "lock").touch()
+    assert lock.has_other_files()
     lock.release()
