@@ -815,26 +815,6 @@ def test_a_task_takes_effect_once_if_single_methods_of_its_pipeline_rename_the_k
     assert db.get("count") == b"1"
 
 
-def test_a_task_commits_if_the_method_set_of_its_pipeline_is_a_coroutine() -> None:
-    class Traced(redis.asyncio.client.Pipeline):
-        async def set(self, *args: Any, **options: Any) -> Any:
-            with pytest.raises(RuntimeError, match="after the end of its task"):
-                await asyncio.create_task(write_late(self))
-            return await super().set(*args, **options)
-
-    async def write_late(tx: Any) -> None:
-        await tx.incr("count")
-
-    db: Any = quoit.connect_async(f"memory:{uuid.uuid4().hex}")
-    db.pipeline = lambda: Traced(db.connection_pool, db.response_callbacks, True, None)
-
-    async def main() -> None:
-        done = [await quoit.once(db, 1, lambda tx: tx.incr("count")) for _ in range(2)]
-        assert (done, await db.get("count")) == ([True, False], b"1")
-
-    asyncio.run(main())
-
-
 @pytest.mark.parametrize("unwatches", [False, True])
 def test_a_task_takes_effect_once_if_its_pipeline_queues_in_a_coroutine(unwatches: bool) -> None:
     class Traced(redis.asyncio.client.Pipeline):
@@ -852,6 +832,32 @@ def test_a_task_takes_effect_once_if_its_pipeline_queues_in_a_coroutine(unwatche
 
     async def main() -> None:
         done = [await quoit.once(db, 1, writes, "count") for _ in range(2)]
+        assert (done, await db.get("count")) == ([True, False], b"1")
+
+    asyncio.run(main())
+
+
+@pytest.mark.parametrize("is_coroutine", [False, True])
+def test_a_task_takes_effect_once_if_its_pipeline_has_its_own_set(is_coroutine: bool) -> None:
+    class Silent(redis.asyncio.client.Pipeline):
+        def set(self, *args: Any, **options: Any) -> Any:
+            super().set(*args, **options)
+
+    class Slow(redis.asyncio.client.Pipeline):
+        async def set(self, *args: Any, **options: Any) -> Any:
+            with pytest.raises(RuntimeError, match="after the end"):
+                await asyncio.create_task(write_late(self))
+            return await super().set(*args, **options)
+
+    async def write_late(tx: Any) -> None:
+        await tx.incr("count")
+
+    db: Any = quoit.connect_async(f"memory:{uuid.uuid4().hex}")
+    kind = Slow if is_coroutine else Silent
+    db.pipeline = lambda: kind(db.connection_pool, db.response_callbacks, True, None)
+
+    async def main() -> None:
+        done = [await quoit.once(db, 1, lambda tx: tx.incr("count")) for _ in range(2)]
         assert (done, await db.get("count")) == ([True, False], b"1")
 
     asyncio.run(main())

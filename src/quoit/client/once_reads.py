@@ -2,6 +2,7 @@
 is in, and how often it was lost."""
 
 import asyncio
+import inspect
 import logging
 import re
 import sys
@@ -385,7 +386,8 @@ class Turns(Reads):
 
         self._tx.execute_command = execute_command
         try:
-            await self._tx.set(key, value, ex=keep_s)
+            if inspect.isawaitable(queued := self._tx.set(key, value, ex=keep_s)):
+                await queued
         finally:
             self._tx.execute_command = _refuse_late
 
