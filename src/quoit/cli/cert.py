@@ -102,8 +102,10 @@ def client(
     except BadRequest as error:
         fail(USAGE, "USAGE", str(error), as_json=json)
     status = _status(admin, json)
-    # Nodes that have got the file's content in a variable have not trimmed it.
-    for text in (pem.trimmed(data), data.strip(), data):
+    # Nodes that have got the file's content in a variable have not trimmed it. Only those that have got it
+    # as `secret_file` take a bare CR for the end of a line.
+    trimmed = pem.trimmed(data)
+    for text in (trimmed, trimmed.replace(b"\r", b"\n"), data.strip(), data):
         authority = Authority(secrets_in(text)[0], status["cluster_id"])
         if authority.fingerprint in status["tls"]["authorities"]:
             _print(authority.for_user(name).decode(), json)

@@ -212,6 +212,9 @@ class Encryption:
         if not tls.authority or not os.path.isfile(tls.secret_file):
             return present
         secret = pem.trimmed(pem.read(tls.secret_file))
+        # At the start, a bare CR ends a line of `secret_file`, but stays in the data directory's own file.
+        if b"\r" not in present.secret:
+            secret = secret.replace(b"\r", b"\n")
         if not set(secrets_in(secret)) & set(secrets_in(present.secret)):
             if len(secrets_in(present.secret)[0].splitlines()) > 1:
                 raise BadRequest(

@@ -36,7 +36,9 @@ def test_the_flag_counts_before_the_variable_wherever_it_stands(
 
 
 @pytest.mark.parametrize("source", ["file", "variable", "whole", "other"])
-@pytest.mark.parametrize("end", ["\n", "\r\nshort\r\n", "\N{NO-BREAK SPACE}\n"])
+@pytest.mark.parametrize(
+    "end", ["\n", "\r\nshort\r\n", "\rshort\r", "\r\r\nshort", "\N{NO-BREAK SPACE}\n"]
+)
 def test_the_file_that_gives_nodes_their_secret_signs_certificates(
     source: str, end: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

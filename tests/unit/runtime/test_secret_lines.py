@@ -4,6 +4,8 @@ from unittest.mock import Mock
 
 import pytest
 
+from quoit.cli.config import typed
+from quoit.cli.securing import _stored
 from quoit.runtime import encryption
 from quoit.runtime.encryption import Encryption
 from quoit.wire.handshake import accepted_secrets
@@ -76,3 +78,14 @@ async def test_a_node_says_that_such_a_secret_cannot_be_changed_while_it_runs(tm
     await until(lambda: node.status().problem)
     node.stop()
     assert "all nodes are stopped" in node.status().problem
+
+
+@pytest.mark.parametrize("is_stored", [False, True])
+@pytest.mark.parametrize("end", [b"\r", b"\r\n", b"\r\r\n"])
+@pytest.mark.parametrize("first", [b"# prod", OTHER])
+def test_a_node_finds_no_change_in_the_file_with_which_it_began(tmp_path, first, end, is_stored):
+    file = tmp_path / "secret"
+    file.write_bytes(first + end + SECRET + end)
+    secret = _stored(file) if is_stored else typed({"secret_file": str(file)}).secret
+    options = secured(tmp_path, secret=secret.encode(), secret_file=str(file))
+    assert Encryption(options, lambda: False)._renewed(options.tls) == (None, "")
