@@ -4,9 +4,9 @@ import asyncio
 
 from quoit.data.users import DEFAULT, User
 from quoit.gateways.logins import Logins
-from quoit.gateways.passwords import RIGHT
+from quoit.gateways.passwords import RIGHT, WRONG
 
-__all__ = ["await_users", "checked", "checked_user", "setting_is_ignored"]
+__all__ = ["await_users", "checked", "checked_setting", "checked_user", "setting_is_ignored"]
 
 _LOOK_S, _LOOKS = 0.05, 20
 """Together, half the time that the `quoit` command waits for an answer. It must still learn that its
@@ -40,6 +40,11 @@ async def await_users(logins: Logins) -> None:
         await asyncio.sleep(_LOOK_S)
 
 
+async def checked_setting(logins: Logins) -> int:
+    """A result of passwords.py for the password in the node's settings. It is RIGHT if they have none."""
+    return await checked(logins, DEFAULT, logins.password, "") if logins.password else RIGHT
+
+
 async def setting_is_ignored(logins: Logins) -> bool:
-    """Whether the node's settings have a password with which `default` can no longer log in."""
-    return bool(logins.password) and await checked(logins, DEFAULT, logins.password, "") != RIGHT
+    """Whether the node's settings are known to have a password with which `default` can no longer log in."""
+    return await checked_setting(logins) == WRONG

@@ -25,9 +25,10 @@ from quoit.cluster.member import Member
 from quoit.gateways.admin.access import is_loopback
 from quoit.gateways.admin.answers import Wrong, as_json, asked, error
 from quoit.gateways.admin.keys import KEY_HEADER, Purpose, key_fits
-from quoit.gateways.admin.log_in import setting_is_ignored
+from quoit.gateways.admin.log_in import checked_setting
 from quoit.gateways.admin.routes import Route
 from quoit.gateways.logins import Logins
+from quoit.gateways.passwords import FAILED, RIGHT
 from quoit.runtime.encryption import Encryption
 from quoit.runtime.options import NodeOptions
 from quoit.wire.handshake import STRONG_SECRET_BYTES
@@ -204,7 +205,10 @@ class Trust:
             return error(503, "NOT_YET", _MAY_BE_USED)
         # A new node accepts this password until it has the record. So it must not get one that was removed.
         logins = self._logins
-        password = b"" if logins is None or await setting_is_ignored(logins) else logins.password
+        result = RIGHT if logins is None else await checked_setting(logins)
+        if result == FAILED:
+            return error(503, "NOT_YET", "this node could not check its password; try again")
+        password = logins.password if logins is not None and result == RIGHT else b""
         try:
             return as_json(Secrets(self.host.options.secret.decode(), password.decode()))
         except UnicodeError:
