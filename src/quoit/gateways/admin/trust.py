@@ -117,7 +117,8 @@ class Trust:
                   f"The secret and the password, for a node with a token in the header {TOKEN_HEADER}",
                   answer=Secrets,
                   errors={403: "the token is unknown, was used, or has expired",
-                          503: "the node hears no leader of the cluster's record, or could not check its password"}),
+                          503: "the node hears no leader of the cluster's record, or could not "
+                               "check its password"}),
             Route("POST", "/v1/certificates", self.certificate,
                   "Create a certificate with which a program logs in as a user",
                   body=CertificateWanted, answer=Certificate, status=201,
