@@ -75,7 +75,7 @@ class Narrator:
     _leaders   shard -> its last leader that was not 0
     _lost      since when some shards have had no leader, and the most that had none; None if all have one
     _differed  the highest `differed` since all of `_counted` last had figures. A restart lowers the sum
-    _counted   the nodes that have ever had figures. The others have no share in the sum
+    _counted   the nodes that had figures when `differed` last had that value. The others have no share in it
     _names     node -> its name, also after it was removed
     _full      the nodes whose disks were last said to be almost full
     _paused    the nodes whose clients were last said to be paused
@@ -122,10 +122,10 @@ class Narrator:
         # A node is removed only after the job that decommissions it.
         emptied = {job.node for job in frame.jobs if job.kind == "decommission"}
         events.sort(key=lambda one: one.kind == "removed" and self._name(one.node or 0) in emptied)
-        self._counted.update(one.id for one in frame.nodes if one.reported is not None)
         missing = (one.id for one in frame.nodes if one.reported is None)
-        if frame.differed > self._differed or self._counted.isdisjoint(missing):
+        if frame.differed >= self._differed or self._counted.isdisjoint(missing):
             self._differed = frame.differed
+            self._counted = {one.id for one in frame.nodes if one.reported is not None}
         self._last = frame
         return events
 

@@ -181,17 +181,16 @@ def test_the_events_tell_once_that_a_disk_is_almost_full_and_that_it_has_room() 
     assert told == ["warn", "good"]
 
 
-@pytest.mark.parametrize("has_absent_node", [False, True])
-def test_the_events_tell_each_replica_that_differed_also_after_a_restart(
-    has_absent_node: bool,
-) -> None:
-    """A leader counts these replicas since its start. Its figures are missing whenever it connects again."""
+@pytest.mark.parametrize("absent_from", [0, 1, 2, 3, 7])
+def test_the_events_tell_each_replica_that_differed_also_after_a_restart(absent_from: int) -> None:
+    """A leader counts these replicas since its start. Its figures are missing whenever it connects again.
+    Those of another node are missing for good from the frame `absent_from` on."""
     narrator, told = Narrator(), []
-    for differed in (0, 1, None, 1, None, 0, 1):
+    for number, differed in enumerate((0, 1, None, 1, None, 0, 1)):
         frame = large_frame(3, 1)
         frame.differed = differed or 0
         frame.nodes[1].reported = None if differed is None else frame.t
-        frame.nodes[2].reported = None if has_absent_node else frame.t
+        frame.nodes[2].reported = None if number >= absent_from else frame.t
         told.append(sum("differed" in one.text for one in narrator.tell(frame, ClusterState())))
     assert told == [0, 1, 0, 0, 0, 0, 1]
 
