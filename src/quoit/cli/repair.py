@@ -17,6 +17,7 @@ from quoit.cli.shared import CONFLICT, FAILED, NOT_FOUND, fail, new_app, print_j
 from quoit.runtime.paths import exists, expanded, may_exist, unambiguous
 
 if TYPE_CHECKING:
+    from quoit.node.config import NodeConfig
     from quoit.runtime.partial_flush import Versions
     from quoit.shard.bridging import Bridged
     from quoit.storage.api import Engine, Recovery
@@ -212,7 +213,7 @@ def _repair(
                     accept_loss=accept_loss, bridged=None if stop_at_gap else bridged, copy=copy,
                 )  # fmt: skip
                 log.close()
-                is_damaged = recovery.damaged or _has_damaged_replica(engine, recovery)
+                needs_peers = recovery.damaged or _needs_peers(config, engine, recovery)
                 if recovery.lost:
                     _close_after_loss(directory, engine)
             if missing:
@@ -226,10 +227,10 @@ def _repair(
             raise BadRequest(f"{reason}.{_where(kept)}") from error
         finally:
             lock.release()
-    if is_damaged:
+    if needs_peers:
         raise BadRequest(
-            "the log is damaged, and other nodes had a part of the data, so it cannot be repaired alone; "
-            f"restore a copy of the directory.{_where(kept)}"
+            "the log is damaged or does not fit the data, and other nodes had a part of the data, so it "
+            f"cannot be repaired alone; restore a copy of the directory.{_where(kept)}"
         )
     if versions and not recovery.lost and versions.are_ahead_of(recovery, first_places(config)):
         raise BadRequest(
@@ -248,16 +249,21 @@ def _repair(
     return text
 
 
-def _has_damaged_replica(engine: "Engine", recovery: "Recovery") -> bool:
-    """Whether damage that an earlier start or repair has found still affects a replica. The log can also
-    name damaged shards that have no replica here any more, and these do no harm."""
-    from quoit.node.inventory import stored_states
+def _needs_peers(config: "NodeConfig", engine: "Engine", recovery: "Recovery") -> bool:
+    """Whether a replica would start damaged or without its data, and so wait for a leader. The log can also
+    name shards that have no replica here any more, and these do no harm."""
+    from quoit.node.inventory import find_replicas, stored_states
+    from quoit.storage.api import ShardRecovery
 
-    damaged = [shard for shard, found in recovery.shards.items() if found.damaged]
-    if not damaged:
-        return False
-    states = stored_states(engine)
-    return not states or any(shard in states and not states[shard].removed for shard in damaged)
+    for place, state in find_replicas(config, stored_states(engine), recovery.shards, (), ()):
+        log = recovery.shards.get(place.id) or ShardRecovery.empty(place.id)
+        index, term = log.compacted
+        # The log of a shard that was merged with another one ends without a term.
+        has_ended = index > 0 and not term
+        lacks_data = not has_ended and (state.incomplete or state.applied_index < index)
+        if not state.removed and (log.damaged or lacks_data):
+            return True
+    return False
 
 
 def _close_after_loss(directory: Path, engine: "Engine") -> None:

@@ -18,7 +18,7 @@ import structlog
 from quoit.cli import main
 from quoit.client import directory_server
 from quoit.node.config import NodeConfig, PeerAddress
-from quoit.quorum.agreement import EMPTY, Entry
+from quoit.quorum.agreement import EMPTY, Entry, SnapshotMeta
 from quoit.quorum.members import Members
 from quoit.runtime.disk import RealDisk
 from quoit.runtime.nodes_file import view_of, write_view
@@ -153,6 +153,37 @@ def test_a_damaged_shard_without_a_replica_needs_no_repair(
     log.close()
     store_states(directory, {0: ShardState(members=Members((1,))), **others})
     assert main.dispatch(["repair", str(directory)]) == 0
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("data", ["deleted", "older", "incomplete"])
+def test_a_node_that_would_wait_for_a_snapshot_is_not_called_ready(
+    directory: Path, capsys: pytest.CaptureFixture[str], data: str
+) -> None:
+    """The engine is from before the other voter left, and the log has shed the entries since then."""
+    config = NodeConfig(node_id=1, cluster_id="local", nodes=(OWN,), founders=(1, 2))
+    write_view(RealDisk(str(directory)), view_of(config, config.nodes))
+    if data != "deleted":
+        state = ShardState(members=Members((1, 2)), incomplete=data == "incomplete")
+        store_states(directory, {0: state})
+    if data != "incomplete":
+        begin_log_at(directory, 5, 1)
+    for more in ([], ["--accept-loss"]):
+        assert main.dispatch(["repair", str(directory), *more]) == 1
+        assert "cannot be repaired alone" in capsys.readouterr().err
+
+
+@pytest.mark.slow
+def test_a_shard_that_has_ended_needs_no_snapshot(directory: Path) -> None:
+    store_states(directory, {0: ShardState(members=Members((1, 2)))})
+    begin_log_at(directory, 5, 0)
+    assert main.dispatch(["repair", str(directory)]) == 0
+
+
+def begin_log_at(directory: Path, index: int, term: int) -> None:
+    log, _ = Log.open(RealDisk(str(directory / "log")), 1 << 16)
+    write(log, ShardUpdate(0, None, [], SnapshotMeta(index, term, Members((1,))), None))
+    log.close()
 
 
 @pytest.mark.slow
