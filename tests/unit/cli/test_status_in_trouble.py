@@ -13,6 +13,7 @@ import pytest
 from quoit.cli import health, node, shard, status, top
 from quoit.cluster.narrator import Narrator
 from quoit.cluster.state import ClusterState
+from tests.known_limits import beyond
 from tests.unit.cluster.large import large_frame
 
 
@@ -193,6 +194,15 @@ def test_the_events_tell_each_replica_that_differed_also_after_a_restart(absent_
         frame.nodes[2].reported = None if number >= absent_from else frame.t
         told.append(sum("differed" in one.text for one in narrator.tell(frame, ClusterState())))
     assert told == [0, 1, 0, 0, 0, 0, 1]
+
+
+@pytest.mark.parametrize("is_late", [False, beyond("a frame has only the sum of the counts", True)])
+def test_a_node_that_starts_does_not_tell_of_an_old_difference(is_late: bool) -> None:
+    narrator, first, second = Narrator(), large_frame(3, 1), large_frame(3, 1)
+    first.differed, second.differed = int(not is_late), 1
+    first.nodes[1].reported = None if is_late else first.t
+    narrator.tell(first, ClusterState())
+    assert not [one for one in narrator.tell(second, ClusterState()) if "differed" in one.text]
 
 
 @pytest.mark.slow
