@@ -217,7 +217,7 @@ Where it deviates from Redis 7.2, on purpose:
   - Lua functions accept some invalid arguments that Redis refuses, as in `math.random(nil)` or `xpcall(f)`.
     `redis.acl_check_cmd` accepts unknown subcommands.
   - Some first lines that Redis refuses are accepted: `#!lua flags` and a lone `#!lua` in a script, and a
-    space after `#!` or a vertical tab after the name in a library.
+    space after `#!` in a library. Rare white space, such as a vertical tab, can count as a space.
   - `FUNCTION FLUSH` with two options gets the error for an unknown option.
   - EVALSHA answers NOSCRIPT for an unknown script even if the number of keys is invalid, too.
   - `collectgarbage` only counts; its other options do nothing and return 0. `string.dump` does not exist,
