@@ -192,3 +192,17 @@ def test_short_arguments_count_in_a_transaction_and_in_the_node() -> None:
     blocked.run("BLPOP", "jobs", 0)
     blocked.run("SADD", "set", *[""] * 10_000)
     assert host.commands.pending_bytes > 70 * KB
+
+
+@pytest.mark.parametrize("refused", ["MULTI|GET k|NONSENSE|EXEC", "XREAD BLOCK soon STREAMS k 0"])
+def test_a_client_with_a_cache_keeps_no_keys_of_refused_reads_behind_a_blocking_command(
+    refused: str,
+) -> None:
+    """No limit would count these keys, because their commands never wait in the node."""
+    client = _host(4096 * KB).client()
+    client.run("CLIENT", "TRACKING", "ON")
+    client.run("BLPOP", "jobs", 0)
+    client.raw(b"".join(encode(*line.split()) for line in refused.split("|")))
+    caching = client.connection.caching
+    assert client.connection.is_waiting and caching is not None
+    assert not caching._unsent and not caching._unnamed
