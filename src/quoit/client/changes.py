@@ -101,7 +101,8 @@ class Changes:
     _round    how often the offset was found to have moved. Changes from earlier rounds cannot commit
     _commits  those of the latest event loop. A later change must not overtake one whose commit has begun
     _threads  the same for a client for threads
-    _lock     guards these fields. Nobody holds it while a command or `writes` runs
+    _lock     guards these fields. Nobody holds it while a command or `writes` runs. It does not keep out
+              the garbage collector, which begins a new round when it ends the commit of a closed event loop
     """
 
     def __init__(
@@ -288,6 +289,8 @@ class Changes:
                 self._entries.append(
                     (self._after, {_text(one): self._decoded(fields[one]) for one in fields})
                 )
+            if self._round != place[0]:
+                self._start_again()  # The new round must not go on with the rest of this reply.
             return True
 
     def _is_wanted(self, key: bytes) -> bool:
@@ -309,6 +312,7 @@ class Changes:
     def _next(self) -> Change | str | None:
         """Take the next entry. Returns its change, or an ID to commit, or None."""
         with self._lock:
+            round = self._round  # The entry belongs to this one, even if another begins meanwhile.
             if not self._entries:
                 return None  # Another thread was faster.
             id, fields = self._entries.popleft()
@@ -328,9 +332,7 @@ class Changes:
                 low, high = map(int, _text(fields["slots"]).split("-"))
                 slots = range(low, high + 1)
             kind = _text(fields["type"])
-            return Change(
-                id, fields.get("key"), kind, fields.get("value"), slots, self, self._round
-            )
+            return Change(id, fields.get("key"), kind, fields.get("value"), slots, self, round)
 
     def _is_offset(self, key: str | bytes) -> bool:
         """Whether this consumer leaves out the changes of `key`, because it is the offset of a consumer.
