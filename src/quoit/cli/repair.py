@@ -17,6 +17,7 @@ from quoit.cli.shared import CONFLICT, FAILED, NOT_FOUND, fail, new_app, print_j
 from quoit.runtime.paths import exists, expanded, may_exist, unambiguous
 
 if TYPE_CHECKING:
+    from quoit.cluster.state import ClusterState
     from quoit.node.config import NodeConfig
     from quoit.runtime.partial_flush import Versions
     from quoit.shard.bridging import Bridged
@@ -213,7 +214,7 @@ def _repair(
                     accept_loss=accept_loss, bridged=None if stop_at_gap else bridged, copy=copy,
                 )  # fmt: skip
                 log.close()
-                needs_peers = recovery.damaged or _needs_peers(config, engine, recovery)
+                needs_peers = recovery.damaged or _needs_peers(config, engine, recovery, copy)
                 if recovery.lost:
                     _close_after_loss(directory, engine)
             if missing:
@@ -249,19 +250,24 @@ def _repair(
     return text
 
 
-def _needs_peers(config: "NodeConfig", engine: "Engine", recovery: "Recovery") -> bool:
+def _needs_peers(
+    config: "NodeConfig", engine: "Engine", recovery: "Recovery", record: "ClusterState | None"
+) -> bool:
     """Whether a replica would start damaged or without its data, and so wait for a leader. The log can also
-    name shards that have no replica here any more, and these do no harm."""
+    name shards that have no replica here any more, and these do no harm. Nor do those that `record` knows to
+    be merged, because the node removes their replicas."""
     from quoit.node.inventory import find_replicas, stored_states
     from quoit.storage.api import ShardRecovery
 
     for place, state in find_replicas(config, stored_states(engine), recovery.shards, (), ()):
+        if state.removed or (record is not None and record.has_ended(place.id)):
+            continue
         log = recovery.shards.get(place.id) or ShardRecovery.empty(place.id)
         index, term = log.compacted
         # The log of a shard that was merged with another one ends without a term.
         has_ended = index > 0 and not term
         lacks_data = not has_ended and (state.incomplete or state.applied_index < index)
-        if not state.removed and (log.damaged or lacks_data):
+        if log.damaged or lacks_data:
             return True
     return False
 

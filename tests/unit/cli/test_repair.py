@@ -15,13 +15,17 @@ from typing import Any
 import pytest
 import structlog
 
+from quoit.base.limits import SLOTS
 from quoit.cli import main
 from quoit.client import directory_server
+from quoit.cluster.state import ClusterState
 from quoit.node.config import NodeConfig, PeerAddress
+from quoit.placement.shard_map import ShardRange
 from quoit.quorum.agreement import EMPTY, Entry, SnapshotMeta
 from quoit.quorum.members import Members
 from quoit.runtime.disk import RealDisk
 from quoit.runtime.nodes_file import view_of, write_view
+from quoit.runtime.record_file import write_record
 from quoit.shard.state import ShardState, encode_state, state_key
 from quoit.storage.api import ShardUpdate
 from quoit.storage.engine import RocksEngine
@@ -178,6 +182,24 @@ def test_a_shard_that_has_ended_needs_no_snapshot(directory: Path) -> None:
     store_states(directory, {0: ShardState(members=Members((1, 2)))})
     begin_log_at(directory, 5, 0)
     assert main.dispatch(["repair", str(directory)]) == 0
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("is_merged", [True, False])
+def test_a_damaged_replica_of_a_merged_shard_needs_no_repair(
+    directory: Path, is_merged: bool
+) -> None:
+    """A start without the engine begins the ended log of shard 1 again, as a damaged one. The node was killed
+    before it had saved the removal of that replica, so the next start removes it again."""
+    config = NodeConfig(node_id=1, cluster_id="local", nodes=(OWN,), founders=(1, 2), shards=2)
+    write_view(RealDisk(str(directory)), view_of(config, config.nodes))
+    log, _ = Log.open(RealDisk(str(directory / "log")), 1 << 16)
+    write(log, ShardUpdate(1, None, [], SnapshotMeta(0, 0, Members((1, 2))), None, damaged=(5, 1)))
+    log.close()
+    ranges = [(0, SLOTS - 1)] if is_merged else [(0, SLOTS // 2 - 1), (SLOTS // 2, SLOTS - 1)]
+    shards = tuple(ShardRange(shard, *slots, (1,)) for shard, slots in enumerate(ranges))
+    write_record(RealDisk(str(directory)), ClusterState(shards=shards, next_shard=2))
+    assert main.dispatch(["repair", str(directory)]) == (0 if is_merged else 1)
 
 
 def begin_log_at(directory: Path, index: int, term: int) -> None:
