@@ -138,6 +138,16 @@ TESTED_MUTANTS = [
         test="tests/unit/node/damage/test_cut_log.py::test_a_follower_whose_log_was_cut_becomes_whole",
     ),
     Mutant(
+        id="xZ13b",
+        what="the goal after damage ignores a snapshot in the lost part of the log",
+        module="quoit.storage.recovery",
+        function="_Recovery._mark_damaged",
+        old="scan.must_reach = applied + (slack or 1)",
+        new="pass",
+        checks="test",
+        test="tests/unit/node/damage/test_decay_after_a_lost_log.py::test_it_does_not_lead_if_the_lost_part_of_its_log_had_a_snapshot",
+    ),
+    Mutant(
         id="xZ14",
         what="a replica that begins again forgets at a restart that it keeps its promises",
         module="quoit.storage.log",

@@ -27,7 +27,7 @@ from quoit.cluster.state import ClusterState, decode_cluster
 from quoit.data.effects import Effects
 from quoit.data.keys import MAIN, shard_ranges
 from quoit.data.tally import keys_of_databases
-from quoit.node.inventory import stored_states
+from quoit.node.inventory import applied_indexes, stored_states
 from quoit.placement.shard_map import ShardRange
 from quoit.quorum.agreement import GIVE, Entry
 from quoit.shard.intents import is_intent, transactions_range
@@ -56,7 +56,7 @@ class Survivor:
         self.name = name
         self.engine = engine
         self.log = log
-        found = look_at(log)
+        found = look_at(log, applied_indexes(engine))
         self.scans = found.scans
         self._has_log = bool(found.highest) and not (found.damaged or found.amnesia)
         self._first = {
@@ -90,16 +90,7 @@ class Survivor:
             return not (self.scans or is_spare)
         # A new replica counts as damaged, too, until it has caught up.
         is_new = scan.keeps_promises and replica.node is not self
-        return scan.damaged and not is_new and self._reach(replica.shard) > replica.last[1]
-
-    def _reach(self, shard: int) -> int:
-        """An index that the shard's damaged log may have had."""
-        scan, applied = self.scans[shard], self.states.get(shard, ShardState()).applied_index
-        # A new half begins at index 1.
-        known = max(scan.must_reach, scan.last_index if scan.entries else 1)
-        # Lost records with a snapshot skip any number of indexes (see Shards._reopen).
-        is_too_low = known < applied and not scan.keeps_promises
-        return applied + 1 if is_too_low else scan.must_reach
+        return scan.damaged and not is_new and scan.must_reach > replica.last[1]
 
     def log_end(self, shard: int) -> tuple[int, int]:
         """The term and index at which the shard's log ends. The term is 0 after a replica's removal."""

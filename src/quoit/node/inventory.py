@@ -12,13 +12,19 @@ from quoit.placement.shard_map import ShardRange
 from quoit.shard.state import ShardState, decode_state, state_key
 from quoit.storage.api import Engine
 
-__all__ = ["find_replicas", "has_place", "stored_states"]
+__all__ = ["applied_indexes", "find_replicas", "has_place", "stored_states"]
 
 
 def stored_states(engine: Engine) -> dict[int, ShardState]:
     """Shard -> its state record."""
     records = engine.scan(state_key(0), state_key((1 << 32) - 1))
     return {int.from_bytes(key[1:], "big"): decode_state(record) for key, record in records}
+
+
+def applied_indexes(engine: Engine) -> dict[int, int]:
+    """Shard -> the last entry that the engine has, for the replicas that were not removed."""
+    states = stored_states(engine).items()
+    return {shard: state.applied_index for shard, state in states if not state.removed}
 
 
 def has_place(state: ShardState) -> bool:

@@ -16,7 +16,7 @@ from quoit.cluster.state import ClusterState
 from quoit.data.effects import decode_effects
 from quoit.node.config import NodeConfig
 from quoit.node.first_placement import first_places
-from quoit.node.inventory import stored_states
+from quoit.node.inventory import applied_indexes, stored_states
 from quoit.quorum.agreement import EFFECTS, Entry
 from quoit.runtime.repaired_record import record_after_loss
 from quoit.shard.bridging import Bridged, bridge
@@ -49,8 +49,9 @@ def open_log(
     are in doubt. `has_run` says that the directory's other files show that its node has run, and so has
     written a log. `copy` is the content of record.json, which completes the record after a loss."""
     sole = _sole(config, engine)
+    applied = applied_indexes(engine)
     if sole is None:
-        return Log.open(disk, segment_bytes)
+        return Log.open(disk, segment_bytes, None, applied)
     sole.had_log = has_run or any(index for index, _ in sole.applied.values())
     sole.accept_loss = accept_loss
     sole.child_of = lambda data: decode_split(data).child
@@ -62,7 +63,7 @@ def open_log(
         if bridged is not None:
             sole.bridge = partial(bridge, engine, states, report=bridged)
     try:
-        log, recovery = Log.open(disk, segment_bytes, sole)
+        log, recovery = Log.open(disk, segment_bytes, sole, applied)
     except DataLost:
         text = (
             f"the log is damaged or incomplete: {_loss(sole, engine, keep_later=True)}. No other node has "

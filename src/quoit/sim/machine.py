@@ -12,6 +12,7 @@ from typing import Any
 
 import msgspec
 
+from quoit.base import limits
 from quoit.base.errors import (
     BadRequest,
     DiskFault,
@@ -27,6 +28,7 @@ from quoit.cluster.state import ClusterState
 from quoit.data.keys import physical_key
 from quoit.data.record import decode_record
 from quoit.node.config import NodeConfig
+from quoit.node.inventory import applied_indexes
 from quoit.node.node import Node, TurnEffects
 from quoit.node.runner import POLL_US, Ending, Runner
 from quoit.node.services.long_work import AWAY_US, STILL_WORKING
@@ -257,8 +259,8 @@ class Machine:
                 self.world.saw("sealed")
 
     def _open_log(self) -> tuple[Log, Recovery]:
-        size = self.world.options.segment_bytes
-        return Log.open(self.disk, segment_bytes=size) if size else Log.open(self.disk)
+        size = self.world.options.segment_bytes or limits.LOG_SEGMENT_BYTES
+        return Log.open(self.disk, size, None, applied_indexes(self.engine))
 
     def _trace(self, event: str, /, **facts: object) -> None:
         self.world.note(self.id, event, **facts)

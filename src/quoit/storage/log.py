@@ -14,6 +14,7 @@ repeated sync could report success although they are lost (fsyncgate).
 """
 
 from array import array
+from collections.abc import Mapping
 
 import msgspec
 
@@ -148,13 +149,17 @@ class Log:
 
     @classmethod
     def open(
-        cls, disk: Disk, segment_bytes: int = limits.LOG_SEGMENT_BYTES, sole: Sole | None = None
+        cls,
+        disk: Disk,
+        segment_bytes: int = limits.LOG_SEGMENT_BYTES,
+        sole: Sole | None = None,
+        applied: Mapping[ShardId, Index] | None = None,
     ) -> tuple["Log", Recovery]:
         """Open the log in `disk`, or create it. Writes a first record before it returns, and raises DiskFault
         (DiskFull) if that fails. With `sole`, the log is mended if it is damaged, and DataLost is raised if
-        that is impossible (salvage.py)."""
+        that is impossible (salvage.py). For `applied`, see `recover`."""
         mark_file, mark = MarkFile.open(disk)
-        found = recover(disk, mark)
+        found = recover(disk, mark, applied)
         if sole is not None:
             try:
                 found = salvage(disk, mark, found, sole)

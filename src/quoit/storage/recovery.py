@@ -15,12 +15,15 @@ were never written (fsyncgate). Unless something proves that the record was sync
 
 After damage, a shard's replica must reach the greatest index and term that it may have acknowledged. They
 come from valid records behind the damage and from the mark. Where the mark may be older than the damage, the
-number of entries that the lost bytes can have held is added.
+number of entries that the lost bytes can have held is added. A snapshot among them skips any number of
+indexes, but it reaches the engine before the log. So they count from the engine's index if that is greater.
 
 Every start begins a new segment, whose first record says where the kept records end. Bytes behind that place
 never count again. A process appends nothing to the segments of an earlier one, and no segment number is used
 twice.
 """
+
+from collections.abc import Mapping
 
 import msgspec
 
@@ -74,16 +77,17 @@ class Found(msgspec.Struct):
     """What was damaged, if this node has mended its log without the help of others (salvage.py)."""
 
 
-def recover(disk: Disk, mark: Mark) -> Found:
-    """Read all segments of the log in `disk`."""
-    return _Recovery(disk, mark, segment_numbers(disk)).run()
+def recover(disk: Disk, mark: Mark, applied: Mapping[ShardId, Index] | None = None) -> Found:
+    """Read all segments of the log in `disk`. `applied` says how far the engine has each shard. Without it,
+    `must_reach` can be too low."""
+    return _Recovery(disk, mark, segment_numbers(disk), applied or {}).run()
 
 
-def look_at(disk: Disk) -> Found:
+def look_at(disk: Disk, applied: Mapping[ShardId, Index] | None = None) -> Found:
     """Read the log in `disk` without opening it. The scans are finished, and include the unproven items."""
     mark_file, mark = MarkFile.open(disk)
     mark_file.close()
-    found = recover(disk, mark)
+    found = recover(disk, mark, applied)
     for item in found.unproven:
         kind, entry_kind, shard, index, term, data, at = item
         if kind == form.ENTRY:
@@ -130,10 +134,13 @@ class _Recovery:
     forgotten shard -> whether the last DAMAGED or HEALED item in those records says that it knew no term
     """
 
-    def __init__(self, disk: Disk, mark: Mark, numbers: list[int]) -> None:
+    def __init__(
+        self, disk: Disk, mark: Mark, numbers: list[int], applied: Mapping[ShardId, Index]
+    ) -> None:
         self.disk = disk
         self.mark = mark
         self.numbers = numbers
+        self.applied = applied
         self.scans: dict[ShardId, ShardScan] = {}
         self.highest: dict[int, dict[ShardId, Index]] = {number: {} for number in numbers}
         self.sequence = 0
@@ -289,13 +296,16 @@ class _Recovery:
                 promised[shard] = max(promised.get(shard, 0), a)
                 self.hard_states[shard] = newer(self.hard_states.get(shard), HardState(a, b))
 
-    def _slack(self) -> int:
-        """How many entries the lost bytes can have held, or 0 if the mark says it exactly."""
+    def _is_mark_current(self) -> bool:
+        """Whether the mark says exactly what is lost."""
         newest = max(self.sequence + self.spoiled, self.later_sequence)
         # If the last block of the log is unreadable or garbage, the power probably failed while it was
         # written. Then the mark may be older than several records in that block.
-        exact = self.mark.sequence >= newest and not self.hides_end
-        return 0 if exact else self.gap_bytes // form.ITEM_HEAD
+        return self.mark.sequence >= newest and not self.hides_end
+
+    def _slack(self) -> int:
+        """How many entries the lost bytes can have held, or 0 if the mark says it exactly."""
+        return 0 if self._is_mark_current() else self.gap_bytes // form.ITEM_HEAD
 
     def _mark_damaged(self) -> None:
         """Record what each shard may have promised or acknowledged in the lost part. This is exact if the
@@ -309,9 +319,11 @@ class _Recovery:
             scan.hard_state = newer(scan.hard_state, state)
             has_forgotten = self.forgotten.get(shard, scan.has_forgotten)
             scan.damaged, scan.keeps_promises = True, False
-            scan.must_reach = max(
-                scan.must_reach, self.reach.get(shard, 0), last, scan.last_index
-            ) + slack  # fmt: skip
+            known = max(scan.must_reach, self.reach.get(shard, 0), last, scan.last_index)
+            scan.must_reach = known + slack
+            if (applied := self.applied.get(shard, 0)) > known and not self._is_mark_current():
+                # Bytes that have turned into zeros give no slack, but the engine shows that some are lost.
+                scan.must_reach = applied + (slack or 1)
             promised = max(self.promised.get(shard, 0), scan.hard_state.term, scan.must_term)
             scan.must_term = 0 if has_forgotten else promised
             if promised > scan.hard_state.term:

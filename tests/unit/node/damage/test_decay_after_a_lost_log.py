@@ -144,8 +144,8 @@ def test_a_replica_that_has_healed_and_become_the_only_voter_leads(kind):
 
 
 def catching_up_after_a_snapshot(monkeypatch):
-    """Node 1 has lost its mark and the part of its log with a snapshot. The goal that it has computed from
-    the number of lost bytes is an entry from the time when it was the only voter."""
+    """Node 1 has lost its mark and the part of its log with a snapshot. The lost bytes cannot have held as
+    many entries as that has skipped. Also returns the last index from the time when it was the only voter."""
     monkeypatch.setattr(limits, "APPEND_BYTES_MAX", 200)
     cluster = Cluster(3, log_tail_entries=8)
     finish(cluster, begin(cluster, "leader", 2))
@@ -165,6 +165,7 @@ def catching_up_after_a_snapshot(monkeypatch):
     cluster.nodes[1].replicas[0].core.change(Members((1,), (2,)), cluster.clock.us)
     for _ in range(40):
         assert Client(cluster, 1).ask("SET", "b", "old") == OK
+    alone_until = cluster.nodes[1].replicas[0].core.commit_index
     for kind, node in [("add-replica", 2), ("add-replica", 3), ("leader", 2)]:
         finish(cluster, begin(cluster, kind, node))
         cluster.pass_s(1)
@@ -172,15 +173,16 @@ def catching_up_after_a_snapshot(monkeypatch):
 
     ruin(cluster, 1, cluster.engines[1].crash(0), cluster.disks[1].written_pages("log")[:1])
     cluster.still = set()
-    return cluster, cluster.nodes[1].replicas[0].core.must_reach
+    return cluster, alone_until
 
 
-@pytest.mark.parametrize("more", [8, beyond("nothing shows that the goal was too low", 0)])
-def test_it_does_not_lead_if_its_log_has_reached_a_goal_that_was_too_low(monkeypatch, more):
-    cluster, goal = catching_up_after_a_snapshot(monkeypatch)
-    catch_up_to(cluster, goal - 8)
+@pytest.mark.parametrize("more", [0, 8])
+def test_it_does_not_lead_if_the_lost_part_of_its_log_had_a_snapshot(monkeypatch, more):
+    cluster, alone_until = catching_up_after_a_snapshot(monkeypatch)
+    end = min(cluster.nodes[1].replicas[0].core.must_reach + more, alone_until)
+    catch_up_to(cluster, end - 8 - more)
     flush(cluster, 1)
-    catch_up_to(cluster, goal + more)
+    catch_up_to(cluster, end)
     cluster.power_off(1)
     cluster.edit = lambda source, target, frame: None if target == 1 else frame
     cluster.start(1)
