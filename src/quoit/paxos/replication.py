@@ -146,13 +146,23 @@ def maybe_choose(core: Core) -> None:
         core.commit_to(index)
 
 
+def _stays_for_reads(core: Core, sender: NodeId, now_us: int) -> bool:
+    """Whether this write-all leader ignores the higher ballot of a replica without a vote. A voter that is
+    away may have elected itself and told only that replica. No successor could serve until the voter is back,
+    and nothing can be chosen without this leader, so its reads stay correct."""
+    if core.config.quorum != "all" or core.is_voter(sender) or not core.can_serve():
+        return False
+    return not core.hears(core.members.voters, now_us)
+
+
 def heard(
     core: Core, sender: NodeId, term: Term, round_number: int, voting: bool, now_us: int
 ) -> Progress | None:
     """Record that a follower replied, and return its progress; None if the reply does not belong to this
     leadership."""
     if term > core.term:
-        core.become_follower(term, 0, now_us)
+        if not _stays_for_reads(core, sender, now_us):
+            core.become_follower(term, 0, now_us)
         return None
     if term != core.term or core.role != LEADER:
         return None
