@@ -351,6 +351,9 @@ class Announcements(Service):
         members = replica.state.members
         if not peers or members is None or not replica.core.members_durable:
             return
+        if self.is_self_elected(replica.id):
+            # Nodes without a replica would prefer its higher ballot to that of a leader that still serves.
+            peers = [peer for peer in peers if peer in members.everyone]
         state = replica.state
         leading = Leading(
             replica.id,

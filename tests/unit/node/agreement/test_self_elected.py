@@ -127,3 +127,23 @@ def test_a_follower_that_its_leader_does_not_hear_learns_that_writes_have_stoppe
     cluster.held.clear()
     _heal(cluster)
     assert not any(losses(member.status()) for member in cluster.members.values())
+
+
+@pytest.mark.parametrize("how", ["closed", "silent"])
+def test_a_node_without_a_replica_keeps_the_serving_leader_of_a_shard_that_a_split_has_created(how):
+    cluster = Cluster(4, quorum="all")
+    assert cluster.members[cluster.leader()].splitting.begin(0, 1, 1, 0) == ""
+    cluster.pass_s(4)
+    leader = cluster.leader(1)
+    voters = cluster.nodes[leader].replicas[1].core.members.voters
+    (outsider,) = cluster.nodes.keys() - set(voters)
+    far = next(node for node in voters if node != leader)
+    client = Client(cluster, outsider)
+    assert client.ask("SET", "k", "1") == b"+OK\r\n"
+    for node in set(voters) - {far}:
+        if how == "closed":
+            cluster.disconnect(far, node)
+        else:
+            cluster.slow |= {(far, node), (node, far)}
+    cluster.pass_s(5)
+    assert client.ask("GET", "k") == b"$1\r\n1\r\n"
