@@ -1,5 +1,8 @@
 """The memory of all clients, where it matters what a real node does with their commands."""
 
+import tracemalloc
+from collections.abc import Iterator
+
 import pytest
 
 from tests.unit.gateways.harness import Client, encode
@@ -16,6 +19,22 @@ def _host(limit: int) -> Host:
         call() if 0 < seconds < 0.1 else host.timers.append(call)
     )
     return host
+
+
+@pytest.fixture
+def traced() -> Iterator[None]:
+    tracemalloc.start()
+    yield
+    tracemalloc.stop()
+
+
+def _allocated() -> int:
+    return tracemalloc.get_traced_memory()[0]
+
+
+def _long_keys() -> list[bytes]:
+    """Keys of 2,000 KB together."""
+    return [b"%02d" % number * 25 * KB for number in range(40)]
 
 
 @pytest.mark.parametrize("reason", ["blocks", "does not read"])
@@ -206,3 +225,23 @@ def test_a_client_with_a_cache_keeps_no_keys_of_refused_reads_behind_a_blocking_
     caching = client.connection.caching
     assert client.connection.is_waiting and caching is not None
     assert not caching._unsent and not caching._unnamed
+
+
+@pytest.mark.usefixtures("traced")
+@pytest.mark.parametrize("read", ["MGET", "XREAD"])
+def test_a_closed_cache_keeps_no_keys_of_its_unanswered_reads(read: str) -> None:
+    """The node remembers the cache until the first key that it has read changes."""
+    host = _host(0)
+    other, client = host.client(), host.client()
+    for one in (other, client):
+        one.run("CLIENT", "TRACKING", "ON")
+    other.run("MGET", *_long_keys())
+    client.run("GET", "constant")
+    before = _allocated()
+    if read == "MGET":
+        client.send(encode("SET", "a", 1) + encode("MGET", *_long_keys()))
+    else:
+        client.run("XREAD", "BLOCK", 0, "STREAMS", *_long_keys(), *"$" * 40)
+    client.lost()
+    host.cluster.pass_s(21)
+    assert _allocated() - before < 1000 * KB

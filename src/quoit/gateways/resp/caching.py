@@ -93,6 +93,10 @@ class Caching:
     def end(self) -> None:
         """The client has no cache any more."""
         connection, self._connection = self._connection, None
+        # The node keeps this object for as long as a key that the client has read does not change.
+        self._blocked = {}
+        self._unsent.clear()
+        self._unnamed.clear()
         if connection is not None:
             connection.host.member.tracking.end(self)
             connection.kick()
