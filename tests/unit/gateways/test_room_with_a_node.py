@@ -7,6 +7,7 @@ import pytest
 
 from tests.unit.gateways.harness import Client, encode
 from tests.unit.gateways.test_gone_while_blocked import Host
+from tests.unit.node.harness import Cluster
 
 KB = 1024
 
@@ -245,3 +246,22 @@ def test_a_closed_cache_keeps_no_keys_of_its_unanswered_reads(read: str) -> None
     client.lost()
     host.cluster.pass_s(21)
     assert _allocated() - before < 1000 * KB
+
+
+def test_the_keys_that_a_cache_has_read_count_while_their_replies_wait_for_an_earlier_one() -> None:
+    host = Host(Cluster(size=1, shards=2))
+    host.gateway.settings.held_bytes_max = 1000 * KB
+    key, shard = b"{a}" + b"k" * 50 * KB, host.commands.router.shard
+    assert shard(0, key) != shard(0, b"b")
+    client = host.client()
+    client.run("CLIENT", "TRACKING", "ON")
+    host.cluster.held.add(1)
+    client.run("SET", "b", 1)
+    for _ in range(20):
+        assert client.transport.reading and not client.run("GET", key)
+    assert 1000 * KB < host.gateway.room.total < 1010 * KB and not client.transport.reading
+
+    host.cluster.held.clear()
+    host.turn()
+    assert client.taken() == b"+OK\r\n" + b"$-1\r\n" * 20
+    assert host.gateway.room.total == 0 and client.transport.reading

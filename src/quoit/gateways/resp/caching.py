@@ -22,6 +22,8 @@ INVALIDATE = b"__redis__:invalidate"
 """The channel on which RESP2 clients hear of changes."""
 _PREFIX_BYTES = 50
 """About what a prefix takes besides its bytes."""
+_KEY_BYTES = 150
+"""The same for a key of a read whose reply is not sent yet."""
 
 
 class Options(msgspec.Struct, frozen=True):
@@ -49,6 +51,7 @@ class Caching:
     next   what CLIENT CACHING has said about the next command
     broken whether the client that should get the names has gone
     memory about how many bytes the prefixes take
+    unsent_memory  the same for the keys in `_unsent`
     _blocked  the keys of the latest read that may block -> whether the client was told to forget them since
     _unsent   (ticket, keys) of the reads whose replies are not sent yet, the oldest first
     _unnamed  key -> the first and the last ticket of its reads since another connection last got its name.
@@ -57,6 +60,7 @@ class Caching:
 
     __slots__ = (
         "_blocked", "_connection", "_unnamed", "_unsent", "broken", "memory", "next", "options",
+        "unsent_memory",
     )  # fmt: skip
 
     def __init__(self, connection: "RespConnection", options: Options) -> None:
@@ -64,7 +68,7 @@ class Caching:
         self.options = options
         self.next: bool | None = None
         self.broken = False
-        self.memory = 0
+        self.memory = self.unsent_memory = 0
         self._blocked: dict[bytes, bool] = {}
         self._unsent: deque[tuple[int, list[bytes]]] = deque()
         self._unnamed: dict[bytes, tuple[int, int]] = {}
@@ -97,6 +101,7 @@ class Caching:
         self._blocked = {}
         self._unsent.clear()
         self._unnamed.clear()
+        self.unsent_memory = 0
         if connection is not None:
             connection.host.member.tracking.end(self)
             connection.kick()
@@ -120,7 +125,9 @@ class Caching:
 
     def expect(self, ticket: int, keys: list[bytes]) -> None:
         """The command with this ticket reads these keys, and its reply cannot be sent at once."""
-        self._unsent.append((ticket, list(dict.fromkeys(keys))))
+        keys = list(dict.fromkeys(keys))
+        self._unsent.append((ticket, keys))
+        self.unsent_memory += _memory_of(keys)
         for key in keys:
             first, _ = self._unnamed.get(key, (ticket, ticket))
             self._unnamed[key] = (first, ticket)
@@ -130,6 +137,7 @@ class Caching:
         keys before, it gets them again."""
         while self._unsent and self._unsent[0][0] < end:
             ticket, keys = self._unsent.popleft()
+            self.unsent_memory -= _memory_of(keys)
             named = _Repeated()
             for key in keys:
                 first, last = self._unnamed.get(key, (end, end))
@@ -214,6 +222,10 @@ def _takes_names(target: "RespConnection", source: "RespConnection") -> bool:
         return False
     is_chosen = target is not source and target.user == source.user
     return is_chosen or CHANNEL + INVALIDATE in target.subscriptions.names
+
+
+def _memory_of(keys: list[bytes]) -> int:
+    return sum(map(len, keys), _KEY_BYTES * len(keys))
 
 
 def _invalidation(names: bytes) -> bytes:

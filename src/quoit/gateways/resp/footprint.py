@@ -108,8 +108,10 @@ class Footprint(Modes):
         return size
 
     def _memory_of_replies(self) -> int:
-        """About how much memory the replies take that wait for earlier ones, including suppressed replies."""
-        return self._held + _REPLY_BYTES * (len(self._slots) - self._waiting)
+        """About how much memory the replies take that wait for earlier ones, including suppressed replies,
+        and the keys that the client's cache needs until they are sent."""
+        size = self._held + _REPLY_BYTES * (len(self._slots) - self._waiting)
+        return size if self.caching is None else size + self.caching.unsent_memory
 
     def buffered(self) -> tuple[int, int, int]:
         """The bytes of incomplete commands, the number of waiting replies, and their bytes."""

@@ -100,7 +100,7 @@ def _run_cached(
     if spec.write and reply is not None:
         # A store in memory has already named the keys that this script has changed or found expired.
         caching.track(keys)
-    # No cache keeps an error. Behind a blocking command, the keys of refused reads would pile up uncounted.
+    # No cache keeps an error, so the keys of a refused read need not wait with its reply.
     if keys and (reply is None or (connection.is_waiting and reply[:1] != b"-")):
         caching.expect(ticket, keys)
     if spec.waits is not None and not spec.write and reply is None:
