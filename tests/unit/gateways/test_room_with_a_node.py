@@ -265,3 +265,20 @@ def test_the_keys_that_a_cache_has_read_count_while_their_replies_wait_for_an_ea
     host.turn()
     assert client.taken() == b"+OK\r\n" + b"$-1\r\n" * 20
     assert host.gateway.room.total == 0 and client.transport.reading
+
+
+@pytest.mark.usefixtures("traced")
+@pytest.mark.parametrize("is_served", [True, False])
+def test_a_blocking_command_that_has_ended_early_keeps_no_keys_until_its_time_out(
+    is_served: bool,
+) -> None:
+    host = _host(0)
+    client, other = host.client(), host.client()
+    before = _allocated()
+    client.run("BLPOP", "jobs", *_long_keys(), 3600)
+    if is_served:
+        other.run("RPUSH", "jobs", "job")
+    else:
+        client.lost()
+    host.cluster.pass_s(21)  # The leader forgets for which keys the node has asked.
+    assert _allocated() - before < 1000 * KB

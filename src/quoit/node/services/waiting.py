@@ -101,7 +101,8 @@ class Waiting(Service):
     lines   the commands that wait for each key
     wanted  the keys of this node's shards for which nodes wait
     returns  the elements that go back
-    due     (deadline, number, wait): a heap, also of waits that have ended
+    due     (deadline, count, session, number of its wait): a heap, also of waits that have ended. It does
+            not hold the waits, because no limit would count their arguments
     _left   stops the pipelines that their clients may have repeated elsewhere
     _awake  the lines whose next commands have to look
     _gone   the sessions that are not closed yet, but whose clients will read no more replies
@@ -122,7 +123,7 @@ class Waiting(Service):
         self.of: dict[Session, Wait] = {}
         self.lines = Lines()
         self.wanted = WantedKeys(links, shards, self.number)
-        self.due: list[tuple[int, int, Wait]] = []
+        self.due: list[tuple[int, int, Session, int]] = []
         self.returns = Returns(commands, SteadySlots(shards, freshness), shards.trace)
         self._left = LeftPipelines(self)
         self._awake: deque[Line] = deque()
@@ -142,7 +143,8 @@ class Waiting(Service):
 
     def begin(self, shard: int, item: Item) -> None:
         """Run an item with the spec BLOCKED."""
-        wait = Wait(self, shard, item, self.take_pipeline())
+        self._count += 1
+        wait = Wait(self, self._count, shard, item, self.take_pipeline())
         self.commands.set_aside(item)
         self.of[item.origin] = wait
         if wait.deadline_us:
@@ -214,7 +216,12 @@ class Waiting(Service):
 
     def _end_at(self, at_us: int, wait: Wait) -> None:
         self._count += 1
-        heapq.heappush(self.due, (at_us, self._count, wait))
+        heapq.heappush(self.due, (at_us, self._count, wait.item.origin, wait.number))
+
+    def _find(self, session: Session, number: int) -> Wait | None:
+        """The session's wait with this number, or None if that has ended."""
+        wait = self.of.get(session)
+        return wait if wait is not None and wait.number == number else None
 
     def take_pipeline(self) -> Pipeline:
         """A pipeline that nobody else uses."""
@@ -393,7 +400,7 @@ class Waiting(Service):
         self._left.finish(wait, reply)
         self._repeated.pop(wait, None)
         if len(self.due) > 2 * len(self.of) + _ENDED_MAX:
-            self.due = [one for one in self.due if self.of.get(one[2].item.origin) is one[2]]
+            self.due = [one for one in self.due if self._find(one[2], one[3]) is not None]
             heapq.heapify(self.due)
         self.lines.leave(wait)
         wait.owner.given_up = wait.owner.gives_back = wait.owner.may_finish = False
@@ -644,8 +651,8 @@ class Waiting(Service):
     def tick(self, now_us: int) -> None:
         """End the waits whose time is over, and ask leaders again."""
         while self.due and self.due[0][0] <= now_us:
-            _, _, wait = heapq.heappop(self.due)
-            if self.of.get(wait.item.origin) is wait:
+            _, _, session, number = heapq.heappop(self.due)
+            if (wait := self._find(session, number)) is not None:
                 self._time_out(wait, now_us)
         if now_us < self._look_us:
             return

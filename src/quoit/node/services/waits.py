@@ -28,6 +28,7 @@ ALL = b""
 class Wait(Origin):
     """A blocking command of a client. It is the origin of its own attempts.
 
+    number    unique among the waits of this node
     item      the client's command
     reads_pending  whether it asks for a consumer's pending entries. Then it waits only for a leader and has
               no deadline, because its client would take null for an empty list
@@ -54,12 +55,15 @@ class Wait(Origin):
 
     __slots__ = (
         "_owner", "args", "attempts", "close", "deadline_us", "follows", "is_paced", "item", "kind",
-        "lines", "may_hold", "null", "once", "over", "probes", "reads_pending", "routed", "seals", "shard",
-        "shards", "spans", "spec", "stuck_us", "tried_us", "trying", "unblocked", "waiting", "woken",
+        "lines", "may_hold", "null", "number", "once", "over", "probes", "reads_pending", "routed", "seals",
+        "shard", "shards", "spans", "spec", "stuck_us", "tried_us", "trying", "unblocked", "waiting", "woken",
     )  # fmt: skip
 
-    def __init__(self, waiting: "Waiting", shard: int, item: Item, owner: Pipeline) -> None:
+    def __init__(
+        self, waiting: "Waiting", number: int, shard: int, item: Item, owner: Pipeline
+    ) -> None:
         self.waiting = waiting
+        self.number = number
         self.shard = shard
         self.item = item
         self.spec: Spec = item.args.spec
