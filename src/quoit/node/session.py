@@ -316,4 +316,5 @@ class Session(Pipeline):
 
     def unwatch(self) -> None:
         """Forget all watched keys, including those whose WATCH has no reply yet."""
+        self.watched.clear()  # Such a WATCH still has the dict, and may wait for ever.
         self.watched = {}

@@ -59,7 +59,7 @@ class WatchOrigin(Origin):
         and the client begins again, as after any change of a watched key."""
         asked = set(keys)
         for key in self.parts[ticket]:
-            if key not in asked and self.watched[self.db, key] == NEVER:
+            if key not in asked and self.watched.get((self.db, key)) == NEVER:
                 self.watched[self.db, key] = _LEFT_OUT
         self.parts[ticket] = keys
 
@@ -69,7 +69,7 @@ class WatchOrigin(Origin):
         else:
             for key, version in zip(self.parts[ticket], msgspec.msgpack.decode(reply), strict=True):
                 # Keep the first version. A second WATCH must not hide a change that came before it.
-                if self.watched[self.db, key] == NEVER:
+                if self.watched.get((self.db, key)) == NEVER:
                     self.watched[self.db, key] = version
         self.missing -= 1
         if not self.missing:

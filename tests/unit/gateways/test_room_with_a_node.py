@@ -282,3 +282,20 @@ def test_a_blocking_command_that_has_ended_early_keeps_no_keys_until_its_time_ou
         client.lost()
     host.cluster.pass_s(21)  # The leader forgets for which keys the node has asked.
     assert _allocated() - before < 1000 * KB
+
+
+@pytest.mark.usefixtures("traced")
+@pytest.mark.parametrize("later", ["MULTI|GET a|EXEC", "WATCH a|UNWATCH", "WATCH a|MULTI|DISCARD"])
+def test_watched_keys_count_for_as_long_as_commands_behind_a_blocking_one_keep_them(
+    later: str,
+) -> None:
+    host = _host(4096 * KB)
+    client, other = host.client(), host.client()
+    before = _allocated()
+    client.run("WATCH", *_long_keys())
+    client.run("BLPOP", "jobs", 0)
+    client.raw(b"".join(encode(*line.split()) for line in later.split("|")))
+    assert _allocated() - before < host.gateway.room.total + 1000 * KB
+    other.run("RPUSH", "jobs", "job")
+    assert client.taken().endswith(b"*1\r\n$-1\r\n" if "EXEC" in later else b"+OK\r\n")
+    assert host.gateway.room.total == 0

@@ -117,6 +117,10 @@ class Footprint(Modes):
         """The bytes of incomplete commands, the number of waiting replies, and their bytes."""
         return self._parser.waiting_bytes(), len(self._slots), self._held
 
+    def count_until_reply(self, ticket: int, size: int) -> None:
+        """Count `size` bytes, which must not be 0, until the present command has its reply."""
+        self._kept.add(ticket, size)
+
     def _count_wait(self, ticket: int, spec: Spec, args: list[bytes]) -> None:
         """Count a command that may block, until it has its reply. The node's limits leave it out."""
         self.may_block(ticket)

@@ -16,7 +16,7 @@ from quoit.data.commands.parse import integer_or_none
 from quoit.data.rights import Denial, Rights
 from quoit.data.table import Spec, subcommand_error
 from quoit.gateways.resp.own import run_own
-from quoit.gateways.resp.sizes import memory_of
+from quoit.gateways.resp.sizes import memory_of, memory_of_watches
 from quoit.gateways.resp.splice import elements
 from quoit.wire import resp
 
@@ -99,7 +99,11 @@ class Transaction:
             connection.session.unwatch()
             return resp.error(_REVOKED + denial.text(connection.user))
         commands = [command for command in self._commands if command[1].handler is not None]
+        watches = memory_of_watches(connection.session)
         answer = connection.host.commands.submit_transaction(connection.session, ticket, commands)
+        if watches and answer is None:
+            # The watched keys have left the session, and the node's limits count only the commands.
+            connection.count_until_reply(ticket, watches)
         has_own = len(commands) < len(self._commands)
         if not has_own and rights is None:
             return answer
