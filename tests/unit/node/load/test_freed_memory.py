@@ -7,8 +7,12 @@ import pytest
 
 from quoit.shard.batch import Transaction
 from quoit.shard.borrowed import Borrowed
+from quoit.shard.lent_view import LentView
 from tests.unit.node.backups.test_history import Through, write
+from tests.unit.node.expiry import test_clock_errors
 from tests.unit.node.harness import Client, Cluster
+from tests.unit.node.held_letters import key_in
+from tests.unit.node.splits.test_merging import lead
 from tests.unit.shard import test_borrowed
 
 
@@ -36,6 +40,19 @@ def test_a_command_over_several_shards_frees_their_records(words):
 def test_a_transaction_over_shards_with_different_times_frees_their_records():
     assert test_borrowed.run(("GET", "ahead")) == b"*1\r\n$1\r\nv\r\n"
     assert not new(Borrowed)
+
+
+def test_a_script_over_shards_with_different_times_frees_their_records():
+    cluster = test_clock_errors.Cluster(shards=2)
+    lead(cluster, 0, 1)
+    lead(cluster, 1, 2)
+    cluster.clocks[2].ahead_ms = 5
+    keys = key_in(cluster, 0), key_in(cluster, 1)
+    source = "return redis.call('EXISTS', unpack(KEYS))"
+    assert Client(cluster, 1).ask("EVAL", source, "2", *keys) == b":0\r\n"
+    cluster.pass_ms(100)
+    assert not new(Borrowed)
+    assert not new(LentView)
 
 
 def test_a_search_in_the_history_frees_its_callbacks():
