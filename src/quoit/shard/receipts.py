@@ -52,6 +52,8 @@ POPPED_BYTES_MAX = 1024 * 1024
 """The limit for the replies of pops, which have the only copy of what they took."""
 _OMITTED_MAX = 1000
 """For how many sessions a leader remembers that a read has got no receipt."""
+_NO_RECEIPT = 0, b""
+"""Stands for a session that is not in `Receipts._newest`."""
 OVERTAKEN = (
     b"-UNKNOWN this write is older than the newest one of its connection; its reply is lost\r\n"
 )
@@ -109,7 +111,8 @@ class Receipts:
 
     _applied   engine key -> receipt, those that were written last at the end
     forgetting  decides which of them go
-    _newest    engine key without the place -> the greatest number of the session
+    _newest    engine key without the place -> (the greatest number of the session, the engine key that got
+               it). The entry ends with the receipt under that key, whose number may have fallen meanwhile
     _in_flight  `id` of a batch's receipts -> (these receipts, so that no others get that `id`, and the
                greatest number of each session in them). It is emptied whenever receipts are applied
     _got       engine key -> (number of the receipt, accounts of the pipelines that got its reply). None
@@ -133,7 +136,7 @@ class Receipts:
         """Replace all receipts by those in the engine."""
         self._applied.clear()
         self.forgetting.reset()
-        self._newest: dict[bytes, int] = {}
+        self._newest: dict[bytes, tuple[int, bytes]] = {}
         self._got: dict[bytes, tuple[int, list[object]]] = {}
         self._omitted: dict[bytes, Once] = {}
         oldest_first = sorted(records, key=lambda pair: pair[1][8:16])
@@ -146,14 +149,16 @@ class Receipts:
         self._in_flight.clear()
         applied, newest = self._applied, self._newest
         for key, receipt in changes.items():
-            older = applied.pop(key, None)
+            applied.pop(key, None)
             if key in self._got and (receipt is None or self._got[key][0] != number_of(receipt)):
                 del self._got[key]
             name = key[:NAME_END]
             if receipt is not None:
                 applied[key] = receipt
-                newest[name] = max(newest.get(name, 0), number_of(receipt))
-            elif older is not None and newest.get(name) == number_of(older):
+                number = number_of(receipt)
+                if number >= newest.get(name, _NO_RECEIPT)[0]:
+                    newest[name] = number, key
+            elif newest.get(name, _NO_RECEIPT)[1] == key:
                 del newest[name]
 
     def answer(self, once: Once, below: list[Kept], owner: object) -> tuple[bytes, int] | None:
@@ -200,9 +205,9 @@ class Receipts:
             if self._is_overtaken(key[:NAME_END], once.number, below):
                 return UNCHANGED, len(below) - 1
         elif once.is_blocking and not once.is_kept:
-            if self._newest.get(key[:NAME_END], 0) > once.number:
+            if self._has_later(key[:NAME_END], once.number):
                 return OVERTAKEN, -1
-        elif once.is_kept and self._newest.get(key[:NAME_END], 0) > once.number:
+        elif once.is_kept and self._has_later(key[:NAME_END], once.number):
             # Either two shards have merged, or the client has given up this pipeline and sent something else,
             # which began with the first place again.
             first = self._applied.get(key[:NAME_END] + FIRST_PLACE)
@@ -256,9 +261,13 @@ class Receipts:
         read = self._omitted.get(once.session)
         return read is not None and read.is_again and once.number <= read.number
 
+    def _has_later(self, name: bytes, number: int) -> bool:
+        """Whether the receipt of a later command of the session is applied."""
+        return self._newest.get(name, _NO_RECEIPT)[0] > number
+
     def _is_overtaken(self, name: bytes, number: int, below: list[Kept]) -> bool:
         """Whether a later command of the session has a receipt."""
-        if self._newest.get(name, 0) > number:
+        if self._has_later(name, number):
             return True
         return any(self._newest_in(kept).get(name, 0) > number for kept in below if kept)
 

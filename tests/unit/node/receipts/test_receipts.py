@@ -352,3 +352,28 @@ def test_a_long_pipeline_displaces_no_job_of_a_client_that_has_sent_a_pipeline_e
     cluster.connect(worker.number, reader.number)
     cluster.pass_s(1)
     assert b"job" in worker.replies[ticket]
+
+
+@pytest.mark.parametrize("level", [8, 9])
+def test_nothing_remains_of_a_client_whose_element_has_gone_back(cluster, monkeypatch, level):
+    """At level 8, the push lowers the number in the pop's receipt."""
+    monkeypatch.setattr(forgetting, "FORGET_MS", 1_000)
+    monkeypatch.setattr(forgetting, "LASTING_MS", 0)
+    for node in cluster.nodes.values():
+        node.commands.level = node.replicas[0].runner.context.level = level
+    producer, worker = Client(cluster, cluster.leader()), Client(cluster, cluster.follower())
+    producer.ask("RPUSH", "queue", "job")
+    count(worker, 5)
+    worker.send("BLPOP", "queue", "0")
+    cluster.slow.add((producer.number, worker.number))
+    cluster.run()
+    assert producer.ask("LLEN", "queue") == b":0\r\n"
+    worker.node.commands.close_session(worker.session)
+    cluster.release()
+    for length in (2, 3):
+        cluster.pass_ms(1_100, tick_ms=50)
+        assert producer.ask("RPUSH", "queue", "another") == b":%d\r\n" % length
+    cluster.pass_ms(100)
+    for number, node in cluster.nodes.items():
+        assert not list(cluster.engines[number].scan(*receipts_range(0)))
+        assert not node.replicas[0].receipts._newest
