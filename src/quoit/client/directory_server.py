@@ -185,7 +185,7 @@ async def _serve(options: NodeOptions, lock: DirectoryLock, idle_s: float, outpu
         raise
     replicas = driver.node.replicas
     while len(driver.node.serving) < len(replicas) and not (stop.is_set() or driver.failed.done()):
-        if any(replica.core.damaged or replica.core.incomplete for replica in replicas.values()):
+        if _needs_peers(driver):
             raise BadRequest(
                 "its data are damaged or incomplete, and no other node can repair them; restore a copy "
                 "of the directory"
@@ -240,6 +240,14 @@ async def _serve(options: NodeOptions, lock: DirectoryLock, idle_s: float, outpu
         raise
     if driver.failed.done():
         raise DiskFault(driver.failed.result())  # The driver has logged it.
+
+
+def _needs_peers(driver: Driver) -> bool:
+    """Whether a replica waits for a leader to repair it. That of a merged shard does not count, because the
+    node removes it."""
+    has_ended = driver.member.cluster.state.has_ended
+    replicas = (one for one in driver.node.replicas.values() if not has_ended(one.id))
+    return any(one.core.damaged or one.core.incomplete for one in replicas)
 
 
 def _has_work(driver: Driver) -> bool:

@@ -314,22 +314,27 @@ def test_the_server_gives_its_reason_if_the_name_of_the_directory_is_not_utf_8(
     assert "it is encrypted" in capfd.readouterr().out
 
 
-@pytest.mark.parametrize("whole", [True, False])
+@pytest.mark.parametrize(("whole", "is_merged"), [(True, False), (False, False), (False, True)])
 def test_a_server_that_cannot_serve_yet_can_be_stopped(
-    whole: bool, monkeypatch: pytest.MonkeyPatch
+    whole: bool, is_merged: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    """The server waits for the damaged replica of a merged shard, because its node removes that."""
     calls: list[str] = []
+    waits = whole or is_merged
+    record = ClusterState(shards=(ShardRange(int(is_merged), 0, SLOTS - 1, (1,)),))
 
     class Driver:
         def __init__(self, options: Any) -> None:
             core = SimpleNamespace(damaged=not whole, incomplete=False)
-            replicas = {0: SimpleNamespace(core=core)}
+            replicas = {0: SimpleNamespace(id=0, core=core)}
             self.node = SimpleNamespace(serving={}, replicas=replicas)
-            self.member = SimpleNamespace(unserved=SimpleNamespace(text=""))
+            self.member = SimpleNamespace(
+                unserved=SimpleNamespace(text=""), cluster=SimpleNamespace(state=record)
+            )
             self.failed = asyncio.get_running_loop().create_future()
 
         async def start(self, lock: Any) -> None:
-            if whole:
+            if waits:
                 os.kill(os.getpid(), signal.SIGTERM)
 
         async def stop(self) -> None:
@@ -338,7 +343,7 @@ def test_a_server_that_cannot_serve_yet_can_be_stopped(
     monkeypatch.setattr(directory_server, "Driver", Driver)
     nothing: Any = None
     work = directory_server._serve(nothing, nothing, 1.0, nothing)
-    if whole:
+    if waits:
         asyncio.run(asyncio.wait_for(work, 60))
         assert calls == ["stop"]
     else:
