@@ -65,6 +65,7 @@ class Chronicler:
     chronicle  what the node remembers
     stopped    whether the node is stopping
     _kick      lets the node run a turn
+    _is_replaced  tells whether the directory has the files of another store by now. Blocks
     _news      is set, and replaced, when there is a new frame or the node stops
     _signs     what was compared last to find out whether something has changed
     _began     whether the node has been up for long enough to tell events
@@ -76,11 +77,17 @@ class Chronicler:
     _at        what -> when it was done last
     """
 
-    def __init__(self, member: Member, kick: Callable[[], None]) -> None:
+    def __init__(
+        self,
+        member: Member,
+        kick: Callable[[], None],
+        is_replaced: Callable[[], bool] = lambda: False,
+    ) -> None:
         self.chronicle = Chronicle()
         self.stopped = False
         self._member = member
         self._kick = kick
+        self._is_replaced = is_replaced
         self._narrator = Narrator()
         self._frame: Frame | None = None
         self._recorded: Frame | None = None
@@ -343,6 +350,8 @@ class Chronicler:
         self._back(self._ended.set)
 
     def _write(self, records: list[Record]) -> None:
+        if self._is_replaced():
+            return
         try:
             self._files.append(records)
         except OSError as error:

@@ -95,6 +95,30 @@ def test_a_node_that_stops_leaves_the_store_that_has_replaced_its_files(tmp_path
     run(main)
 
 
+def test_a_node_that_stops_adds_nothing_to_the_chronicle_of_another_store(tmp_path):
+    home = tmp_path / "n1"
+
+    async def main():
+        driver = Driver(options(tmp_path))
+        await driver.start()
+        chronicler = driver.chronicler
+        chronicler.start(driver.directory.lock.place)
+
+        def swap():
+            (home / "lock").rename(tmp_path / "lock")
+            (home / "lock").touch()
+            shutil.rmtree(home / "chronicle", ignore_errors=True)
+
+        chronicler._aside(swap)  # In that thread, it cannot meet a write.
+        await chronicler.stop()
+        await chronicler._ended.wait()
+        (tmp_path / "lock").replace(home / "lock")
+        await driver.stop()
+
+    run(main)
+    assert not (home / "chronicle").exists()
+
+
 def test_an_archive_that_is_unpacked_into_the_old_folders_is_another_store(tmp_path):
     lock = DirectoryLock(tmp_path)
     (tmp_path / "lock").unlink()
