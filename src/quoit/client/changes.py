@@ -389,20 +389,23 @@ class Changes:
                 # Their loop may never run again, so their changes have to come again.
                 self._start_again()
             self._commits = AsyncCommits()
+        commits = self._commits  # Another loop may replace them during the pause.
+
+        async def commit() -> bool:
+            if not self._is_open(id, round):
+                return False
+            done = await commit_if_async(self._db, self._key, self._stored, id, writes, watches)
+            self._committed(id, done)
+            return done
+
         try:
-            turn = self._commits.turn()  # Another loop may replace `_commits` during the pause.
             if round == self._round:
                 await self._unbegun.begin(id)
-            async with turn:
-                if not self._is_open(id, round):
-                    return False
-                done = await commit_if_async(self._db, self._key, self._stored, id, writes, watches)
+            return await commits.in_turn(commit)
         except BaseException:
             # This includes a cancellation during the wait, or the next commit would pass this change.
             self._start_again()
             raise
-        self._committed(id, done)
-        return done
 
     def _is_open(self, id: str, round: int) -> bool:
         return round == self._round and numbers_of(id) > numbers_of(self._stored or "0")

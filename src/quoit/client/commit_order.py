@@ -4,8 +4,8 @@ import asyncio
 import os
 import threading
 from collections import OrderedDict, deque
-from collections.abc import AsyncIterator, Callable
-from contextlib import asynccontextmanager, suppress
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from contextvars import ContextVar
 
 from quoit.client.locks import reentrant_lock
@@ -28,14 +28,14 @@ class AsyncCommits:
         self.loop = asyncio.get_running_loop()
         self.pending: OrderedDict[asyncio.Event, None] = OrderedDict()
 
-    @asynccontextmanager
-    async def turn(self) -> AsyncIterator[None]:
-        """Wait for the earlier commits. A commit that is called by the `writes` of another one does not wait,
-        because that one may be waiting for it."""
+    async def in_turn(self, commit: Callable[[], Awaitable[bool]]) -> bool:
+        """Run `commit` after the earlier ones. A commit that is called by the `writes` of another one does
+        not wait, because that one may be waiting for it.
+
+        This must not be a generator. The loop's `shutdown_asyncgens` would end that before the commit."""
         outer = _enclosing.get()
         if next(iter(self.pending), None) in outer:
-            yield
-            return
+            return await commit()
         mine = asyncio.Event()
         try:
             self.pending[mine] = None
@@ -43,7 +43,7 @@ class AsyncCommits:
             await mine.wait()
             _enclosing.set((*outer, mine))
             try:
-                yield
+                return await commit()
             finally:
                 _enclosing.set(outer)
         finally:
