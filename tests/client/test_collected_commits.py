@@ -71,3 +71,41 @@ def test_no_change_is_lost_when_an_abandoned_commit_is_collected(
     asyncio.run(go_on())
     assert abandoned() is None
     assert db.lrange("done", 0, -1) == keys
+
+
+@pytest.mark.slow
+@pytest.mark.usefixtures("no_automatic_collections")
+def test_a_nested_commit_does_not_wait_after_an_abandoned_one_is_collected() -> None:
+    cluster = SimulatedCluster(nodes=1)
+    cluster.client().set("{orders}:1", 1)
+
+    async def first_change() -> quoit.Change:
+        return await anext(quoit.changes(cluster.async_client(), "{orders}:*", name="notes"))
+
+    async def begin() -> weakref.ref[asyncio.Task[Any]]:
+        is_writing = asyncio.Event()
+
+        async def endless(tx: Any) -> None:
+            is_writing.set()
+            await asyncio.Future()
+
+        task = asyncio.create_task((await first_change()).commit(endless))
+        await is_writing.wait()
+        return weakref.ref(task)
+
+    async def go_on() -> None:
+        change = await first_change()
+
+        async def skip(tx: Any) -> None:
+            gc.collect()
+            assert await change.skip()
+
+        async with asyncio.timeout(10):
+            assert not await change.commit(skip)
+
+    with closing(asyncio.new_event_loop()) as loop:
+        loop.set_exception_handler(lambda *_: None)  # asyncio reports the pending task.
+        abandoned = loop.run_until_complete(begin())
+    assert abandoned() is not None
+    asyncio.run(go_on())
+    assert abandoned() is None

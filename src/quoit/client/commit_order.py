@@ -41,11 +41,13 @@ class AsyncCommits:
             self.pending[mine] = None
             self._wake_first()
             await mine.wait()
-            _enclosing.set((*outer, mine))
+            token = _enclosing.set((*outer, mine))
             try:
                 return await commit()
             finally:
-                _enclosing.set(outer)
+                # The garbage collector ends an abandoned commit in the context of any other task.
+                with suppress(ValueError):
+                    _enclosing.reset(token)
         finally:
             self.pending.pop(mine, None)
             self._wake_first()
