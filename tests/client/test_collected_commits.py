@@ -2,6 +2,7 @@
 
 import asyncio
 import gc
+import threading
 import weakref
 from collections.abc import Iterator
 from contextlib import closing
@@ -23,6 +24,25 @@ def no_automatic_collections() -> Iterator[None]:
     gc.unfreeze()
 
 
+def _abandon_a_commit(consumer: Changes) -> weakref.ref[asyncio.Task[Any]]:
+    """Close an event loop while it commits the consumer's next change."""
+
+    async def begin() -> weakref.ref[asyncio.Task[Any]]:
+        is_writing = asyncio.Event()
+
+        async def endless(tx: Any) -> None:
+            is_writing.set()
+            await asyncio.Future()
+
+        task = asyncio.create_task((await anext(consumer)).commit(endless))
+        await is_writing.wait()
+        return weakref.ref(task)
+
+    with closing(asyncio.new_event_loop()) as loop:
+        loop.set_exception_handler(lambda *_: None)  # asyncio reports the pending task.
+        return loop.run_until_complete(begin())
+
+
 @pytest.mark.slow
 @pytest.mark.usefixtures("no_automatic_collections")
 @pytest.mark.parametrize(
@@ -38,26 +58,13 @@ def test_no_change_is_lost_when_an_abandoned_commit_is_collected(
     keys = [b"{orders}:1", b"{orders}:2", b"{orders}:3"]
     consumer = quoit.changes(cluster.async_client(), "{orders}:*", name="notes", block=False)
 
-    async def begin() -> weakref.ref[asyncio.Task[Any]]:
-        is_writing = asyncio.Event()
-
-        async def endless(tx: Any) -> None:
-            is_writing.set()
-            await asyncio.Future()
-
-        task = asyncio.create_task((await anext(consumer)).commit(endless))
-        await is_writing.wait()
-        return weakref.ref(task)
-
     async def go_on() -> None:
         async for change in consumer:
             await change.commit(lambda tx, key=change.key: tx.rpush("done", key))
 
     for key in keys[:written_before]:
         db.set(key, 1)
-    with closing(asyncio.new_event_loop()) as loop:
-        loop.set_exception_handler(lambda *_: None)  # asyncio reports the pending task.
-        abandoned = loop.run_until_complete(begin())
+    abandoned = _abandon_a_commit(consumer)
     for key in keys[written_before:]:
         db.set(key, 1)
     usual = getattr(Changes, method)
@@ -78,23 +85,11 @@ def test_no_change_is_lost_when_an_abandoned_commit_is_collected(
 def test_a_nested_commit_does_not_wait_after_an_abandoned_one_is_collected() -> None:
     cluster = SimulatedCluster(nodes=1)
     cluster.client().set("{orders}:1", 1)
-
-    async def first_change() -> quoit.Change:
-        return await anext(quoit.changes(cluster.async_client(), "{orders}:*", name="notes"))
-
-    async def begin() -> weakref.ref[asyncio.Task[Any]]:
-        is_writing = asyncio.Event()
-
-        async def endless(tx: Any) -> None:
-            is_writing.set()
-            await asyncio.Future()
-
-        task = asyncio.create_task((await first_change()).commit(endless))
-        await is_writing.wait()
-        return weakref.ref(task)
+    consumer = quoit.changes(cluster.async_client(), "{orders}:*", name="notes")
+    other = quoit.changes(cluster.async_client(), "{orders}:*", name="other")
 
     async def go_on() -> None:
-        change = await first_change()
+        change = await anext(other)
 
         async def skip(tx: Any) -> None:
             gc.collect()
@@ -103,9 +98,44 @@ def test_a_nested_commit_does_not_wait_after_an_abandoned_one_is_collected() -> 
         async with asyncio.timeout(10):
             assert not await change.commit(skip)
 
-    with closing(asyncio.new_event_loop()) as loop:
-        loop.set_exception_handler(lambda *_: None)  # asyncio reports the pending task.
-        abandoned = loop.run_until_complete(begin())
+    abandoned = _abandon_a_commit(consumer)
     assert abandoned() is not None
     asyncio.run(go_on())
     assert abandoned() is None
+
+
+@pytest.mark.slow
+@pytest.mark.usefixtures("no_automatic_collections")
+def test_no_commit_passes_one_that_another_thread_is_collecting(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    cluster = SimulatedCluster(nodes=1)
+    db = cluster.client()
+    keys = [b"{orders}:1", b"{orders}:2"]
+    for key in keys:
+        db.set(key, 1)
+    consumer = quoit.changes(cluster.async_client(), "{orders}:*", name="notes", block=False)
+    collector = threading.Thread(target=gc.collect)
+    is_paused, may_go_on = threading.Event(), threading.Event()
+    usual = Changes._start_again
+
+    def start_again(self: Changes) -> None:
+        if threading.current_thread() is collector:
+            is_paused.set()
+            may_go_on.wait()
+        usual(self)
+
+    async def go_on() -> None:
+        async for change in consumer:
+            await change.commit(lambda tx, key=change.key: tx.rpush("done", key))
+
+    _abandon_a_commit(consumer)
+    monkeypatch.setattr(Changes, "_start_again", start_again)
+    collector.start()
+    try:
+        assert is_paused.wait(60)
+        asyncio.run(go_on())
+    finally:
+        may_go_on.set()
+        collector.join()
+    assert db.lrange("done", 0, -1) == keys

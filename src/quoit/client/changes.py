@@ -385,7 +385,7 @@ class Changes:
         self, id: str, round: int, writes: Writes, watches: tuple[str | bytes, ...]
     ) -> bool:
         if self._commits is None or self._commits.loop is not asyncio.get_running_loop():
-            if self._commits is not None and (self._commits.pending or self._unbegun.waiting):
+            if self._commits is not None and self._commits.unfinished:
                 # Their loop may never run again, so their changes have to come again.
                 self._start_again()
             self._commits = AsyncCommits()
@@ -399,6 +399,7 @@ class Changes:
             return done
 
         try:
+            commits.unfinished.add(commit)
             if round == self._round:
                 await self._unbegun.begin(id)
             return await commits.in_turn(commit)
@@ -406,6 +407,8 @@ class Changes:
             # This includes a cancellation during the wait, or the next commit would pass this change.
             self._start_again()
             raise
+        finally:
+            commits.unfinished.discard(commit)
 
     def _is_open(self, id: str, round: int) -> bool:
         return round == self._round and numbers_of(id) > numbers_of(self._stored or "0")

@@ -22,11 +22,14 @@ class AsyncCommits:
     pending  an event for each commit that has begun and not ended, in their order. The first one is set. A
              cancelled commit keeps its place until its task runs again. An `asyncio.Lock` would let a later
              commit pass it before that, when the consumer does not know of the failure yet
+    unfinished  the commits that have begun, until the consumer knows their outcome. `pending` forgets one
+             earlier, and another loop can run meanwhile if the garbage collector ends it in another thread
     """
 
     def __init__(self) -> None:
         self.loop = asyncio.get_running_loop()
         self.pending: OrderedDict[asyncio.Event, None] = OrderedDict()
+        self.unfinished: set[object] = set()
 
     async def in_turn(self, commit: Callable[[], Awaitable[bool]]) -> bool:
         """Run `commit` after the earlier ones. A commit that is called by the `writes` of another one does
