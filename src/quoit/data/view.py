@@ -298,6 +298,9 @@ class View(Layers):
                 for effects in self._below:
                     self._below_deletions.note(effects)
             last = max(last, self._below_deletions.last(physical))
+        if self.left_expired and (expired := self._replaced(physical)) is not None:
+            # There was no room to delete the key, so no deletion shows that it has existed.
+            last = max(last, version_of(expired))
         return ABSENT | max(last, self.deletions.last(physical))
 
     def owns(self, db: int, key: bytes) -> bool:

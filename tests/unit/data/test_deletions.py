@@ -1,7 +1,7 @@
 """WATCH on absent keys: the version of an absence."""
 
 from quoit.data.deletions import ABSENT, Deletions, group_of
-from quoit.data.effects import Effects
+from quoit.data.effects import HEAD_BYTES_MAX, Effects
 from quoit.data.keys import physical_key
 from quoit.data.record import STRING
 from quoit.data.view import View
@@ -130,3 +130,14 @@ def test_a_flush_that_is_undone_hides_no_earlier_deletion_of_its_batch():
 def test_the_memory_for_deletions_is_bounded_however_many_keys_are_deleted():
     keys = (physical_key(db, b"%d" % number) for db in range(3) for number in range(40_000))
     assert len(set(map(group_of, keys))) <= 2 * 16_384
+
+
+def test_an_expired_key_counts_as_changed_even_if_there_is_no_room_to_delete_it():
+    shard = Shard()
+    view, before = shard.view, shard.version(b"a")
+    shard.run(lambda view: view.put(0, b"a", STRING, b"v", expire_ms=10))
+    view.bytes_max = HEAD_BYTES_MAX
+    view.begin_batch(20, shard.seq, {0: 1})
+    after = view.version(0, b"a")
+    assert view.left_expired and after & ABSENT
+    assert after != before
