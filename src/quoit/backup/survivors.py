@@ -90,7 +90,16 @@ class Survivor:
             return not (self.scans or is_spare)
         # A new replica counts as damaged, too, until it has caught up.
         is_new = scan.keeps_promises and replica.node is not self
-        return scan.damaged and not is_new and scan.must_reach > replica.last[1]
+        return scan.damaged and not is_new and self._reach(replica.shard) > replica.last[1]
+
+    def _reach(self, shard: int) -> int:
+        """An index that the shard's damaged log may have had."""
+        scan, applied = self.scans[shard], self.states.get(shard, ShardState()).applied_index
+        # A new half begins at index 1.
+        known = max(scan.must_reach, scan.last_index if scan.entries else 1)
+        # A goal below the engine's index is no limit (see Shards._reopen). Nor is the 0 of a lost log.
+        is_too_low = known < applied and not scan.keeps_promises
+        return applied + 1 if is_too_low else scan.must_reach
 
     def log_end(self, shard: int) -> tuple[int, int]:
         """The term and index at which the shard's log ends. The term is 0 after a replica's removal."""

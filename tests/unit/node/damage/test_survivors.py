@@ -401,3 +401,20 @@ def test_a_damaged_log_is_reported_although_its_lost_part_had_a_snapshot(has_res
         cluster.pass_s(1)
         node = survivor(cluster, number)
     assert (rescued(node), Remains([node]).damaged) == ({"a": "old"}, [node])
+
+
+def test_a_log_that_was_lost_with_its_mark_is_still_reported_after_a_start():
+    cluster = Cluster()
+    number = cluster.follower()
+    write(cluster, "old")
+    flush(cluster)
+    write(cluster, "new")
+    for node in list(cluster.nodes):
+        cluster.power_off(node)
+    disk = cluster.disks[number]
+    for name, page in disk.written_pages("log") + disk.written_pages("mark"):
+        disk.lose(name, page)
+    cluster.start(number)
+    cluster.pass_s(1)
+    node = survivor(cluster, number)
+    assert (rescued(node), Remains([node]).damaged) == (dict.fromkeys(KEYS, "old"), [node])
