@@ -142,7 +142,7 @@ TESTED_MUTANTS = [
         what="the goal after damage ignores a snapshot in the lost part of the log",
         module="quoit.storage.recovery",
         function="_Recovery._mark_damaged",
-        old="scan.must_reach = applied + (slack or 1)",
+        old="scan.must_reach = applied + slack",
         new="pass",
         checks="test",
         test="tests/unit/node/damage/test_decay_after_a_lost_log.py::test_it_does_not_lead_if_the_lost_part_of_its_log_had_a_snapshot",

@@ -17,6 +17,8 @@ After damage, a shard's replica must reach the greatest index and term that it m
 come from valid records behind the damage and from the mark. Where the mark may be older than the damage, the
 number of entries that the lost bytes can have held is added. A snapshot among them skips any number of
 indexes, but it reaches the engine before the log. So they count from the engine's index if that is greater.
+An engine beyond even that number may also mean that the log was cut off, and then nothing limits the loss.
+The goal stays below such an engine, which tells this start and later ones not to trust it.
 
 Every start begins a new segment, whose first record says where the kept records end. Bytes behind that place
 never count again. A process appends nothing to the segments of an earlier one, and no segment number is used
@@ -296,16 +298,13 @@ class _Recovery:
                 promised[shard] = max(promised.get(shard, 0), a)
                 self.hard_states[shard] = newer(self.hard_states.get(shard), HardState(a, b))
 
-    def _is_mark_current(self) -> bool:
-        """Whether the mark says exactly what is lost."""
+    def _slack(self) -> int:
+        """How many entries the lost bytes can have held, or 0 if the mark says it exactly."""
         newest = max(self.sequence + self.spoiled, self.later_sequence)
         # If the last block of the log is unreadable or garbage, the power probably failed while it was
         # written. Then the mark may be older than several records in that block.
-        return self.mark.sequence >= newest and not self.hides_end
-
-    def _slack(self) -> int:
-        """How many entries the lost bytes can have held, or 0 if the mark says it exactly."""
-        return 0 if self._is_mark_current() else self.gap_bytes // form.ITEM_HEAD
+        exact = self.mark.sequence >= newest and not self.hides_end
+        return 0 if exact else self.gap_bytes // form.ITEM_HEAD
 
     def _mark_damaged(self) -> None:
         """Record what each shard may have promised or acknowledged in the lost part. This is exact if the
@@ -321,9 +320,8 @@ class _Recovery:
             scan.damaged, scan.keeps_promises = True, False
             known = max(scan.must_reach, self.reach.get(shard, 0), last, scan.last_index)
             scan.must_reach = known + slack
-            if (applied := self.applied.get(shard, 0)) > known and not self._is_mark_current():
-                # Bytes that have turned into zeros give no slack, but the engine shows that some are lost.
-                scan.must_reach = applied + (slack or 1)
+            if known < (applied := self.applied.get(shard, 0)) <= scan.must_reach:
+                scan.must_reach = applied + slack
             promised = max(self.promised.get(shard, 0), scan.hard_state.term, scan.must_term)
             scan.must_term = 0 if has_forgotten else promised
             if promised > scan.hard_state.term:

@@ -247,7 +247,8 @@ class _Tail:
     later    the entries behind the first gap, in order
     reach    the greatest index that the shard's log had
     owed     the index that an earlier start found to be owed after damage, or 0
-    is_guess  whether that start knew no term of the shard, so that the log may have gone beyond `owed`
+    is_guess  whether the log may have gone beyond `owed` and `reach`, because that start knew no term of the
+              shard, or because the engine or the entries are beyond the limit that recovery has set
     proven   whether a record after the last gap says how far the log went
     in_doubt  whether records are missing behind `entries`, in which another leader may have replaced some
     """
@@ -441,6 +442,8 @@ class _Salvage:
             tail.hard_state = newer(tail.hard_state, HardState(term, vote))
             if scan is not None:
                 tail.hard_state = newer(tail.hard_state, scan.hard_state)
+                # The log was cut off, or its lost records had a snapshot (see Shards._reopen).
+                tail.is_guess |= shard in self.sole.applied and 0 < scan.must_reach < tail.last
             if mark.sequence > self.sequence or (not tail.proven and mark.sequence >= self.gap):
                 tail.reach = max(tail.reach, last)
             elif not tail.proven and scan is not None:
