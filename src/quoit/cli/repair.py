@@ -259,13 +259,15 @@ def _needs_peers(
     from quoit.node.inventory import find_replicas, stored_states
     from quoit.storage.api import ShardRecovery
 
-    for place, state in find_replicas(config, stored_states(engine), recovery.shards, (), ()):
+    stored = stored_states(engine)
+    for place, state in find_replicas(config, stored, recovery.shards, (), ()):
         if state.removed or (record is not None and record.has_ended(place.id)):
             continue
         log = recovery.shards.get(place.id) or ShardRecovery.empty(place.id)
         index, term = log.compacted
-        # The log of a shard that was merged with another one ends without a term.
-        has_ended = index > 0 and not term
+        # The log of a shard that was merged with another one ends without a term. Without a state record,
+        # the node would begin that replica again.
+        has_ended = index > 0 and not term and place.id in stored
         lacks_data = not has_ended and (state.incomplete or state.applied_index < index)
         if log.damaged or lacks_data:
             return True

@@ -202,6 +202,23 @@ def test_a_damaged_replica_of_a_merged_shard_needs_no_repair(
     assert main.dispatch(["repair", str(directory)]) == (0 if is_merged else 1)
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize("has_record", [True, False])
+def test_an_ended_log_is_not_enough_to_know_that_its_shard_was_merged(
+    directory: Path, has_record: bool
+) -> None:
+    """Without the engine and record.json, the node would begin shard 1 again, as a damaged replica."""
+    config = NodeConfig(node_id=1, cluster_id="local", nodes=(OWN,), founders=(1, 2), shards=2)
+    write_view(RealDisk(str(directory)), view_of(config, config.nodes))
+    log, _ = Log.open(RealDisk(str(directory / "log")), 1 << 16)
+    write(log, ShardUpdate(1, None, [], SnapshotMeta(5, 0, Members((1,))), None))
+    log.close()
+    if has_record:
+        shards = (ShardRange(0, 0, SLOTS - 1, (1,)),)
+        write_record(RealDisk(str(directory)), ClusterState(shards=shards, next_shard=2))
+    assert main.dispatch(["repair", str(directory)]) == (0 if has_record else 1)
+
+
 def begin_log_at(directory: Path, index: int, term: int) -> None:
     log, _ = Log.open(RealDisk(str(directory / "log")), 1 << 16)
     write(log, ShardUpdate(0, None, [], SnapshotMeta(index, term, Members((1,))), None))
