@@ -66,6 +66,8 @@ class LogThread:
             except Exception as error:
                 notify(self._done, write, _fault(error))
                 return
+            # It may be large, and the next one may not come for days if the kernel does the small ones.
+            del write
             self._finished += 1
             if self._tell_finished is not None:
                 notify(self._tell_finished)

@@ -2,6 +2,7 @@
 
 import asyncio
 import threading
+import weakref
 
 import pytest
 import uvloop
@@ -109,6 +110,26 @@ def test_stopping_finishes_what_was_submitted():
         return told
 
     assert len(uvloop.run(main())) == 20
+
+
+def test_an_idle_thread_does_not_keep_its_last_write():
+    class Updates(list):
+        """A weak reference can point to this, but not to a write."""
+
+    async def main():
+        finished = asyncio.Event()
+        thread = LogThread(FakeLog(), asyncio.get_running_loop(), lambda *_: None, finished.set)
+        write = write_of(1)
+        write.updates = Updates()
+        updates = weakref.ref(write.updates)
+        thread.submit(write)
+        del write
+        await asyncio.wait_for(finished.wait(), 60)
+        is_kept = updates() is not None
+        await asyncio.to_thread(thread.stop)
+        return is_kept
+
+    assert not uvloop.run(main())
 
 
 def test_a_slow_sync_is_logged(monkeypatch):
