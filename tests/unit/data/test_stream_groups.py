@@ -126,3 +126,16 @@ def test_xpending_looks_no_further_than_its_range_and_count_for_a_consumer(
     assert isinstance(rows, list)
     assert [row[0] for row in rows] == [b"%d-0" % number for number in numbers]
     assert (len(looks) > 3) == passes_others
+
+
+@pytest.mark.parametrize("behind_ms", [1, 300])
+def test_a_consumers_times_are_not_negative_in_a_shard_whose_time_is_behind(
+    shard: Shard, behind_ms: int
+) -> None:
+    """A stream keeps its times if it moves between shards whose clocks differ by less than a second. An
+    `inactive` of -1 means that the consumer has never got an entry."""
+    for text in ("XADD s 1 f v", "XGROUP CREATE s g 0", "XREADGROUP GROUP g c STREAMS s >"):
+        _reply(shard, text)
+    shard.now_ms -= behind_ms
+    facts = [b"name", b"c", b"pending", 1, b"idle", 0, b"inactive", 0]
+    assert _reply(shard, "XINFO CONSUMERS s g") == [facts]

@@ -131,7 +131,7 @@ def _group_facts(group: Group, proto: int) -> Facts:
 def _consumers(group: Group, now_ms: int, proto: int) -> bytes:
     replies: list[bytes] = []
     for name, consumer in counted(group.listed(), group.stream.view.spend):
-        inactive = now_ms - consumer.active_ms if consumer.active_ms >= 0 else -1
+        inactive = max(now_ms - consumer.active_ms, 0) if consumer.active_ms >= 0 else -1
         facts = [
             ("name", resp.bulk(name)),
             ("pending", resp.integer(consumer.pending)),
