@@ -1,9 +1,10 @@
 """Builds the directory of a new store from those of a cluster's remaining nodes, whose data it only reads."""
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import ExitStack, closing
 from itertools import permutations
 from pathlib import Path
+from typing import TypeVar
 
 import msgspec
 from msgspec.structs import replace
@@ -12,7 +13,8 @@ from quoit.backup.create import Progress
 from quoit.backup.errors import BackupError, Conflict, Incomplete, NoStore
 from quoit.backup.new_store import build_store
 from quoit.backup.survivors import Remains, Survivor, newest_record
-from quoit.base.errors import BadRequest, EngineDamaged
+from quoit.base.errors import BadRequest, Corruption, EngineDamaged
+from quoit.base.seams import Disk
 from quoit.base.slots import META_SHARD
 from quoit.base.words import count
 from quoit.cluster.state import ClusterState
@@ -40,6 +42,7 @@ __all__ = ["Rescued", "Share", "rescue"]
 
 _SHOWN = 8
 _MARKS = "peers.json"
+_T = TypeVar("_T")
 
 
 class Share(msgspec.Struct):
@@ -120,8 +123,17 @@ def _nodes_in(path: Path) -> list[Path]:
     return [node for worker in workers for node in _nodes_in(worker)] or [inner]
 
 
+def _read(read: Callable[[Disk], _T], directory: Path | str) -> _T:
+    """Read a small file. An error names the directory, because all nodes have files of that name."""
+    try:
+        return read(PatientDisk(str(directory)))
+    except (BadRequest, Corruption) as error:
+        error.args = (f"{directory}: {error}",)
+        raise
+
+
 def _view(path: Path) -> ClusterView:
-    view = read_view(PatientDisk(str(path))) if view_file(path) else None
+    view = _read(read_view, path) if view_file(path) else None
     if view is None and has_log(path):
         raise NoStore(
             f"{path} has the log of a node, but no nodes.json; nothing was built. Copy that file from "
@@ -129,7 +141,7 @@ def _view(path: Path) -> ClusterView:
         )
     if view is None:
         raise NoStore(f"{path} is not the data directory of a node")
-    IDENTITY_FILE.read(PatientDisk(str(path)))  # This refuses the directory of a newer release.
+    _read(IDENTITY_FILE.read, path)  # This refuses the directory of a newer release.
     return view
 
 
@@ -213,7 +225,7 @@ def _witnesses(notes: dict[Survivor, PeerMarks]) -> dict[Survivor, list[Survivor
 
 
 def _records(survivors: list[Survivor]) -> list[ClusterState]:
-    return [record for node in survivors if (record := read_record(PatientDisk(node.name)))]
+    return [record for node in survivors if (record := _read(read_record, node.name))]
 
 
 def _losses(remains: Remains, *, has_record: bool) -> Iterator[str]:
