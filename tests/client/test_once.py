@@ -863,6 +863,34 @@ def test_a_task_takes_effect_once_if_its_pipeline_has_its_own_set(is_coroutine: 
     asyncio.run(main())
 
 
+def test_a_task_takes_effect_once_if_its_pipeline_returns_futures_of_the_replies() -> None:
+    class Deferred(redis.asyncio.client.Pipeline):
+        futures: tuple[asyncio.Future[Any], ...] = ()
+
+        def pipeline_execute_command(self, *args: Any, **options: Any) -> Any:
+            super().pipeline_execute_command(*args, **options)
+            self.futures += (asyncio.get_running_loop().create_future(),)
+            return self.futures[-1]
+
+        async def execute(self, raise_on_error: bool = True) -> Any:
+            replies = await super().execute(raise_on_error)
+            for future, reply in zip(self.futures, replies, strict=True):
+                future.set_result(reply)
+            return replies
+
+    db: Any = quoit.connect_async(f"memory:{uuid.uuid4().hex}")
+    db.pipeline = lambda: Deferred(db.connection_pool, db.response_callbacks, True, None)
+
+    def writes(tx: Any) -> None:
+        tx.incr("count")
+
+    async def main() -> None:
+        done = [await asyncio.wait_for(quoit.once(db, 1, writes), 30) for _ in range(2)]
+        assert (done, await db.get("count")) == ([True, False], b"1")
+
+    asyncio.run(main())
+
+
 @pytest.mark.parametrize("is_async", [False, True])
 @pytest.mark.parametrize("in_memory", [False, True])
 @pytest.mark.parametrize("watches", [(), ("count",)])

@@ -385,8 +385,12 @@ class Turns(Reads):
             return run(*args, **options)
 
         self._tx.execute_command = execute_command
+        count = len(self._tx.command_stack)
         try:
-            if inspect.isawaitable(queued := self._tx.set(key, value, ex=keep_s)):
+            queued = self._tx.set(key, value, ex=keep_s)
+            # A command that is queued already may return a future of its reply, which only EXEC resolves.
+            is_queued = len(self._tx.command_stack) > count and not inspect.iscoroutine(queued)
+            if inspect.isawaitable(queued) and not is_queued:
                 await queued
         finally:
             self._tx.execute_command = _refuse_late
