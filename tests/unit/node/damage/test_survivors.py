@@ -371,9 +371,10 @@ def test_an_uncommitted_split_does_not_count_during_a_merge(monkeypatch):
     assert rescued(deposed, node) == rescued(node, deposed) == dict.fromkeys(KEYS, "new")
 
 
-@pytest.mark.parametrize("has_restarted", [False, True])
-def test_a_damaged_log_is_reported_although_its_lost_part_had_a_snapshot(has_restarted):
-    """Without the mark, the number of lost bytes gives an index that the engine has passed."""
+@pytest.mark.parametrize("restart", [None, "this build", "32d0aa78"])
+def test_a_damaged_log_is_reported_although_its_lost_part_had_a_snapshot(monkeypatch, restart):
+    """Without the mark, the number of lost bytes gives an index that the engine has passed. Builds up to
+    32d0aa78 record that index as the goal."""
     cluster = Cluster(log_tail_entries=8)
     number, client = cluster.follower(), Client(cluster, cluster.leader())
     assert client.ask("SET", "a", "x" * 4096) == b"+OK\r\n"  # The first page is full.
@@ -395,7 +396,9 @@ def test_a_damaged_log_is_reported_although_its_lost_part_had_a_snapshot(has_res
     for name, page in disk.written_pages("log")[1:] + disk.written_pages("mark"):
         disk.lose(name, page)
     node = Survivor("n", engine, disk, first)
-    if has_restarted:
+    if restart == "32d0aa78":
+        monkeypatch.setattr("quoit.runtime.alone.applied_indexes", lambda engine: {})
+    if restart:
         cluster.engines[number] = engine
         cluster.start(number)
         cluster.pass_s(1)
