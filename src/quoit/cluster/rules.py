@@ -269,7 +269,10 @@ def _set_state(state: ClusterState, change: SetState, now_ms: int) -> ClusterSta
     allowed = (LIVE, DRAINING, DECOMMISSIONING, DEAD, REMOVED)
     if change.state not in allowed:
         raise Refused(f"there is no state {change.state!r}; choose one of: {', '.join(allowed)}")
-    return _with_node(state, _replace(node, state=change.state, since_ms=now_ms))
+    # A node keeps its request until it has connected. Before that, it must get no replicas.
+    is_new = (node.state, change.state) == (DECOMMISSIONING, LIVE) and node.request
+    after = JOINING if is_new else change.state
+    return _with_node(state, _replace(node, state=after, since_ms=now_ms))
 
 
 def _was_cancelled(state: ClusterState, node: NodeRecord) -> bool:
