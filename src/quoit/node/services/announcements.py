@@ -352,8 +352,9 @@ class Announcements(Service):
         if not peers or members is None or not replica.core.members_durable:
             return
         if self.is_self_elected(replica.id):
-            # Nodes without a replica would prefer its higher ballot to that of a leader that still serves.
-            peers = [peer for peer in peers if peer in members.everyone]
+            # Observers and nodes without a replica would prefer its higher ballot to that of a leader that
+            # still serves.
+            peers = [peer for peer in peers if peer in members.voters + members.learners]
         state = replica.state
         leading = Leading(
             replica.id,
@@ -384,10 +385,12 @@ class Announcements(Service):
         if leading.config_index > known.config_index:
             return False
         replica = self.shards.replicas.get(shard)
-        if replica is None:
-            return not self.is_silent(shard)
         # The replica may have begun after the known announcement, and never have heard of its ballot.
-        return leading.term < replica.core.term
+        if replica is not None and leading.term >= replica.core.term:
+            return False
+        # Only a voter's higher ballot deposes the sender while another voter is away.
+        votes = replica is not None and self.links.own in leading.members.voters
+        return votes or not self.is_silent(shard)
 
     def received(self, peer: int, payload: bytes, now_us: int) -> None:
         """`peer` leads a shard. Ignore delayed announcements of an earlier leader."""

@@ -63,3 +63,29 @@ def test_the_leader_outbids_an_observers_ballot_when_all_voters_answer():
     assert Client(cluster, leader).ask("SET", "k", "2") == b"+OK\r\n"
     cluster.pass_ms(100)
     assert observer.applied_index == cluster.nodes[leader].replicas[0].core.applied_index
+
+
+@pytest.mark.parametrize("how", ["closed", "silent"])
+@pytest.mark.parametrize("dies", [False, True])
+def test_the_observer_finds_the_serving_leader_of_a_shard_that_a_split_has_created(how, dies):
+    """Leaders of such shards announce themselves before they serve."""
+    cluster, leader, _, guest = with_guest("observer")
+    assert cluster.members[leader].splitting.begin(0, 1, 1, 0) == ""
+    cluster.pass_s(2)
+    far = next(node for node in cluster.followers(1) if node != guest)
+    for node in sorted(cluster.nodes.keys() - {far, guest}):
+        if how == "closed":
+            cluster.disconnect(far, node)
+        else:
+            cluster.slow |= {(far, node), (node, far)}
+    cluster.pass_s(2)
+    if dies:
+        cluster.stop(far)
+    client = Client(cluster, guest)
+    # Each election of that voter draws the observer away for a moment, so several reads may fail.
+    for _ in range(20):
+        client.send("GET", "k")
+        cluster.pass_s(1)
+        if ONE in client.replies.values():
+            break
+    assert ONE in client.replies.values()
