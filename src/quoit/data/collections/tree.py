@@ -122,7 +122,7 @@ class Tree:
         at = bisect_left(page.entries, key)
         if at < len(page.entries) and page.entries[at].startswith(key):
             # The caller decodes it. If its page is the root or was changed, nothing else counts this work.
-            self.pages.view.spend(len(page.entries[at]) >> 10)
+            self.pages.view.spend(1 + (len(page.entries[at]) >> 10))
             return page.entries[at]
         return None
 

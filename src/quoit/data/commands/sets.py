@@ -213,6 +213,8 @@ def _sets(view: View, keys: list[bytes], context: Context) -> list[Map]:
 def _missing(members: Map, names: list[bytes]) -> set[bytes]:
     """Those of the names that a set does not have."""
     if len(names) * _NAMES_PER_GET < len(members):
+        # Lookups in a small set read no pages, and the command may name it a million times.
+        members.view.spend(len(names))
         return {name for name in names if members.get(name) is None}
     missing = set(names)
     missing.difference_update(members.names())
@@ -255,6 +257,7 @@ def _difference(sets: list[Map]) -> list[bytes]:
         if not found:
             break
         if len(found) * _NAMES_PER_GET < len(members):
+            members.view.spend(len(found))  # See `_missing`.
             found = {name: None for name in found if members.get(name) is None}
         else:
             # Many small sets may follow a large one, so do not pass over the result for each of them.
