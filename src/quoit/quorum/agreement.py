@@ -270,8 +270,8 @@ class Agreement(Protocol):
         ...
 
     def evict_old(self) -> None:
-        """Free the memory of most entries that were durable, applied and on all followers at the previous
-        call. They stay on the disk."""
+        """Free the memory of most entries that were durable, committed and on all followers at the
+        previous call. They stay on the disk, also those that `hold_back` keeps from being applied."""
         ...
 
     def entries_between(self, low: Index, high: Index, bytes_max: int) -> list[Entry]:

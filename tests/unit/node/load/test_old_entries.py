@@ -1,6 +1,9 @@
 """Log entries leave the memory some seconds after the last replica has got them."""
 
+from quoit.base import limits
 from tests.unit.node.harness import Client, Cluster
+from tests.unit.node.splits.test_merging import give, lead
+from tests.unit.node.splits.test_splitting import split
 
 VALUES = 100
 VALUE = b"x" * 10_000
@@ -62,3 +65,24 @@ def test_a_follower_keeps_applied_entries_that_its_own_disk_lacks():
     core = cluster.nodes[slow].replicas[0].core
     assert core.applied_index > core.stable_index
     assert not core.log.on_disk(core.stable_index + 1)
+
+
+def test_a_follower_that_waits_to_apply_a_merge_leaves_later_entries_on_its_disk(monkeypatch):
+    monkeypatch.setattr(limits, "HELD_ENTRIES_MAX", 5)
+    cluster = Cluster()
+    split(cluster)
+    lead(cluster, 0, 1)
+    lead(cluster, 1, 2)
+    cluster.disconnect(2, 3)
+    give(cluster, 1, 0)
+    cluster.pass_ms(300)
+    write(cluster)
+    cluster.pass_s(5)
+    behind = cluster.nodes[3].replicas[0]
+    assert behind.core.paused
+    assert cached(cluster, 3) <= FEW_BYTES
+
+    cluster.connect(2, 3)
+    cluster.pass_s(1)
+    lead(cluster, 0, 3)
+    assert Client(cluster, 3).ask("DBSIZE") == b":%d\r\n" % VALUES
