@@ -255,10 +255,11 @@ def _needs_peers(
 ) -> bool:
     """Whether a replica would start damaged or without its data, and so wait for a leader. The log can also
     name shards that have no replica here any more, and these do no harm. Nor do those that `record` knows to
-    be merged, because the node removes their replicas."""
+    be merged, because the node removes their replicas. Without `record`, it finds one in the log."""
     from quoit.node.inventory import find_replicas, stored_states
     from quoit.storage.api import ShardRecovery
 
+    record = record or _logged_record(recovery)
     stored = stored_states(engine)
     for place, state in find_replicas(config, stored, recovery.shards, (), ()):
         if state.removed or (record is not None and record.has_ended(place.id)):
@@ -272,6 +273,22 @@ def _needs_peers(
         if log.damaged or lacks_data:
             return True
     return False
+
+
+def _logged_record(recovery: "Recovery") -> "ClusterState | None":
+    """The newest record of the cluster among the loaded entries of the log."""
+    from quoit.base.slots import META_SHARD
+    from quoit.cluster.command import RECORD_KEY, record_in
+    from quoit.cluster.state import decode_cluster
+    from quoit.data.effects import decode_effects
+    from quoit.quorum.agreement import EFFECTS
+
+    log = recovery.shards.get(META_SHARD)
+    for entry in reversed(log.entries if log else []):
+        if entry.kind == EFFECTS and entry.data:
+            if data := record_in(decode_effects(entry.data).items.get(RECORD_KEY)):
+                return decode_cluster(data)
+    return None
 
 
 def _close_after_loss(directory: Path, engine: "Engine") -> None:

@@ -244,10 +244,12 @@ async def _serve(options: NodeOptions, lock: DirectoryLock, idle_s: float, outpu
 
 def _needs_peers(driver: Driver) -> bool:
     """Whether a replica waits for a leader to repair it. That of a merged shard does not count, because the
-    node removes it."""
-    has_ended = driver.member.cluster.state.has_ended
-    replicas = (one for one in driver.node.replicas.values() if not has_ended(one.id))
-    return any(one.core.damaged or one.core.incomplete for one in replicas)
+    node removes it. Without record.json, the node knows of merges only once the meta shard serves."""
+    replicas = driver.node.replicas
+    waiting = [one.id for one in replicas.values() if one.core.damaged or one.core.incomplete]
+    if META_SHARD in replicas and META_SHARD not in driver.node.serving:
+        return META_SHARD in waiting
+    return not all(map(driver.member.cluster.state.has_ended, waiting))
 
 
 def _has_work(driver: Driver) -> bool:

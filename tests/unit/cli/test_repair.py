@@ -16,12 +16,16 @@ import pytest
 import structlog
 
 from quoit.base.limits import SLOTS
+from quoit.base.slots import META_SHARD
 from quoit.cli import main
 from quoit.client import directory_server
-from quoit.cluster.state import ClusterState
+from quoit.cluster.command import RECORD_KEY
+from quoit.cluster.state import ClusterState, encode_cluster
+from quoit.data.effects import Effects, encode_effects
+from quoit.data.record import STRING, encode_record
 from quoit.node.config import NodeConfig, PeerAddress
 from quoit.placement.shard_map import ShardRange
-from quoit.quorum.agreement import EMPTY, Entry, SnapshotMeta
+from quoit.quorum.agreement import EFFECTS, EMPTY, Entry, SnapshotMeta
 from quoit.quorum.members import Members
 from quoit.runtime.disk import RealDisk
 from quoit.runtime.nodes_file import view_of, write_view
@@ -203,20 +207,25 @@ def test_a_damaged_replica_of_a_merged_shard_needs_no_repair(
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("has_record", [True, False])
+@pytest.mark.parametrize("record_in", ["file", "log", None])
 def test_an_ended_log_is_not_enough_to_know_that_its_shard_was_merged(
-    directory: Path, has_record: bool
+    directory: Path, record_in: str | None
 ) -> None:
-    """Without the engine and record.json, the node would begin shard 1 again, as a damaged replica."""
+    """Without the engine and any record, the node would begin shard 1 again, as a damaged replica."""
     config = NodeConfig(node_id=1, cluster_id="local", nodes=(OWN,), founders=(1, 2), shards=2)
     write_view(RealDisk(str(directory)), view_of(config, config.nodes))
     log, _ = Log.open(RealDisk(str(directory / "log")), 1 << 16)
     write(log, ShardUpdate(1, None, [], SnapshotMeta(5, 0, Members((1,))), None))
+    record = ClusterState(shards=(ShardRange(0, 0, SLOTS - 1, (1,)),), next_shard=2)
+    if record_in == "log":
+        items = {RECORD_KEY: encode_record(STRING, 1, 0, encode_cluster(record))}
+        data = encode_effects(Effects(1, 1, {}, [], dict(items), False))
+        entries = [Entry(1, 1, EFFECTS, data), Entry(2, 1, EMPTY, b"")]
+        write(log, ShardUpdate(META_SHARD, None, entries, None, None))
     log.close()
-    if has_record:
-        shards = (ShardRange(0, 0, SLOTS - 1, (1,)),)
-        write_record(RealDisk(str(directory)), ClusterState(shards=shards, next_shard=2))
-    assert main.dispatch(["repair", str(directory)]) == (0 if has_record else 1)
+    if record_in == "file":
+        write_record(RealDisk(str(directory)), record)
+    assert main.dispatch(["repair", str(directory)]) == (0 if record_in else 1)
 
 
 def begin_log_at(directory: Path, index: int, term: int) -> None:
@@ -366,6 +375,21 @@ def test_a_server_that_cannot_serve_yet_can_be_stopped(
     else:
         with pytest.raises(directory_server.BadRequest, match="no other node can repair them"):
             asyncio.run(asyncio.wait_for(work, 60))
+
+
+@pytest.mark.parametrize("meta", ["starts", "serves", "damaged"])
+def test_a_server_gives_up_only_if_no_newer_record_can_end_its_damaged_replica(meta: str) -> None:
+    def replica(shard: int, *, damaged: bool) -> SimpleNamespace:
+        return SimpleNamespace(id=shard, core=SimpleNamespace(damaged=damaged, incomplete=False))
+
+    own = replica(META_SHARD, damaged=meta == "damaged")
+    node = SimpleNamespace(
+        replicas={1: replica(1, damaged=True), META_SHARD: own},
+        serving={META_SHARD: own} if meta == "serves" else {},
+    )
+    member = SimpleNamespace(cluster=SimpleNamespace(state=ClusterState()))
+    driver: Any = SimpleNamespace(node=node, member=member)
+    assert directory_server._needs_peers(driver) == (meta != "starts")
 
 
 def test_a_server_whose_log_is_on_a_full_disk_goes_on() -> None:
