@@ -4,11 +4,11 @@ import pytest
 
 from quoit.runtime.lost import LossyEngine
 from quoit.shard import borrowed
-from quoit.shard.guesses import Guesses
+from quoit.shard.guesses import Guesses, elements
 from tests.known_limits import beyond
 from tests.unit.node.damage.test_flush_after_loss import restart_without
 from tests.unit.node.harness import Client, Cluster
-from tests.unit.node.held_letters import key_in
+from tests.unit.node.held_letters import HeldReads, another_leaders_shard, key_in
 from tests.unit.node.transactions.test_spanning import settled
 
 
@@ -29,6 +29,41 @@ def test_a_lost_key_that_has_just_expired_does_not_stop_the_node(monkeypatch):
     )
     assert client.ask("EVAL", script, "0", lock) == b"$5\r\nfound\r\n"
     assert settled(cluster)
+
+
+def test_searches_that_guess_for_long_let_the_node_send_heartbeats(monkeypatch):
+    cluster = Cluster(shards=3)
+    leader, far = cluster.leader(), another_leaders_shard(cluster)
+    clients = [Client(cluster, leader) for _ in range(6)]
+    queue = key_in(cluster, far, "queue")
+    clients[0].ask("RPUSH", queue, "1", "2")
+    counts, turn = [0], cluster.turn
+
+    def slowly(view, db, key, *rest):
+        if key == queue.encode():
+            cluster.clock.us += 40_000
+            counts[-1] += 1
+        return elements(view, db, key, *rest)
+
+    def counted_turn(number):
+        turn(number)
+        if number == leader:
+            counts.append(0)
+
+    monkeypatch.setattr(borrowed, "elements", slowly)
+    monkeypatch.setattr(cluster, "turn", counted_turn)
+    script = (
+        "redis.call('GET', ARGV[1]) "
+        "return redis.call('EXISTS', 'job:' .. redis.call('LINDEX', ARGV[2], 0))"
+    )
+    reads = HeldReads(cluster, b"SHOW")
+    for client in clients:
+        client.ask("EVAL", script, "1", key_in(cluster, 0), key_in(cluster, far), queue)
+    reads.release()
+    cluster.pass_ms(200)
+    assert {client.replies[client.ticket] for client in clients} == {b":0\r\n"}
+    assert sum(counts) == len(clients)
+    assert max(counts) == 1
 
 
 QUEUES = [f"queue:{number}" for number in range(10)]
