@@ -1,0 +1,24 @@
+"""The sample of slots that tells whether and where a busy shard splits."""
+
+import pytest
+
+from quoit.base.slots import slot_of
+from quoit.shard import replica
+from tests.unit.node.harness import Client, Cluster
+
+COMMANDS = {
+    "script": lambda client, key: client.ask("EVAL", "return redis.call('incr', KEYS[1])", "1", key),
+    "transaction": lambda client, key: client.transact(f"INCR {key}"),
+    "stream": lambda client, key: client.ask("XREAD", "STREAMS", key, "0"),
+}  # fmt: skip
+
+
+@pytest.mark.parametrize("kind", COMMANDS)
+def test_a_command_counts_for_the_slot_of_its_key(monkeypatch, kind):
+    monkeypatch.setattr(replica, "_SAMPLE_EVERY", 1)
+    cluster = Cluster(1)
+    client, keys = Client(cluster, 1), ["a", "b", "c"]
+    for key in keys:
+        COMMANDS[kind](client, key)
+    sampled = cluster.nodes[1].replicas[0].used_slots
+    assert set(sampled) == {slot_of(key.encode()) for key in keys}
