@@ -22,3 +22,15 @@ def test_a_command_counts_for_the_slot_of_its_key(monkeypatch, kind):
         COMMANDS[kind](client, key)
     sampled = cluster.nodes[1].replicas[0].used_slots
     assert set(sampled) == {slot_of(key.encode()) for key in keys}
+
+
+@pytest.mark.parametrize("command", ["GET", "INCR"])
+def test_each_command_of_a_repeated_pipeline_is_sampled(command):
+    cluster = Cluster(1)
+    client, keys = Client(cluster, 1), ["a", "b", "c", "d"]
+    for _ in range(40):
+        for key in keys:
+            client.send(command, key)
+        cluster.run()
+    sampled = cluster.nodes[1].replicas[0].used_slots
+    assert set(sampled) == {slot_of(key.encode()) for key in keys}
