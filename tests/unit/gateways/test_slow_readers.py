@@ -116,7 +116,7 @@ def test_large_and_small_messages_keep_their_order(run, end):
     run(main())
 
 
-@pytest.mark.parametrize("end", ["abort", "read"])
+@pytest.mark.parametrize("end", ["abort", "hang up", "read"])
 def test_a_large_reply_takes_no_memory_once_it_does_not_count(end):
     async def main():
         connection, other, _, _ = await congested()
@@ -126,6 +126,10 @@ def test_a_large_reply_takes_no_memory_once_it_does_not_count(end):
             assert connection.measure() > 2_000_000
             if end == "abort":
                 connection.abort()
+            elif end == "hang up":
+                other.close()
+                while not connection.session.closed:
+                    await asyncio.sleep(0)
             while connection.measure() > 400_000:
                 await asyncio.get_running_loop().sock_recv(other, 65536)
             used = tracemalloc.get_traced_memory()[0]

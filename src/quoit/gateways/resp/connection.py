@@ -126,6 +126,8 @@ class RespConnection(Ending):
         self._parser.discard()
         self._backlog.clear()
         self._slots.clear()
+        if self._congested:
+            self._transport.discard()
         self._postponed = b""
         self._later.clear()
         self._after.clear()

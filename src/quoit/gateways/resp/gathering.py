@@ -88,8 +88,12 @@ class Gathering:
         self.flush()
         self.transport.close()
 
-    def abort(self) -> None:
+    def discard(self) -> None:
+        """Drop what the transport has not got yet."""
         self._pieces.clear()
         self._pieces_bytes = 0
         self._gathered.clear()
+
+    def abort(self) -> None:
+        self.discard()
         self.transport.abort()
