@@ -1,5 +1,6 @@
 """The memory of all clients, where it matters what a real node does with their commands."""
 
+import sys
 import tracemalloc
 from collections.abc import Iterator
 
@@ -246,6 +247,15 @@ def test_a_closed_cache_keeps_no_keys_of_its_unanswered_reads(read: str) -> None
     client.lost()
     host.cluster.pass_s(21)
     assert _allocated() - before < 1000 * KB
+
+
+def test_a_cache_keeps_no_room_for_the_keys_of_a_read_whose_reply_is_sent() -> None:
+    client = _host(0).client()
+    client.run("CLIENT", "TRACKING", "ON")
+    client.raw(encode("SET", "a", 1) + encode("MGET", *range(2000)))
+    caching = client.connection.caching
+    assert not client.connection.is_waiting and caching is not None
+    assert sys.getsizeof(caching._unnamed) < KB
 
 
 def test_the_keys_that_a_cache_has_read_count_while_their_replies_wait_for_an_earlier_one() -> None:

@@ -147,6 +147,8 @@ class Caching:
                     del self._unnamed[key]
             if named and self._connection is not None:
                 self._connection.host.member.tracking.repeat(self, named)
+        if not self._unnamed:
+            self._unnamed.clear()  # Deleting the keys has not made the table smaller.
 
     def blocks(self, spec: Spec, args: list[bytes]) -> Callable[[bytes], bytes]:
         """Names do not wait for the reply to this read, because it may block for ever. Returns a function
