@@ -863,6 +863,36 @@ def test_a_task_takes_effect_once_if_its_pipeline_has_its_own_set(is_coroutine: 
     asyncio.run(main())
 
 
+@pytest.mark.parametrize("in_task", [False, True])
+def test_a_task_stays_with_its_key_if_set_queues_another_command_first(in_task: bool) -> None:
+    class Later:
+        def __init__(self, coroutine: Any) -> None:
+            self.coroutine = coroutine
+
+        def __await__(self) -> Any:
+            return self.coroutine.__await__()
+
+    class Indexing(redis.asyncio.client.Pipeline):
+        def set(self, name: Any, *args: Any, **options: Any) -> Any:
+            self.sadd("index", name)
+            wrap = asyncio.create_task if in_task else Later
+            return wrap(self.store(name, *args, **options))
+
+        async def store(self, *args: Any, **options: Any) -> None:
+            super().set(*args, **options)
+
+    db: Any = quoit.connect_async(f"memory:{uuid.uuid4().hex}")
+    db.pipeline = lambda: Indexing(db.connection_pool, db.response_callbacks, True, None)
+
+    async def main() -> None:
+        for _ in range(2):
+            with suppress(RuntimeError):
+                await quoit.once(db, 1, lambda tx: tx.incr("count"))
+        assert await db.get("count") == (None if in_task else b"1")
+
+    asyncio.run(main())
+
+
 def test_a_task_takes_effect_once_if_its_pipeline_returns_futures_of_the_replies() -> None:
     class Deferred(redis.asyncio.client.Pipeline):
         futures: tuple[asyncio.Future[Any], ...] = ()

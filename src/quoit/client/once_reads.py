@@ -388,8 +388,9 @@ class Turns(Reads):
         count = len(self._tx.command_stack)
         try:
             queued = self._tx.set(key, value, ex=keep_s)
-            # A command that is queued already may return a future of its reply, which only EXEC resolves.
-            is_queued = len(self._tx.command_stack) > count and not inspect.iscoroutine(queued)
+            # A SET that is queued already may return a future of its reply, which only EXEC resolves.
+            names = [name_of(args[0]) for args, _ in self._tx.command_stack[count:]]
+            is_queued = "SET" in names and not inspect.iscoroutine(queued)
             if inspect.isawaitable(queued) and not is_queued:
                 await queued
         finally:
