@@ -863,6 +863,17 @@ def test_a_task_takes_effect_once_if_its_pipeline_has_its_own_set(is_coroutine: 
     asyncio.run(main())
 
 
+def test_a_synchronous_task_commits_if_the_set_of_its_pipeline_returns_nothing() -> None:
+    class Silent(redis.client.Pipeline):
+        def set(self, *args: Any, **options: Any) -> Any:
+            super().set(*args, **options)
+
+    db: Any = quoit.connect(f"memory:{uuid.uuid4().hex}")
+    db.pipeline = lambda: Silent(db.connection_pool, db.response_callbacks, True, None)
+    done = [quoit.once(db, 1, lambda tx: tx.incr("count")) for _ in range(2)]
+    assert (done, db.get("count")) == ([True, False], b"1")
+
+
 @pytest.mark.parametrize("in_task", [False, True])
 def test_a_task_stays_with_its_key_if_set_queues_another_command_first(in_task: bool) -> None:
     class Later:

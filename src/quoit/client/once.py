@@ -120,8 +120,9 @@ def commit_if(
                             return False
                 if reads.has_new_socket and watches:
                     _check_unchanged(before, before and reads.watch_again(watches))
+                tx.set(key, new, ex=keep_s)
                 with attempts.committing(tx):
-                    tx.set(key, new, ex=keep_s).execute()
+                    tx.execute()
             except redis.WatchError as error:
                 if pause_s := attempts.end(error, db):
                     time.sleep(pause_s)
