@@ -985,3 +985,15 @@ def test_a_connection_that_is_closed_while_it_looks_for_replies_has_none(tmp_pat
         connect = connection.connect
         monkeypatch.setattr(connection, "connect", lambda: (connect(), connection.disconnect()))
         assert not connection.can_read()
+
+
+def test_a_subscriber_that_polls_without_a_time_limit_waits_as_with_a_socket() -> None:
+    db: Any = quoit.connect(f"memory:{secrets.token_hex()}")
+    with db.pubsub() as subscriber:
+        subscriber.subscribe("news")
+        subscriber.get_message()
+        publisher = threading.Timer(0.1, db.publish, ("news", "late"))
+        publisher.start()
+        message = subscriber.parse_response(block=False, timeout=None)
+        publisher.join()
+    assert message == [b"message", b"news", b"late"]

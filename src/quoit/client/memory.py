@@ -1,5 +1,6 @@
 """Connections of redis.Redis to a store in the memory of this process."""
 
+import math
 from functools import partial
 from typing import Any
 
@@ -152,7 +153,8 @@ class MemoryConnection(Common, NewsReader, AbstractConnection):
             self._end_without_store()
         return self._should_reconnect
 
-    def can_read(self, timeout: float = 0) -> bool:
+    def can_read(self, timeout: float | None = 0) -> bool:
+        timeout = math.inf if timeout is None else timeout
         if self._sock is None:
             if self.has_cache or self._was_bound:
                 # redis-py's cache asks before each command, as in careful.py.
