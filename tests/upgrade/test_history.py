@@ -1,6 +1,7 @@
 """Backups, digests and erasure in a cluster of two releases."""
 
 import pytest
+import redis
 
 from quoit.data.keys import split_physical
 from quoit.data.record import decode_record
@@ -34,6 +35,16 @@ def pop_and_recount(cluster, releases):
     cluster.pass_ms(500)
     cluster.lead(1)
     assert cluster.client(1).ask("DBSIZE") == b":1\r\n"
+
+
+@pytest.mark.slow
+def test_a_backup_names_the_upgrade_if_the_leader_has_no_history(old, new):
+    if old.protocol >= HISTORY_LEVEL:
+        pytest.skip("this release has a history")
+    cluster = cluster_of({1: old, 2: old, NEW: new})
+    cluster.lead(1)
+    with pytest.raises(redis.ResponseError, match="finish the upgrade"):
+        Through(cluster, NEW).execute_command("HISTORY", "PASS", 0)
 
 
 @pytest.mark.slow

@@ -254,7 +254,9 @@ class History(Service):
             if now_us >= until_us + self._extra_us(node, question, now_us):
                 del self.asked[number]
                 self.silent.add(node)
-                done(_NO_LEADER % question.shard)
+                # Releases before that level ignore the question.
+                is_early = self.commands.level < HISTORY_LEVEL
+                done(_NO_LEVEL if is_early else _NO_LEADER % question.shard)
         for number, (until_us, _, _) in list(self.flushing.items()):
             if now_us >= until_us:
                 self._begin_copy(number, now_us)
