@@ -165,7 +165,7 @@ TRANSACTION_MUTANTS = [
         what="a decision is forgotten before all participants have confirmed it",
         module="quoit.node.services.completion",
         function="Completion.go_on",
-        old="len(committed.confirmed) == len(others)",
+        old="all(one in committed.confirmed for one in others)",
         new="True",
         checks="SER",
         options=_KILLS,

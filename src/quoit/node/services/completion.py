@@ -83,7 +83,7 @@ class Completion:
                 ended = [shard for shard in others if self.shards.has_ended(shard)]
                 self.committed[name].confirmed.update(dict.fromkeys(ended))
             committed = self.committed[name]
-            if len(committed.confirmed) == len(others) and not committed.forgetting:
+            if not committed.forgetting and all(one in committed.confirmed for one in others):
                 committed.forgetting = True
                 finished.append(name)
         if finished:
