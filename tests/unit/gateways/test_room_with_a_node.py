@@ -258,6 +258,25 @@ def test_a_cache_keeps_no_room_for_the_keys_of_a_read_whose_reply_is_sent() -> N
     assert sys.getsizeof(caching._unnamed) < KB
 
 
+def test_a_cache_keeps_no_room_for_these_keys_while_a_later_read_blocks() -> None:
+    client = _host(0).client()
+    client.run("CLIENT", "TRACKING", "ON")
+    blocking = encode("XREAD", "BLOCK", 0, "STREAMS", "events", "$")
+    client.raw(encode("SET", "a", 1) + encode("MGET", *range(2000)) + blocking)
+    caching = client.connection.caching
+    assert caching is not None and list(caching._unnamed) == [b"events"]
+    assert sys.getsizeof(caching._unnamed) < KB
+
+
+def test_a_subscriber_keeps_no_room_for_the_channels_that_it_has_left() -> None:
+    client = _host(0).client()
+    client.run("SUBSCRIBE", *range(2000))
+    client.run("UNSUBSCRIBE", *range(2, 2000))
+    subscriptions = client.connection.subscriptions
+    assert subscriptions is not None and [name[1:] for name in subscriptions.names] == [b"0", b"1"]
+    assert sys.getsizeof(subscriptions.names) < KB
+
+
 def test_the_keys_that_a_cache_has_read_count_while_their_replies_wait_for_an_earlier_one() -> None:
     host = Host(Cluster(size=1, shards=2))
     host.gateway.settings.held_bytes_max = 1000 * KB

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from quoit.data.table import Spec, keys_of
+from quoit.gateways.resp.sizes import shrunk
 from quoit.gateways.resp.subscriptions import message
 from quoit.node.services.channels import CHANNEL
 from quoit.node.services.tracking import SharedKeys
@@ -147,8 +148,7 @@ class Caching:
                     del self._unnamed[key]
             if named and self._connection is not None:
                 self._connection.host.member.tracking.repeat(self, named)
-        if not self._unnamed:
-            self._unnamed.clear()  # Deleting the keys has not made the table smaller.
+        self._unnamed = shrunk(self._unnamed, self.unsent_memory)
 
     def blocks(self, spec: Spec, args: list[bytes]) -> Callable[[bytes], bytes]:
         """Names do not wait for the reply to this read, because it may block for ever. Returns a function

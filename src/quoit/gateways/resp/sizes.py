@@ -1,9 +1,11 @@
 """Estimates the memory that the commands of one client hold. room.py limits the sum for all clients."""
 
+import sys
 from array import array
 from collections import deque
 from collections.abc import Sequence
 from itertools import accumulate
+from typing import TypeVar
 
 from quoit.data.table import Spec
 from quoit.node.session import Session
@@ -16,6 +18,7 @@ __all__ = [
     "memory_of",
     "memory_of_tails",
     "memory_of_watches",
+    "shrunk",
 ]
 
 NO_COMMANDS: Sequence[int] = (0,)
@@ -27,6 +30,10 @@ _AWAITED_BYTES = 1000
 """About what the node keeps for each key of a blocking command, besides its name."""
 _BLOCKING_BYTES_MIN = 64 * 1024
 """Smaller blocking commands do not count, so that the workers of a job queue are not disconnected as idle."""
+_TABLE_BYTES_MIN = 1024
+"""A smaller dict is not worth a copy."""
+
+_Value = TypeVar("_Value")
 
 
 def memory_of(args: list[bytes]) -> int:
@@ -44,6 +51,12 @@ def memory_of_tails(commands: deque[list[bytes]]) -> Sequence[int]:
 def memory_of_watches(session: Session) -> int:
     """About how much memory the watched keys take."""
     return _WATCHED_BYTES * len(session.watched) + session.watched_bytes if session.watched else 0
+
+
+def shrunk(table: dict[bytes, _Value], counted: int) -> dict[bytes, _Value]:
+    """The table, or a smaller copy if it takes more than the `counted` bytes. A dict does not shrink when its
+    keys are deleted. Each key must count far more than its place in a dict, so that copies are rare."""
+    return dict(table) if sys.getsizeof(table) > _TABLE_BYTES_MIN + counted else table
 
 
 class Sizes:

@@ -2,6 +2,7 @@
 
 from typing import TYPE_CHECKING
 
+from quoit.gateways.resp.sizes import shrunk
 from quoit.node.services.channels import CHANNEL, PATTERN, SHARDED
 from quoit.wire import resp
 
@@ -112,6 +113,7 @@ class Subscriptions:
                 self.memory -= _NAME_BYTES + len(name)
                 removed.append(name)
             replies.append(confirmation(verb, word, self._count(kind), proto))
+        self.names = shrunk(self.names, self.memory)
         return removed, b"".join(replies) or confirmation(verb, None, self._count(kind), proto)
 
     def end(self) -> None:
