@@ -1,6 +1,7 @@
 """Connections that open together share their TLS context, also with redis-py up to 8.1."""
 
 import asyncio
+import os
 import socket
 import ssl
 
@@ -58,3 +59,27 @@ def test_a_context_is_shared_only_if_nothing_differs(built, monkeypatch, other):
         [(1, 2, 3)] if other == "files" else [],
     )
     assert len(built) == (1 if other == "nothing" else 2)
+
+
+def test_a_file_is_read_again_if_its_copy_has_kept_size_and_modification_time(built, tmp_path):
+    file = tmp_path / "ca.pem"
+
+    def overwrite(text):
+        file.write_text(text)
+        os.utime(file, (1, 1))
+        return file.stat().st_ctime_ns
+
+    async def connect_twice(port):
+        pool = quoit.connect_async(f"rediss://127.0.0.1:{port}?ssl_ca_certs={file}").connection_pool
+        connection, changed_ns = pool.make_connection(), 0
+        for text in ("old", "new"):
+            while overwrite(text) == changed_ns:  # The clock of a file system is coarse.
+                await asyncio.sleep(0.001)
+            changed_ns = file.stat().st_ctime_ns
+            with pytest.raises(redis.ConnectionError):
+                await connection.connect_check_health()
+
+    with socket.socket() as closed:
+        closed.bind(("127.0.0.1", 0))
+        asyncio.run(connect_twice(closed.getsockname()[1]))
+    assert len(built) == 2

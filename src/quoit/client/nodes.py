@@ -555,10 +555,10 @@ class AsyncNodeConnection(_Node, AsyncCareful, AsyncConnection):
 class AsyncTlsNodeConnection(TlsFiles, AsyncNodeConnection, AsyncSSLConnection):
     """Like AsyncNodeConnection, with TLS.
 
-    _loaded  the inode, size and time of each certificate file when it was read; None before that
+    _loaded  the inode, size and times of each certificate file when it was read; None before that
     """
 
-    _loaded: list[tuple[int, int, int]] | None = None
+    _loaded: list[tuple[int, int, int, int]] | None = None
 
     def __init__(self, hosts: Hosts, max_age: float | None = None, **options: Any) -> None:
         # redis-py 7.1 and older ignore a certificate whose key is in the same file.
@@ -584,7 +584,7 @@ class AsyncTlsNodeConnection(TlsFiles, AsyncNodeConnection, AsyncSSLConnection):
         # A pipe can be read only once.
         if not all(S_ISREG(one.st_mode) for one in files):
             return
-        found = [(one.st_ino, one.st_size, one.st_mtime_ns) for one in files]
+        found = [(one.st_ino, one.st_size, one.st_mtime_ns, one.st_ctime_ns) for one in files]
         if self._loaded not in (None, found):
             renewed = copy(self.ssl_context)
             renewed.context = None

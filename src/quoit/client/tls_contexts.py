@@ -34,7 +34,7 @@ _latest: WeakKeyDictionary[object, tuple[list[Any], float, Any]] = WeakKeyDictio
 """Pool -> what its latest context was made from, until when it is shared, and the context."""
 
 
-def load(tls: RedisSSLContext, pool: object, files: list[tuple[int, int, int]] | None) -> None:
+def load(tls: RedisSSLContext, pool: object, files: list[tuple[int, int, int, int]] | None) -> None:
     """Give `tls` its context, unless it has one. `files` identifies the versions of the certificate files.
     Raises OSError if these cannot be used."""
     if type(tls) is not RedisSSLContext or tls.context:
