@@ -874,8 +874,11 @@ def test_a_synchronous_task_commits_if_the_set_of_its_pipeline_returns_nothing()
     assert (done, db.get("count")) == ([True, False], b"1")
 
 
+@pytest.mark.parametrize("command", ["SADD", "SET"])
 @pytest.mark.parametrize("in_task", [False, True])
-def test_a_task_stays_with_its_key_if_set_queues_another_command_first(in_task: bool) -> None:
+def test_a_task_stays_with_its_key_if_set_queues_another_command_first(
+    in_task: bool, command: str
+) -> None:
     class Later:
         def __init__(self, coroutine: Any) -> None:
             self.coroutine = coroutine
@@ -885,7 +888,7 @@ def test_a_task_stays_with_its_key_if_set_queues_another_command_first(in_task: 
 
     class Indexing(redis.asyncio.client.Pipeline):
         def set(self, name: Any, *args: Any, **options: Any) -> Any:
-            self.sadd("index", name)
+            self.execute_command(command, "index", name)
             wrap = asyncio.create_task if in_task else Later
             return wrap(self.store(name, *args, **options))
 
@@ -904,9 +907,15 @@ def test_a_task_stays_with_its_key_if_set_queues_another_command_first(in_task: 
     asyncio.run(main())
 
 
-def test_a_task_takes_effect_once_if_its_pipeline_returns_futures_of_the_replies() -> None:
+@pytest.mark.parametrize("command", ["SET", "GETSET"])
+def test_a_task_takes_effect_once_if_its_pipeline_returns_futures_of_the_replies(
+    command: str,
+) -> None:
     class Deferred(redis.asyncio.client.Pipeline):
         futures: tuple[asyncio.Future[Any], ...] = ()
+
+        def set(self, name: Any, value: Any, **options: Any) -> Any:
+            return self.execute_command(command, name, value)
 
         def pipeline_execute_command(self, *args: Any, **options: Any) -> Any:
             super().pipeline_execute_command(*args, **options)

@@ -388,10 +388,9 @@ class Turns(Reads):
         count = len(self._tx.command_stack)
         try:
             queued = self._tx.set(key, value, ex=keep_s)
-            # A SET that is queued already may return a future of its reply, which only EXEC resolves.
-            names = [name_of(args[0]) for args, _ in self._tx.command_stack[count:]]
-            is_queued = "SET" in names and not inspect.iscoroutine(queued)
-            if inspect.isawaitable(queued) and not is_queued:
+            # A write that is queued already may return a future of its reply, which only EXEC resolves.
+            is_queued = any(_stores(args, key, value) for args, _ in self._tx.command_stack[count:])
+            if inspect.iscoroutine(queued) or (inspect.isawaitable(queued) and not is_queued):
                 await queued
         finally:
             self._tx.execute_command = _refuse_late
@@ -444,6 +443,13 @@ def _socket(connection: Any) -> object:
 def _repetitions(connection: Any) -> int:
     """How often the connection has repeated a write. Plain redis-py repeats no transaction with a WATCH."""
     return connection.numbers.repetitions if isinstance(connection, Rule) else 0
+
+
+def _stores(args: tuple[Any, ...], key: bytes, value: str) -> bool:
+    """Whether a command has this value and this key, to which a subclass may have added a prefix."""
+    name = args[1] if len(args) > 1 else None
+    name = name.encode(errors="replace") if isinstance(name, str) else name
+    return isinstance(name, bytes) and key in name and any(one is value for one in args[2:])
 
 
 def _has_select(commands: list[Any]) -> bool:
