@@ -34,3 +34,14 @@ def test_each_command_of_a_repeated_pipeline_is_sampled(command):
         cluster.run()
     sampled = cluster.nodes[1].replicas[0].used_slots
     assert set(sampled) == {slot_of(key.encode()) for key in keys}
+
+
+def test_a_write_in_a_large_batch_counts_as_much_as_a_read():
+    cluster = Cluster(1)
+    client = Client(cluster, 1)
+    for command, key in (("INCR", "written"), ("GET", "read")):
+        for _ in range(10 * replica._SAMPLE_EVERY):
+            client.send(command, key)
+        cluster.run()
+    sampled = cluster.nodes[1].replicas[0].used_slots
+    assert sampled.count(slot_of(b"written")) == sampled.count(slot_of(b"read")) == 10
