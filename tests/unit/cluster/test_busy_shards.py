@@ -41,3 +41,19 @@ def test_the_middle_of_a_shards_load_leaves_out_the_slots_that_it_has_lost(site)
     member.cluster.propose(BeginSplit(0, 10_000), lambda outcome: None)
     site.until(lambda: len(site.state.shards) == 2)
     assert 4000 < member.rebalancer.shards[0].middle < 6000
+
+
+def test_commands_that_reach_every_shard_are_no_reason_for_a_split(site):
+    client, numbers = Client(site.cluster, 1), itertools.count()
+
+    def count():
+        for _ in range(20):
+            client.ask("DBSIZE")
+        for number in itertools.islice(numbers, 4):
+            client.ask("GET", f"key{number}")
+
+    site.writer.write = count
+    site.wait(3)
+    site.settings(split_ops=160)
+    site.wait(2)
+    assert len(site.state.shards) == 1
