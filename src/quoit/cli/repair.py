@@ -255,11 +255,12 @@ def _needs_peers(
 ) -> bool:
     """Whether a replica would start damaged or without its data, and so wait for a leader. The log can also
     name shards that have no replica here any more, and these do no harm. Nor do those that `record` knows to
-    be merged, because the node removes their replicas. Without `record`, it finds one in the log."""
+    be merged, because the node removes their replicas. If the log has a record, the node goes by that
+    one instead."""
     from quoit.node.inventory import find_replicas, stored_states
     from quoit.storage.api import ShardRecovery
 
-    record = record or _logged_record(recovery)
+    record = _logged_record(recovery) or record
     stored = stored_states(engine)
     for place, state in find_replicas(config, stored, recovery.shards, (), ()):
         if state.removed or (record is not None and record.has_ended(place.id)):

@@ -207,7 +207,7 @@ def test_a_damaged_replica_of_a_merged_shard_needs_no_repair(
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("record_in", ["file", "log", None])
+@pytest.mark.parametrize("record_in", ["file", "log", "log and an older file", None])
 def test_an_ended_log_is_not_enough_to_know_that_its_shard_was_merged(
     directory: Path, record_in: str | None
 ) -> None:
@@ -217,7 +217,7 @@ def test_an_ended_log_is_not_enough_to_know_that_its_shard_was_merged(
     log, _ = Log.open(RealDisk(str(directory / "log")), 1 << 16)
     write(log, ShardUpdate(1, None, [], SnapshotMeta(5, 0, Members((1,))), None))
     record = ClusterState(shards=(ShardRange(0, 0, SLOTS - 1, (1,)),), next_shard=2)
-    if record_in == "log":
+    if record_in in ("log", "log and an older file"):
         items = {RECORD_KEY: encode_record(STRING, 1, 0, encode_cluster(record))}
         data = encode_effects(Effects(1, 1, {}, [], dict(items), False))
         entries = [Entry(1, 1, EFFECTS, data), Entry(2, 1, EMPTY, b"")]
@@ -225,6 +225,9 @@ def test_an_ended_log_is_not_enough_to_know_that_its_shard_was_merged(
     log.close()
     if record_in == "file":
         write_record(RealDisk(str(directory)), record)
+    if record_in == "log and an older file":
+        halves = ShardRange(0, 0, SLOTS // 2 - 1, (1,)), ShardRange(1, SLOTS // 2, SLOTS - 1, (1,))
+        write_record(RealDisk(str(directory)), ClusterState(shards=halves, next_shard=2))
     assert main.dispatch(["repair", str(directory)]) == (0 if record_in else 1)
 
 
