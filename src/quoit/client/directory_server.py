@@ -183,6 +183,8 @@ async def _serve(options: NodeOptions, lock: DirectoryLock, idle_s: float, outpu
             output.finish()
             start_again()
         raise
+    # Old data can name a peer that has left.
+    driver.member.unserved.ignores_peers = True
     replicas = driver.node.replicas
     while len(driver.node.serving) < len(replicas) and not (stop.is_set() or driver.failed.done()):
         if _needs_peers(driver):

@@ -7,6 +7,9 @@ import os
 import re
 import shutil
 import signal
+import socket
+import subprocess
+import sys
 from contextlib import closing
 from pathlib import Path
 from types import SimpleNamespace
@@ -20,7 +23,7 @@ from quoit.base.slots import META_SHARD
 from quoit.cli import main
 from quoit.client import directory_server
 from quoit.cluster.command import RECORD_KEY
-from quoit.cluster.state import ClusterState, encode_cluster
+from quoit.cluster.state import ClusterState, NodeRecord, encode_cluster
 from quoit.data.effects import Effects, encode_effects
 from quoit.data.record import STRING, encode_record
 from quoit.node.config import NodeConfig, PeerAddress
@@ -393,6 +396,29 @@ def test_a_server_gives_up_only_if_no_newer_record_can_end_its_damaged_replica(m
     member = SimpleNamespace(cluster=SimpleNamespace(state=ClusterState()))
     driver: Any = SimpleNamespace(node=node, member=member)
     assert directory_server._needs_peers(driver) == (meta != "starts")
+
+
+@pytest.mark.slow
+def test_a_server_does_not_wait_for_a_peer_that_only_its_old_data_name(tmp_path: Path) -> None:
+    """The data are from before node 2 left, and record.json is missing."""
+    config = NodeConfig(node_id=1, cluster_id="local", nodes=(OWN,), founders=(1, 2))
+    write_view(RealDisk(str(tmp_path)), view_of(config, config.nodes))
+    with socket.socket() as closed:
+        closed.bind(("127.0.0.1", 0))
+        peer = NodeRecord(id=2, name="n2", state="live", peer_port=closed.getsockname()[1])
+        record = ClusterState(
+            version=1,
+            nodes=(NodeRecord(id=1, name="n1", state="live"), peer),
+            shards=(ShardRange(0, 0, SLOTS - 1, (1, 2)),),
+        )
+        with closing(RocksEngine(str(tmp_path / "data"))) as engine:
+            engine.fill({RECORD_KEY: encode_record(STRING, 1, 0, encode_cluster(record))})
+            engine.flush()
+        code = "from quoit.client.directory_server import *; import pathlib; main(pathlib.Path.cwd(), 1)"
+        ended = subprocess.run(
+            [sys.executable, "-c", code], cwd=tmp_path, capture_output=True, timeout=60, check=False
+        )
+    assert b"no shard can serve the keys in slots 0 to 16383" in ended.stdout
 
 
 def test_a_server_whose_log_is_on_a_full_disk_goes_on() -> None:

@@ -34,6 +34,7 @@ _ADVICE = (
 class Unserved(Service):
     """text      what cannot be served and what to do, for people; "" if nothing is known to be wrong
     owners    the shards to which the router gives those slots
+    ignores_peers  whether peers cannot help even if the node learns of some, because it listens on no port
     _stalled  shard -> applied index, for the replicas that did not serve at the last look
     _looks    how many looks have found `_stalled` unchanged
     _synced   how far the log was durable at the last look
@@ -46,6 +47,7 @@ class Unserved(Service):
         self.trace = trace
         self.text = ""
         self.owners: list[int] = []
+        self.ignores_peers = False
         self._stalled: dict[int, int] = {}
         self._looks = self._synced = self._next_us = 0
 
@@ -53,7 +55,7 @@ class Unserved(Service):
         if now_us < self._next_us:
             return
         self._next_us = now_us + _EVERY_US
-        if len(self.peers.nodes) > 1:
+        if len(self.peers.nodes) > 1 and not self.ignores_peers:
             self._looks = 0
             self._report([])
         elif self._has_come_to_rest(now_us):
