@@ -14,7 +14,7 @@ from quoit.backup.archive import Archive, Piece
 from quoit.backup.coverage import Moments
 from quoit.backup.create import Progress
 from quoit.backup.errors import Damaged, NoSuchMoment
-from quoit.backup.verify import survey
+from quoit.backup.verify import Survey, survey
 from quoit.data.effects import Effects
 from quoit.data.keys import MAIN
 from quoit.quorum.agreement import Entry
@@ -68,7 +68,16 @@ def find_flushes(
         # In a time that cannot be restored, the backups may lack all steps of a shard.
         is_exact = before == moment - 1 and moment not in inexact
         flushes.append(Flush(moment, before, sorted(keys), max(0, keys.total()), is_exact))
-    return flushes, list(dict.fromkeys([*found.problems, *logs.problems]))
+    return flushes, _problems(found, logs.problems)
+
+
+def _problems(found: Survey, unread: dict[str, str]) -> list[str]:
+    """The problems of the survey, and those of the unread objects that a backup still needs. Another run may
+    have removed old backups meanwhile, but no run removes all of them."""
+    pieces = (piece for backup in found.backups for piece in backup.pieces)
+    needed = {one.name for piece in pieces for one in piece.objects}
+    texts = [text for name, text in unread.items() if name in needed or not found.backups]
+    return list(dict.fromkeys([*found.problems, *texts]))
 
 
 def _count_flushed(effects: Effects, db: int) -> int:
@@ -87,7 +96,7 @@ def _last_before(restores: Moments, moment: int) -> int | None:
 class _Logs:
     """Reads pieces of logs. They may overlap, because backups can run at the same time.
 
-    problems  a sentence for each damaged object so far
+    problems  name -> a sentence, for each damaged or missing object so far
     """
 
     def __init__(self, archive: Archive, pieces: list[Piece], progress: Progress) -> None:
@@ -98,7 +107,7 @@ class _Logs:
             self._pieces[piece.start.shard].append(piece)
         self._total = sum(piece.size for piece in pieces)
         self._size = 0
-        self.problems: list[str] = []
+        self.problems: dict[str, str] = {}
 
     def in_order(self) -> Iterator[Effects]:
         """The effects of all shards, each once."""
@@ -119,7 +128,7 @@ class _Logs:
         try:
             return self._archive.get(piece.objects[0], list[Entry])
         except Damaged as error:
-            self.problems.append(str(error))
+            self.problems[piece.objects[0].name] = str(error)
             return []
 
 

@@ -1,13 +1,16 @@
 """`quoit backup flushes` finds the last moment at which the keys of a flush were there."""
 
 import json
+import os
 
 import pytest
 
 from quoit.backup.archive import Archive
 from quoit.backup.create import create
+from quoit.backup.errors import Unreadable
 from quoit.backup.flushes import Flush, find_flushes
 from quoit.backup.place import open_place
+from quoit.backup.prune import prune
 from quoit.backup.restore import replayed
 from quoit.backup.source import Gone, Source
 from quoit.cli import backup
@@ -136,6 +139,38 @@ def test_a_damaged_object_is_reported_and_hides_no_other_flush(archive, tmp_path
     found = json.loads(capsys.readouterr().out)["data"]
     assert [one["keys"] for one in found["flushes"]] == [12]
     assert piece.objects[0].name in found["problems"][0]
+
+
+def test_backups_that_are_removed_while_they_are_read_are_no_damage(archive, tmp_path):
+    cluster = Cluster(1)
+    for _ in range(3):
+        for path in tmp_path.rglob("*"):
+            os.utime(path, (path.stat().st_mtime - 3 * 3600,) * 2)
+        create(Source(Through(cluster, 1)), archive, full=True)
+        write(cluster, "v")
+        ask(cluster, "FLUSHALL")
+        back_up(cluster, archive)
+    oldest = archive.moments()[0]
+    flushes, problems = find_flushes(archive, lambda *_: prune(Archive(archive.place), 0))
+    assert oldest not in archive.moments()
+    assert (len(flushes), problems) == (2, [])
+
+
+def test_an_object_that_was_unreadable_only_once_is_reported(archive, monkeypatch):
+    cluster = Cluster(1)
+    back_up(cluster, archive)
+    write(cluster, "v")
+    ask(cluster, "FLUSHALL")
+    [piece] = back_up(cluster, archive).pieces
+    read, failing = archive.place.read, [piece.objects[0].name]
+
+    def read_badly(name):
+        if name in failing:
+            raise Unreadable(f"{failing.pop()} cannot be read")
+        return read(name)
+
+    monkeypatch.setattr(archive.place, "read", read_badly)
+    assert find_flushes(archive) == ([], [f"{piece.objects[0].name} cannot be read"])
 
 
 def test_a_flush_that_no_backup_has_copied_is_not_found(archive):
