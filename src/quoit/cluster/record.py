@@ -16,6 +16,7 @@ from quoit.cluster.changes import STALE, Change, Found, Guarded, NodeSeen, encod
 from quoit.cluster.command import CHANGE, RECORD_KEY, REFUSED, change_result, record_in
 from quoit.cluster.state import (
     DEAD,
+    HOLDERS,
     JOINING,
     LIVE,
     REMOVED,
@@ -509,7 +510,12 @@ class ClusterRecord(Service):
             if known is not None and known.state == REMOVED:
                 continue
             current = _record_of(node, self._version_of(number))
-            comes = known is None or known.state == JOINING
+            # Older releases could make a node live before it had connected, and left it its request.
+            comes = (
+                known is None
+                or known.state == JOINING
+                or (known.state in HOLDERS and bool(known.request))
+            )
             moved = number in versions and _moved(known, current)
             if comes or self._returned(known) or moved:
                 return Guarded(self.state.version, NodeSeen(current))
